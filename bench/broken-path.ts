@@ -57,18 +57,18 @@ async function measure(
   const macs: string[] = []
   for (const [at, host] of hosts.slice(0, 2).entries()) {
     await host.startAgent(await enlist(host, nodes, at), program)
-    await host.note('claim-confirmed')
+    await host.waitForNote('claim-confirmed')
     await wellOff(host)
-    const { gateway = '' } = (await host.ask('Status')).claims[0] ?? {}
+    const { gateway = '' } = (await host.callApi('Status')).claims[0] ?? {}
     containers.push(await host.addContainer(gateway.replace(/1$/, '9/24'), gateway))
     macs.push(JSON.parse(await host.ip('-j link show eth0'))[0].address)
   }
   const [near, far] = hosts
   const [from, to] = containers
   if (!near || !far || !from || !to) throw new Error('the cluster has three hosts')
-  const stop = await from.stream(to, 200)
+  const stop = await from.startPinging(to, 200)
   const isTested = async () => {
-    const other = (await near.ask('Peers')).peers.find(({ name }) => name === far.name)
+    const other = (await near.callApi('Peers')).peers.find(({ name }) => name === far.name)
     return other?.paths[0]?.state === 'works' && !other.connected
   }
   await until('the path is tested without a connection', isTested, 60_000, { pauseMs: 500 })
@@ -76,7 +76,7 @@ async function measure(
   const chain = `chain forward { type filter hook forward priority 0; ${between} ${match} drop; }`
   await runInNamespace(near.switch, 'nft', `table bridge fault { ${chain}; }`)
   const startedAt = monotonicNow()
-  await near.note(code, { timeoutMs: 60_000 })
+  await near.waitForNote(code, { timeoutMs: 60_000 })
   const takenMs = monotonicNow() - startedAt
   await stop()
   if (code === 'path-changed')

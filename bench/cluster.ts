@@ -48,7 +48,7 @@ export async function withCluster<T>(
     observer = await RouteObserver.start(lab.hosts.map(({ namespace }) => namespace))
     return await use({ lab, hosts: lab.hosts, observer })
   } catch (error) {
-    for (const host of lab.hosts) console.error(host.tail(20))
+    for (const host of lab.hosts) console.error(host.logTail(20))
     throw error
   } finally {
     // Must stop before the lab, which ends every process in its namespaces.
@@ -97,7 +97,7 @@ export async function warmUp(which: string): Promise<void> {
 
 /** Never resolves, because agents that are killed at the end of the lab do not matter. */
 async function agentEnded(host: LabHost): Promise<never> {
-  const line = await host.seen('its end', ({ level }) => level === 'exit', {
+  const line = await host.waitForLogLine('its end', ({ level }) => level === 'exit', {
     timeoutMs: patienceMs,
   })
   throw new Error(`${host.name}: ${line.msg}`)
@@ -110,7 +110,7 @@ export async function wipe({ hosts }: Pick<Cluster, 'hosts'>): Promise<void> {
   for (const host of hosts) {
     await ip(`-n ${host.namespace} route flush proto ${owned}`)
     await removeBridge(host)
-    host.lines.length = 0
+    host.logLines.length = 0
   }
 }
 
@@ -143,8 +143,8 @@ export function completion(
       () => end(() => reject(new Error(`no complete kernels: ${tables.map(({ size }) => size)}`))),
       patienceMs,
     )
-    const stop = observer.listen(({ place, type, destination, metric, protocol, at }) => {
-      const table = tables[place]
+    const stop = observer.listen(({ namespaceIndex, type, destination, metric, protocol, at }) => {
+      const table = tables[namespaceIndex]
       if (protocol !== wanted || !table) return
       const metrics = table.get(destination) ?? new Set()
       if (type === 'added') table.set(destination, metrics.add(metric))
@@ -172,7 +172,7 @@ export function everywhere(
     const stop = observer.listen((change) => {
       if (change.type !== type || change.destination !== destination) return
       if (change.protocol !== protocol) return
-      seen.set(change.place, change.at)
+      seen.set(change.namespaceIndex, change.at)
       if (seen.size < places) return
       stop()
       clearTimeout(patience)

@@ -21,7 +21,7 @@ export const container: Benchmark = async ({ quick, print }) => {
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const hosts = quick ? 2 : 3
   const rounds = quick ? 1 : 9
-  const daemon = await Dockerd.isolated(name)
+  const daemon = await Dockerd.startIsolated(name)
   try {
     print(`${hosts} containers in a dockerd of our own, ${rounds} starts of each kind`)
     return await withImage(daemon.docker, (cluster) =>
@@ -54,7 +54,7 @@ export async function withImage<T>(
     return await use(cluster)
   } finally {
     await cluster.down()
-    await docker.attempt(['image', 'rm', image])
+    await docker.runAllowingFailure(['image', 'rm', image])
   }
 }
 

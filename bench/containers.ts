@@ -17,7 +17,7 @@ const pollMs = 500
 export const containers: Benchmark = async ({ quick, print }) => {
   const lacking = (await lackingDocker()) ?? (hasCCompiler() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
-  const daemon = await Dockerd.isolated('starling-bench')
+  const daemon = await Dockerd.startIsolated('starling-bench')
   try {
     return await withImage(daemon.docker, async (cluster) => {
       const figures: Figure[] = []

@@ -125,12 +125,12 @@ const config: CoreConfig = {
   name: 'bench',
   cluster,
   software: 'bench',
-  seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: {
+  healthCodec: {
     describe: describeBuiltInLogNote,
-    seal: () => new Uint8Array(),
-    open: () => undefined,
+    sign: () => new Uint8Array(),
+    verify: () => undefined,
   },
   wallOffsetMs: 0,
   pools,
@@ -141,7 +141,7 @@ const config: CoreConfig = {
   bridge: '',
   metric: { 4: 0, 6: 1_024 },
   port: 7871,
-  seeded: true,
+  hasSeeds: true,
   timing: defaultTiming,
   limits: defaultLimits,
 }

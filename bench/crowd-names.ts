@@ -71,7 +71,7 @@ async function measure(cluster: Cluster, plan: Plan) {
       if (nodes.shape.names) {
         table.push(tableMs)
         // An agent agrees with its peers only once it has their lists.
-        while (!(await host.ask('Status')).convergence.digestsEqual) await pause(pollMs)
+        while (!(await host.callApi('Status')).convergence.digestsEqual) await pause(pollMs)
         known.push(monotonicNow() - startedAt)
         const afterStart = rssOf(host)
         await wellOff(host)
@@ -94,7 +94,7 @@ async function lookupRate(host: LabHost, { played }: CrowdNodes, plan: Plan): Pr
     return `${name}.starling.internal A\n`
   })
   await writeFile(file, queries.join(''))
-  const [{ gateway = '' } = {}] = (await host.ask('Status')).claims
+  const [{ gateway = '' } = {}] = (await host.callApi('Status')).claims
   const found = await dnsperf(host, gateway, { file, seconds: plan.seconds, open: 100 })
   if (found.answered <= 0.999 * found.sent) throw new Error('the agent does not know all names')
   return found.perSecond

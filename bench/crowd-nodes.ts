@@ -102,7 +102,7 @@ export class CrowdNodes {
       claims: [{ prefix, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
       bootedAtMs: 1.7e12,
       moves: 0,
-      tunnel: { port: 4_790, isAlways: false, hasGateway: true },
+      tunnel: { port: 4_790, isUsedOnLan: false, hasGateway: true },
       paths: { probePort: port, mtu: 1_500, publicAddresses: [], alternates: [] },
       lists,
       ...more,

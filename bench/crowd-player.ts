@@ -84,7 +84,7 @@ function spread(entries: readonly SignedEntry[]): void {
 
 function merge(entry: SignedEntry): void {
   records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, 0)
-  for (const transport of transports.values()) transport.digest(records.root)
+  for (const transport of transports.values()) transport.setDigest(records.root)
 }
 
 async function play(keys: KeyPair, index: number): Promise<Transport> {
@@ -99,14 +99,14 @@ async function play(keys: KeyPair, index: number): Promise<Transport> {
     dialNetworks: undefined,
     nodesMax: size,
     watchMs: 1_000,
-    knows: (node: NodeId) => records.get(node) !== undefined,
-    hasMember: () => true,
-    joins: () => false,
+    isKnownNode: (node: NodeId) => records.get(node) !== undefined,
+    isDialableMember: () => true,
+    isJoining: () => false,
     clock: systemClock,
     rng: Math.random,
     traffic: emptyTrafficCounters(),
   })
-  transport.digest(records.root)
+  transport.setDigest(records.root)
   await transport.start((event) => {
     if (event.type === 'gossip-received') {
       merge(event.entry)
@@ -115,7 +115,7 @@ async function play(keys: KeyPair, index: number): Promise<Transport> {
     if (event.type !== 'sync-received') return
     for (const answer of answers(event.message, index)) transport.send(event.peer, answer)
   })
-  transport.goOnline(true)
+  transport.setOnline(true)
   return transport
 }
 
@@ -156,7 +156,7 @@ function healthOfShare(query: string, place: number): SyncMessage[] {
   const unsent = nodes.played
     .filter((_, at) => at % nodes.neighbours.length === place)
     .map((keys) =>
-      createHealthReportCodec(keys, () => warningMessage('', '')).seal({
+      createHealthReportCodec(keys, () => warningMessage('', '')).sign({
         ...report,
         node: keys.id,
       }),

@@ -29,7 +29,7 @@ export async function startPlayers(
   const words = [process.execPath, player, JSON.stringify(nodes.shape), `${count}`]
   const all = await Promise.all(
     Array.from({ length: count }, (_, at) =>
-      LineBasedProcess.startIn(stage.namespace, [...words, `${at}`]),
+      LineBasedProcess.startInNamespace(stage.namespace, [...words, `${at}`]),
     ),
   )
   return {
@@ -61,8 +61,8 @@ export async function enlist(
 /** Figures count only for an agent that takes the played nodes for a healthy cluster. */
 export async function wellOff(host: LabHost): Promise<void> {
   const isWell = async () => {
-    const status = await host.ask('Status').catch(() => undefined)
+    const status = await host.callApi('Status').catch(() => undefined)
     return status?.convergence.converged && status.problems.length === 0
   }
-  await until(() => `the agent is well\n${host.tail()}`, isWell)
+  await until(() => `the agent is well\n${host.logTail()}`, isWell)
 }

@@ -127,7 +127,7 @@ async function running(
   while (status.length < 5) {
     const askedAt = monotonicNow()
     await run([program, 'status', '--socket', host.socket], {
-      variables: labEnvironment,
+      env: labEnvironment,
     })
     status.push(monotonicNow() - askedAt)
   }

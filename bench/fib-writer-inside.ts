@@ -63,7 +63,7 @@ async function byAdapter(changes: {
   const kernel = new NetlinkKernel({
     node: 'bench',
     scope: { table: 254, protocol: 83, interest: [prefixOf('172.16.0.0/12')] },
-    uplink: { nextHops: [], bridge: '', seedAddresses: () => Promise.resolve([]) },
+    uplink: { nextHops: [], bridge: '', resolveSeedAddresses: () => Promise.resolve([]) },
   })
   await kernel.start(() => undefined)
   try {

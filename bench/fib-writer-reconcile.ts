@@ -47,18 +47,18 @@ export async function reconcile({
         interface: 'b0',
         nextHops: [],
         bridge: '',
-        seedAddresses: () => Promise.resolve([]),
+        resolveSeedAddresses: () => Promise.resolve([]),
       },
     }),
   )
-  const { loop, operator } = agentOn(counted.kernel, entriesOf(routes, gateway))
+  const { loop, commandChannel } = agentOn(counted.kernel, entriesOf(routes, gateway))
   await counted.kernel.start((event) => loop.push(event))
   const observer = hasCCompiler() ? await RouteObserver.start(['-']) : undefined
   try {
     loop.push({ type: 'started' })
-    await installed(operator, routes)
+    await installed(commandChannel, routes)
     // A bulk of writes is followed by reads, which the observer reports later.
-    for (let warmUp = 0; warmUp < 3; warmUp += 1) await operator.command({ type: 'resync' })
+    for (let warmUp = 0; warmUp < 3; warmUp += 1) await commandChannel.command({ type: 'resync' })
     await pause(2 * aftermathMs)
     counted.dumps = 0
     counted.writes = 0
@@ -72,7 +72,7 @@ export async function reconcile({
       const startedAt = monotonicNow()
       const before = process.cpuUsage()
       const checked = counted.lookups
-      const answer = await operator.command({ type: 'resync' })
+      const answer = await commandChannel.command({ type: 'resync' })
       ms.push(monotonicNow() - startedAt)
       if (!answer.ok) throw new Error(answer.message)
       await until('the use of each route is checked', () => counted.lookups >= checked + routes)
@@ -110,19 +110,19 @@ function count(kernel: Kernel): Counted {
         return kernel.apply(changes)
       },
       lookUpNextHops: (questions) => kernel.lookUpNextHops(questions),
-      lookUpUsage: (questions) => {
+      lookUpEffectiveRoutes: (questions) => {
         counted.lookups += questions.length
-        return kernel.lookUpUsage(questions)
+        return kernel.lookUpEffectiveRoutes(questions)
       },
       locateUplink: (subnets) => kernel.locateUplink(subnets),
       configureBridge: (bridge) => kernel.configureBridge(bridge),
       configureTunnel: (tunnel) => kernel.configureTunnel(tunnel),
       configureWireguard: (wanted) => kernel.configureWireguard(wanted),
-      checkForwarding: (families, links) => kernel.checkForwarding(families, links),
+      ensureForwarding: (families, links) => kernel.ensureForwarding(families, links),
       scanBridge: (questions) => kernel.scanBridge(questions),
       probeNeighbours: (questions) => kernel.probeNeighbours(questions),
       forgetNeighbours: (addresses) => kernel.forgetNeighbours(addresses),
-      readActivity: (families) => kernel.readActivity(families),
+      readRecentTraffic: (families) => kernel.readRecentTraffic(families),
       stop: () => kernel.stop(),
     },
   }
@@ -140,7 +140,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     Math.random,
     systemClock.now(),
   )
-  const operator = new AgentCommandChannel({
+  const commandChannel = new AgentCommandChannel({
     view: () => agent.view(),
     watch: () => () => undefined,
     push: (event) => loop.push(event),
@@ -149,8 +149,8 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     clock: systemClock,
     kernel,
     store: {
-      persistOwn: () => Promise.resolve(),
-      persistKnown: () => Promise.resolve(),
+      persistOwnState: () => Promise.resolve(),
+      persistKnownEntries: () => Promise.resolve(),
       persistLists: () => Promise.resolve(),
     },
     probes: { send: () => undefined },
@@ -160,31 +160,31 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
       reconcile: () => Promise.resolve({}),
     },
     transport: {
-      goOnline: () => undefined,
+      setOnline: () => undefined,
       publish: () => undefined,
       reportVerdict: () => undefined,
       send: () => undefined,
       probe: () => undefined,
       dialBack: () => undefined,
-      digest: () => undefined,
-      connect: () => undefined,
-      seek: () => undefined,
+      setDigest: () => undefined,
+      setWantedPeers: () => undefined,
+      setDiscoveredHosts: () => undefined,
       disconnect: () => undefined,
     },
     telemetry: { note: () => undefined },
     deliver: (event) => loop.push(event),
-    reply: operator.reply,
+    reply: commandChannel.reply,
     stop: () => undefined,
   })
   const loop = new EventLoop({
     machine: agent,
     clock: systemClock,
     perform: runner.perform,
-    failed: (error) => {
+    onError: (error) => {
       throw error
     },
   })
-  return { loop, operator }
+  return { loop, commandChannel }
 }
 
 const config: CoreConfig = {
@@ -192,12 +192,12 @@ const config: CoreConfig = {
   name: 'bench',
   cluster,
   software: 'bench',
-  seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: {
+  healthCodec: {
     describe: describeBuiltInLogNote,
-    seal: () => new Uint8Array(),
-    open: () => undefined,
+    sign: () => new Uint8Array(),
+    verify: () => undefined,
   },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,
@@ -208,7 +208,7 @@ const config: CoreConfig = {
   bridge: '',
   metric: { 4: 0, 6: 1_024 },
   port: 7871,
-  seeded: false,
+  hasSeeds: false,
   timing: defaultTiming,
   limits: { ...defaultLimits, routes: 65_536 },
 }
@@ -228,9 +228,9 @@ function entriesOf(routes: number, gateway: string) {
 }
 
 /** Waits between questions, because each one looks at every route. */
-async function installed(operator: AgentCommandChannel, routes: number): Promise<void> {
+async function installed(commandChannel: AgentCommandChannel, routes: number): Promise<void> {
   for (let tries = 0; tries < 200; tries += 1) {
-    const present = operator.view().routes.filter(({ state }) => state === 'installed').length
+    const present = commandChannel.view().routes.filter(({ state }) => state === 'installed').length
     if (present === routes) return
     await pause(50)
   }

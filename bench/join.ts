@@ -34,8 +34,8 @@ export const join: Benchmark = async ({ quick, print, program, hosts = quick ? 2
     while (taken.length < count) {
       taken.push(await joined(members, newcomer, program))
       await pause(restMs)
-      await newcomer.ask('Leave')
-      await newcomer.agentEnded()
+      await newcomer.callApi('Leave')
+      await newcomer.waitForAgentExit()
       await wipe({ hosts: [newcomer] })
       await pause(restMs)
     }
@@ -59,7 +59,7 @@ async function joined(
   program: string,
 ): Promise<Round> {
   // The lowest free subnet of the default pool.
-  const taken = new Set((await hosts[0]?.ask('Claims'))?.claims.map(({ prefix }) => prefix))
+  const taken = new Set((await hosts[0]?.callApi('Claims'))?.claims.map(({ prefix }) => prefix))
   const subnets = Array.from(
     { length: 1_024 },
     (_, at) => `172.${16 + (at >> 6)}.${(at & 63) * 4}.0/22`,
@@ -70,6 +70,6 @@ async function joined(
   const wallMs = Date.now()
   await newcomer.startAgent(seedOptions(hosts), program)
   const routedMs = Math.max(...(await routed).values()) - startedAt
-  await newcomer.note('claim-confirmed')
+  await newcomer.waitForNote('claim-confirmed')
   return { routedMs, steps: steps.map(([code]) => since(wallMs, newcomer, code)) }
 }

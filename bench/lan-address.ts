@@ -41,7 +41,7 @@ export async function measureMoves({ hosts: all }: Cluster, rounds: number): Pro
     // The holder falls silent at different moments between two of its packets.
     await pause(calmMs + 1_000 * Math.random())
     const holder = await holderOf(address)
-    return gapMs(client, address, () => holder.cutOff()).finally(() => holder.reconnect())
+    return gapMs(client, address, () => holder.disconnect()).finally(() => holder.reconnect())
   }
   const taken = { cut: [] as number[], keepalived: [] as number[], ended: [] as number[] }
   for (let round = 0; round < rounds; round += 1) {
@@ -78,7 +78,7 @@ async function gapMs(
 ): Promise<number> {
   let lastAt = 0
   let longestMs = 0
-  const pings = await LineBasedProcess.startIn(
+  const pings = await LineBasedProcess.startInNamespace(
     client.namespace,
     [compileEchoProgram(), 'ping', address, '5', '1000000'],
     ([what]) => {

@@ -66,7 +66,7 @@ async function measure(
       await change()
       return Math.max(...(await written).values()) - from
     }
-    silent.push(await untilAll(() => victim.cutOff()))
+    silent.push(await untilAll(() => victim.disconnect()))
     await pause(quick ? 1_000 : awayMs)
     back.push(await untilAll(() => victim.reconnect()))
     await pause(quick ? 100 : gapMs)
@@ -75,6 +75,6 @@ async function measure(
 }
 
 async function subnetOf(host: LabHost): Promise<string> {
-  const { claims } = await host.ask('Status')
+  const { claims } = await host.callApi('Status')
   return claims[0]?.prefix ?? ''
 }

@@ -112,7 +112,7 @@ async function knowing(
   if (!host) throw new Error('a cluster has at least one host')
   await remember(host, count)
   await host.startAgent([...agentPool, '--join-timeout-ms', '1000'], program)
-  await host.note('claim-confirmed', { timeoutMs: 60_000 })
+  await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
   await pause(settleMs)
   const routes = await host.routes()
   // One of them has this host's own address and thus no route.
@@ -129,7 +129,7 @@ export async function remember(
   await mkdir(directory, { recursive: true })
   const own = await loadOrCreateIdentity(state, () => seedOf(0xffff_ffff))
   const store = await openStore(state, own.id)
-  await store.persistKnown(
+  await store.persistKnownEntries(
     Array.from({ length: count }, (_, index) => {
       const keys = keyPairFromSeed(seedOf(index))
       const entry = createEntrySigner(keys)(recordOf(index, { ...more(index), origin: keys.id }))

@@ -68,7 +68,7 @@ async function start(
     const listen = isScraped(index) ? ['--metrics-listen', `127.0.0.1:${port}`] : []
     await host.startAgent(['--seed', seed, ...listen], program)
   }
-  for (const host of hosts) await host.note('claim-confirmed', { timeoutMs: 60_000 })
+  for (const host of hosts) await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
   return hosts.filter((_, index) => isScraped(index)).map(scrape)
 }
 

@@ -16,7 +16,7 @@ export const steps = [
  * Returns when a host's agent first logged this code. NaN if it never did, for example because it learned everything
  * else first.
  */
-export function since(wallMs: number, { lines }: LabHost, code: string): number {
-  const line = lines.find((each) => each.code === code)
+export function since(wallMs: number, { logLines }: LabHost, code: string): number {
+  const line = logLines.find((each) => each.code === code)
   return line ? Date.parse(String(line.time)) - wallMs : Number.NaN
 }

@@ -13,7 +13,7 @@ export const nameSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 
   const takenMs = measurePropagation({
     nodes: hosts,
     samples: quick ? 2 : 200,
-    knows: ({ names }, { naming }) =>
+    knowsContainer: ({ names }, { naming }) =>
       names?.resolve({ name: naming?.names[0] ?? '', project: '' }, 0).length === 1,
   })
   return {

@@ -63,7 +63,7 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
   const options = [...agentPool, '--join-timeout-ms', '1000']
   const rssAfter = async (start: () => Promise<void>): Promise<number> => {
     await start()
-    await host.note('claim-confirmed', { timeoutMs: 60_000 })
+    await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
     await pause(quick ? 0 : 15_000)
     return memoryMb(host.agentPid ?? 0).rss
   }
@@ -130,7 +130,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
       const gateway = await gatewayOf(host)
       const received = ([time]: readonly string[]) => times.push(Number(time))
       askers.push(
-        await LineBasedProcess.startIn(
+        await LineBasedProcess.startInNamespace(
           host.namespace,
           [process.execPath, asker, gateway],
           received,
@@ -141,7 +141,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
     for (const host of Array.from({ length: rounds }, () => cluster.hosts).flat()) {
       const name = `c${taken.length}`
       const startedAt = monotonicNow()
-      await host.ask('AllocateLease', { id: name, name })
+      await host.callApi('AllocateLease', { id: name, name })
       for (const each of askers) each.send(`${name}.starling.internal`)
       await until(`all hosts know ${name}`, () => times.length === askers.length)
       taken.push(Math.max(...times.splice(0)) - startedAt)
@@ -154,4 +154,4 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
 }
 
 const gatewayOf = async (host: LabHost): Promise<string> =>
-  (await host.ask('Status')).claims[0]?.gateway ?? ''
+  (await host.callApi('Status')).claims[0]?.gateway ?? ''

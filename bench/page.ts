@@ -29,7 +29,7 @@ export const page: Benchmark = async ({ quick, print }) => {
     await remember(host, known)
     const listen = ['--ui-listen', `127.0.0.1:${port}`, '--join-timeout-ms', '1000']
     await host.startAgent([...agentPool, ...listen], program)
-    await host.note('claim-confirmed', { timeoutMs: 60_000 })
+    await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
     await pause(settleMs)
     const client = await connectApi(host.socket)
     const cpu: { without: number[]; viewed: number[] } = { without: [], viewed: [] }

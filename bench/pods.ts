@@ -55,9 +55,9 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   await put('networkpolicies', [{ metadata: { name: 'a-small', namespace }, spec: small }])
   await admit({ from: [selecting('client')] })
   for (const api of [first, second]) await api.startAgent(['--seed', near.address], program)
-  for (const host of hosts) await host.note('bridge-configured')
+  for (const host of hosts) await host.waitForNote('bridge-configured')
   for (const host of hosts)
-    await until('it converges', async () => (await host.ask('Status')).convergence.converged)
+    await until('it converges', async () => (await host.callApi('Status')).convergence.converged)
   const here = new CniRuntime(near)
   const there = new CniRuntime(far)
   for (const runtime of [here, there]) await runtime.install()
@@ -82,25 +82,29 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   const connections: number[] = []
   const loads: number[] = []
   for (let at = 0; at < (quick ? 1 : 30); at += 1) {
-    const { prepared: caller, addMs } = await start(there, `client${at}`, (place) =>
+    const { prepared: tester, addMs } = await start(there, `client${at}`, (place) =>
       ConnectivityTester.start(place, []),
     )
     const from = monotonicNow()
-    await caller?.call([{ to: server.address, port: 80, protocol: 'tcp', isExpected: true }])
+    await tester?.testConnections([
+      { to: server.address, port: 80, protocol: 'tcp', isExpected: true },
+    ])
     connections.push(monotonicNow() - from)
     adds.push(addMs)
-    await caller?.stop()
+    await tester?.stop()
   }
 
   const client = await start(here, 'stranger', (place) => ConnectivityTester.start(place, []))
   const knocking = setInterval(
     () =>
-      client.prepared?.call([{ to: server.address, port: 80, protocol: 'udp', isExpected: false }]),
+      client.prepared?.testConnections([
+        { to: server.address, port: 80, protocol: 'udp', isExpected: false },
+      ]),
     knockMs,
   )
   const cidrs = Array.from({ length: networks - 1 }, (_, at) => `11.${at >> 8}.${at & 255}.0/25`)
   const numbered = Array.from({ length: ports - 1 }, (_, at) => ({ port: 9_000 - 2 * at }))
-  const received = server.prepared?.received ?? []
+  const received = server.prepared?.incomingSources ?? []
   for (let round = 0; round < (quick ? 1 : 30); round += 1) {
     await admit({ from: [selecting('client')] })
     await until('the server is closed', async () => {

@@ -99,7 +99,7 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
     await until(
       'the agent serves',
       () =>
-        host.ask('Status').then(
+        host.callApi('Status').then(
           ({ subnets }) => subnets.length > 0,
           () => false,
         ),
@@ -169,14 +169,14 @@ async function measureChanges(
   await remote.ip(`route add ${server.address} via ${host.address}`)
   let answeredAt: number[] = []
   const programs = [
-    await LineBasedProcess.startIn(server.namespace, [
+    await LineBasedProcess.startInNamespace(server.namespace, [
       compileEchoProgram(),
       'serve',
       '0',
       '0',
       '0',
     ]),
-    await LineBasedProcess.startIn(
+    await LineBasedProcess.startInNamespace(
       remote.namespace,
       [compileEchoProgram(), 'ping', server.address, '1', '1000000'],
       ([what]) => {
@@ -250,7 +250,9 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
     await add(runtime)
     const received = (words: readonly string[]) =>
       void (words[4]?.startsWith('group_') && times.push(monotonicNow()))
-    monitors.push(await LineBasedProcess.startIn(runtime.host.namespace, monitor, received))
+    monitors.push(
+      await LineBasedProcess.startInNamespace(runtime.host.namespace, monitor, received),
+    )
   }
   await pause(5_000)
   const taken: number[] = []

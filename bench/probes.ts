@@ -27,7 +27,7 @@ export const probes: Benchmark = async ({ quick, hosts = quick ? 2 : 5, print })
       const host = await lab.addHost()
       if (rule) await ip(`netns exec ${host.namespace} iptables ${rule}`)
       await host.startAgent(['--seed', lab.hosts[0]?.address ?? '', ...options], program)
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
     }
   }
   try {

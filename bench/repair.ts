@@ -62,7 +62,7 @@ export function repaired(
       how()
     }
     const stop = observer.listen((change) => {
-      if (change.place !== 0 || change.destination !== destination) return
+      if (change.namespaceIndex !== 0 || change.destination !== destination) return
       if (change.type === 'removed') removedAt = change.at
       else if (removedAt !== undefined) {
         const ms = change.at - removedAt

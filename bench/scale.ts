@@ -86,15 +86,15 @@ class Kernels {
 
   constructor(observer: RouteObserver, count: number) {
     this.#tables = Array.from({ length: count }, () => new Map())
-    observer.listen(({ place, type, destination, metric, protocol, isUnicast }) => {
-      const table = this.#tables[place]
+    observer.listen(({ namespaceIndex, type, destination, metric, protocol, isUnicast }) => {
+      const table = this.#tables[namespaceIndex]
       if (!table || protocol !== owned || destination.endsWith('/32')) return
       const metrics = table.get(destination) ?? new Set()
       if (type === 'added' && isUnicast) return void table.set(destination, metrics.add(metric))
       if (type === 'removed' && !isUnicast) return
       if (!metrics.delete(metric) || metrics.size > 0) return
       table.delete(destination)
-      this.removed.set(destination, [...(this.removed.get(destination) ?? []), place])
+      this.removed.set(destination, [...(this.removed.get(destination) ?? []), namespaceIndex])
     })
   }
 
@@ -124,7 +124,7 @@ async function killed(
   subnets: ReadonlySet<string>,
 ): Promise<void> {
   const kill = async (host: LabHost) => {
-    await host.cutOff()
+    await host.disconnect()
     await host.stopAgent('SIGKILL')
   }
   await Promise.all(victims.map(kill))
@@ -138,24 +138,24 @@ async function converged(hosts: readonly LabHost[]): Promise<void> {
   for (const host of hosts) {
     const isWell = async () => {
       // An agent that has just started does not answer yet.
-      const status = await host.ask('Status').catch(() => undefined)
+      const status = await host.callApi('Status').catch(() => undefined)
       return (
         status?.convergence.converged &&
         status.routes.installed === hosts.length - 1 &&
         status.problems.every(({ code }) => code !== 'node-down')
       )
     }
-    await until(() => `${host.name} converges\n${host.tail()}`, isWell, patienceMs, {
+    await until(() => `${host.name} converges\n${host.logTail()}`, isWell, patienceMs, {
       pauseMs: 500,
     })
   }
 }
 
 const subnetOf = async (host: LabHost): Promise<string> =>
-  (await host.ask('Status')).claims[0]?.prefix ?? ''
+  (await host.callApi('Status')).claims[0]?.prefix ?? ''
 
 const logged = (hosts: readonly LabHost[], code: string): number =>
-  hosts.flatMap(({ lines }) => lines).filter((line) => line.code === code).length
+  hosts.flatMap(({ logLines }) => logLines).filter((line) => line.code === code).length
 
 async function timed(work: () => Promise<void>): Promise<number> {
   const startedAt = monotonicNow()

@@ -51,18 +51,18 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
   const nodes = new CrowdNodes({ size: 256, services: count })
   await using _players = await startPlayers(hosts, nodes, 2)
   const dockerd = new LabDockerd(host)
-  await dockerd.prepare()
+  await dockerd.createMountNamespace()
   await host.startAgent([...(await enlist(host, nodes)), ...optionsFor(dockerd)], program)
   await wellOff(host)
-  const [{ prefix = '', gateway = '' } = {}] = (await host.ask('Status')).claims
+  const [{ prefix = '', gateway = '' } = {}] = (await host.callApi('Status')).claims
   const client = await host.addContainer(prefix.replace('.0/', '.9/'), gateway)
   const connects = compileCProgram(new URL('./connects.c', import.meta.url))
-  const server = await LineBasedProcess.startIn(stage.namespace, [connects, 'serve', '81'])
+  const server = await LineBasedProcess.startInNamespace(stage.namespace, [connects, 'serve', '81'])
   const direct: number[] = []
   const through: number[] = []
   for (let round = 0; round < (quick ? 1 : 15); round += 1) {
     const address = serviceAddressOf((round * 331) % count)
-    const { translation } = await host.ask('Explain', { address })
+    const { translation } = await host.callApi('Explain', { address })
     const backend = /: ([\d.]+)/.exec(translation)?.[1] ?? ''
     const medians = await runInNamespace(client.namespace, connects, '81', '2000', backend, address)
     for (const [at, text] of medians.split(' ').entries()) [direct, through][at]?.push(Number(text))
@@ -83,7 +83,7 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
 async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]> {
   const [host] = cluster.hosts as [LabHost]
   const dockerd = new LabDockerd(host)
-  await dockerd.prepare()
+  await dockerd.createMountNamespace()
   await startAgents(cluster, program)
   await host.stopAgent()
   await host.startAgent([...seedOptions(cluster.hosts), ...optionsFor(dockerd)], program)
@@ -91,8 +91,8 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
   return measureStops(dockerd, cluster.hosts, rounds)
 }
 
-const optionsFor = ({ plugin, endpoint }: LabDockerd): string[] => [
-  ...['--docker-plugin', plugin, '--docker-socket', endpoint.replace('unix://', '')],
+const optionsFor = ({ pluginSocket, endpoint }: LabDockerd): string[] => [
+  ...['--docker-plugin', pluginSocket, '--docker-socket', endpoint.replace('unix://', '')],
 ]
 
 /** The container ignores its signal, so only Docker's event can take it out. The first host has the dockerd. */
@@ -108,7 +108,7 @@ async function measureStops(
     root: join(host.directory, 'image'),
     programs: ['sleep'],
   })
-  await host.cliInside('docker', 'network', 'starling', '--docker-host', endpoint)
+  await host.cliInNamespace('docker', 'network', 'starling', '--docker-host', endpoint)
   const start = (name: string) =>
     docker.run(
       ...`run -d --name ${name} --network starling --network-alias api --label starling.address=auto sleeper sleep inf`.split(
@@ -126,7 +126,7 @@ async function measureStops(
   const taken: number[] = []
   const monitors = await Promise.all(
     hosts.map((each) =>
-      LineBasedProcess.startIn(
+      LineBasedProcess.startInNamespace(
         each.namespace,
         monitor,
         () => void times.set(each, times.get(each) ?? monotonicNow()),

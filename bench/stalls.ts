@@ -37,7 +37,7 @@ async function measure(
   await using players = await startPlayers(hosts, nodes, 1)
   const settings = ['--dns-resolver', 'none', '--masquerade']
   await startAgentWithDns(host, [...(await enlist(host, nodes)), ...settings], program)
-  await host.note('claim-confirmed', { timeoutMs: 120_000 })
+  await host.waitForNote('claim-confirmed', { timeoutMs: 120_000 })
   await wellOff(host)
   await using requests = await startClients(host, nodes)
   await pause(quick ? 0 : 10_000)
@@ -59,7 +59,7 @@ async function measure(
   }
   await during('rest', () => pause(1_000 * outages))
   for (let round = 0; round < 3 * outages; round += 1) {
-    await during('a resync', () => host.ask('Resync').then(() => pause(aftermathMs)))
+    await during('a resync', () => host.callApi('Resync').then(() => pause(aftermathMs)))
     await pause(aftermathMs)
   }
   await host.withApi(async (api) => {
@@ -97,7 +97,7 @@ async function measure(
 const overlap = (a: Span, b: Span): boolean => a.from <= b.from + b.ms && b.from <= a.from + a.ms
 
 async function startClients(host: LabHost, nodes: CrowdNodes) {
-  const { gateway = '' } = (await host.ask('Status')).claims[0] ?? {}
+  const { gateway = '' } = (await host.callApi('Status')).claims[0] ?? {}
   const container = await host.addContainer(gateway.replace(/1$/, '9/24'), gateway)
   const runtime = new CniRuntime(host)
   await runtime.install()
@@ -106,8 +106,10 @@ async function startClients(host: LabHost, nodes: CrowdNodes) {
     .map((index) => `${nameOf(index, 0)}.starling.internal`)
   const taken = { lookup: [] as Span[], ADD: [] as Span[] }
   const start = (namespace: string, into: Span[], words: readonly string[]) =>
-    LineBasedProcess.startIn(namespace, [process.execPath, client, ...words], ([from, ms]) =>
-      into.push({ from: Number(from), ms: Number(ms) }),
+    LineBasedProcess.startInNamespace(
+      namespace,
+      [process.execPath, client, ...words],
+      ([from, ms]) => into.push({ from: Number(from), ms: Number(ms) }),
     )
   const clients = [
     await start(container.namespace, taken.lookup, ['lookup', gateway, ...names]),

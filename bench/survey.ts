@@ -21,7 +21,7 @@ export const survey: Benchmark = async ({ quick, program }) => {
       const askedAt = monotonicNow()
       // The command fails unless every node has answered.
       await run([program, 'status', '--cluster', '--socket', host.socket], {
-        variables: labEnvironment,
+        env: labEnvironment,
       })
       taken.push(monotonicNow() - askedAt)
     }

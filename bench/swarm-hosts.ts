@@ -60,8 +60,8 @@ export async function bootHosts(lab: Lab): Promise<Hosts> {
   })
   const add = async (lan: number): Promise<DockerHost> => {
     const labHost = await lab.addHost()
-    await lab.move(labHost, lan)
-    const host = await DockerHost.on(labHost, 12, files)
+    await lab.moveToLan(labHost, lan)
+    const host = await DockerHost.createOn(labHost, 12, files)
     all.push(host)
     await host.write('/etc/resolv.conf', `nameserver ${routerAddress}\n`)
     await host.boot()

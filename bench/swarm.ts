@@ -78,7 +78,7 @@ async function silence(
   for (let round = 0; round < rounds; round += 1) {
     // Both networks get time to settle after the restart or the last fault.
     if (!quick) await sleep(15_000)
-    await near.host.cutOff()
+    await near.host.disconnect()
     const fromMs = performance.now()
     const watch = async (network: Network): Promise<void> => {
       await answered(containers[network], 'near', 'NXDOMAIN')
@@ -96,12 +96,12 @@ async function silence(
 }
 
 async function startsAlone({ first, near, far }: Hosts, waitMs: number): Promise<string[]> {
-  await Promise.all([near, far].map(({ host }) => host.cutOff()))
+  await Promise.all([near, far].map(({ host }) => host.disconnect()))
   await sleep(waitMs)
   const notes: string[] = []
   for (const network of networks) {
     const line = `timeout 40 ${runLine(network, `${network}-alone`)}`
-    const { exitCode, stderr } = await first.attempt(line)
+    const { exitCode, stderr } = await first.tryScript(line)
     const outcome = exitCode === 0 ? 'starts' : `does not start: ${stderr.trim() || 'no answer'}`
     notes.push(`with two of three hosts lost, a container on the network ${network} ${outcome}`)
   }

@@ -104,7 +104,7 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
       against: { what: 'by hand', samples },
       goal: { ratioMin: 0.97 },
     })
-    const { encryption } = await ends[0].host.ask('Status')
+    const { encryption } = await ends[0].host.callApi('Status')
     return {
       figures: [
         figure(`megabytes through ${kind.name}`, '/s', rates.ours, beside(rates.hand)),
@@ -122,7 +122,7 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
 async function addEnds(lab: Lab): Promise<Pair<End>> {
   const add = async (lan: number): Promise<End> => {
     const host = await lab.addHost()
-    return { host, address: await lab.move(host, lan) }
+    return { host, address: await lab.moveToLan(host, lan) }
   }
   return [await add(1), await add(2)]
 }
@@ -131,8 +131,8 @@ async function withAgents(ends: Pair<End>, { options }: Kind): Promise<Pair<Cont
   for (const { host } of ends)
     await host.startAgent(['--seed', ends[0].address, ...options], program)
   const attach = async ({ host }: End): Promise<Container> => {
-    await host.note('claim-confirmed')
-    const { subnets } = await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 40_000)
+    await host.waitForNote('claim-confirmed')
+    const { subnets } = await host.callApi('Status', { wait: true, timeoutMs: 30_000 }, 40_000)
     return addContainer(host, subnets[0]?.gateway ?? '')
   }
   return [await attach(ends[0]), await attach(ends[1])]
@@ -141,7 +141,7 @@ async function withAgents(ends: Pair<End>, { options }: Kind): Promise<Pair<Cont
 async function addOthers(lab: Lab, ends: Pair<End>, count: number): Promise<void> {
   for (let added = 0; added < count; added += 1) {
     const host = await lab.addHost()
-    await lab.move(host, 1)
+    await lab.moveToLan(host, 1)
     await host.startAgent(['--seed', ends[0].address], program)
   }
   for (const { host } of ends)

@@ -40,7 +40,7 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
       unit = Math.min(unit, unitMs(), unitMs())
       const host = await lab.addHost()
       await host.startAgent([], program)
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
       const ms = cpuOf(host)
       await host.stopAgent()
       return ms / unit
@@ -50,8 +50,8 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
     const seed = hosts[0]?.address ?? ''
     for (const host of hosts) await host.startAgent(['--seed', seed], program)
     for (const host of hosts) {
-      await host.note('claim-confirmed')
-      await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
+      await host.waitForNote('claim-confirmed')
+      await host.callApi('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
     }
     const [listener, ...speakers] = hosts as [LabHost, ...LabHost[]]
     // Wakes as often as the listener does, so that both suffer alike when other programs use the CPU's caches.
@@ -62,7 +62,7 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
       for (let count = 0; count < changesPerRound; count += 1) {
         const place = count % speakers.length
         const call = count % (2 * speakers.length) === place ? 'Announce' : 'Withdraw'
-        await speakers[place]?.ask(call, { prefix: `192.168.${place}.0/24` })
+        await speakers[place]?.callApi(call, { prefix: `192.168.${place}.0/24` })
         await pause(changeMs)
       }
       const [after, beatsAfter] = used()

@@ -117,11 +117,11 @@ function commandLines({ name, command }: { name: string; command: Command }): st
 }
 
 const exampleLines = (name: string): string[] =>
-  (examples.get(name) ?? []).flatMap(({ about, line }) => [
+  (examples.get(name) ?? []).flatMap(({ description, commandLine }) => [
     '.Pp',
-    ...sentences(about),
+    ...sentences(description),
     '.Bd -literal -offset indent -compact',
-    escaped(line),
+    escaped(commandLine),
     '.Ed',
   ])
 

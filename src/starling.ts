@@ -11,13 +11,13 @@
  * start-up by a third. Before Linux 5.1, the line is limited to 127 characters, including the package's path to Node.
  */
 
-const neededMajor = 24
+const requiredNodeMajor = 24
 
 // Nothing may be imported before this check, because an older Node would fail with a stack trace.
-if (Number(process.versions.node.split('.')[0]) < neededMajor) {
+if (Number(process.versions.node.split('.')[0]) < requiredNodeMajor) {
   console.error(
-    `starling needs Node ${neededMajor} or later; this is ${process.version} (${process.execPath}): ` +
-      `install Node ${neededMajor} from nodejs.org, or put it first in the PATH`,
+    `starling needs Node ${requiredNodeMajor} or later; this is ${process.version} (${process.execPath}): ` +
+      `install Node ${requiredNodeMajor} from nodejs.org, or put it first in the PATH`,
   )
   // The same as `exitCode.usage`, which cannot be imported here.
   process.exitCode = 2

@@ -7,38 +7,38 @@ import { checkMemoryLimit } from './adapters/host/memory.ts'
 import type { Feature } from './features/feature.ts'
 
 /** Loads the features lazily, because the agent must install its signal handlers before loading anything else. */
-type LoadList = () => Promise<{ readonly features: readonly Feature[] }>
+type FeatureLoader = () => Promise<{ readonly features: readonly Feature[] }>
 
-export async function start(loadList: LoadList): Promise<void> {
-  keepCompiledCode()
+export async function start(loadFeatures: FeatureLoader): Promise<void> {
+  setUpCompileCache()
   const args = process.argv.slice(2)
   const [command, ...rest] = args
   const isAgent = command === 'agent' && !rest.includes('--help') && !rest.includes('-h')
-  process.exitCode = await (isAgent ? agent(rest, loadList) : cli(args, loadList))
+  process.exitCode = await (isAgent ? startAgent(rest, loadFeatures) : startCli(args, loadFeatures))
 }
 
-async function cli(args: readonly string[], loadList: LoadList): Promise<number> {
-  const [{ runCli }, { features }] = await Promise.all([import('./cli/cli.ts'), loadList()])
+async function startCli(args: readonly string[], loadFeatures: FeatureLoader): Promise<number> {
+  const [{ runCli }, { features }] = await Promise.all([import('./cli/cli.ts'), loadFeatures()])
   return runCli(args, features)
 }
 
-async function agent(args: readonly string[], loadList: LoadList): Promise<number> {
-  const stop = signalled()
-  const shortage = checkMemoryLimit()
-  if (shortage !== undefined) {
-    console.error(`starling: ${shortage}`)
+async function startAgent(args: readonly string[], loadFeatures: FeatureLoader): Promise<number> {
+  const stop = createStopSignal()
+  const memoryError = checkMemoryLimit()
+  if (memoryError !== undefined) {
+    console.error(`starling: ${memoryError}`)
     return 1
   }
   const { agentCommand } = await import('./daemon/agent-command.ts')
   // By the time `agentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below, so
   // that handles left open by libraries cannot keep the process alive.
-  const outcome = await agentCommand(args, stop, loadList)
+  const outcome = await agentCommand(args, stop, loadFeatures)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
     const { waitForExecSessionsToEnd } = await import('./adapters/host/exec-sessions.ts')
     await waitForExecSessionsToEnd()
   }
-  return typeof outcome === 'string' ? endBy(outcome) : process.exit(outcome)
+  return typeof outcome === 'string' ? exitWithSignal(outcome) : process.exit(outcome)
 }
 
 /**
@@ -46,7 +46,7 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
  * exit code, and therefore starts the container again at the next boot. Exit code 0 is reserved for an agent that has
  * left the cluster and should stay down.
  */
-function endBy(signal: NodeJS.Signals): never {
+function exitWithSignal(signal: NodeJS.Signals): never {
   flushCompileCache()
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
@@ -59,7 +59,7 @@ function endBy(signal: NodeJS.Signals): never {
  * Enables Node's compile cache, to speed up later starts. The cache is stored next to the code, so that only those who
  * can change the code can change the cache. Nothing is cached if that directory is read-only.
  */
-function keepCompiledCode(): void {
+function setUpCompileCache(): void {
   // Do not cache when running from the TypeScript sources, which change all the time during development.
   if (import.meta.filename.endsWith('.ts')) return
   enableCompileCache(join(import.meta.dirname, 'cache'))
@@ -71,7 +71,7 @@ function keepCompiledCode(): void {
  * Returns an AbortSignal that fires on SIGTERM or SIGINT. Call this function first at start-up: in a container the
  * process may be PID 1, and the kernel drops signals to PID 1 until it has a handler.
  */
-function signalled(): AbortSignal {
+function createStopSignal(): AbortSignal {
   const stop = new AbortController()
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.on(signal, () => stop.abort(signal))
   return stop.signal

@@ -2,7 +2,7 @@
 
 import { cruise, type ICruiseResult, type IForbiddenRuleType } from 'dependency-cruiser'
 
-interface Rule {
+interface ImportRule {
   readonly from: string
   readonly to: readonly string[]
 }
@@ -24,7 +24,7 @@ const coreLayers = [
 ]
 
 /** The shared types and message codes, which every layer of the core may import. */
-const vocabulary =
+const sharedCoreFiles =
   '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
 
 /** The only imports that are allowed between features. */
@@ -53,15 +53,15 @@ const layers = [
 
 const featureList = '^src/features/features[.]ts$'
 /** The files that every feature may import: the `Feature` type and the interfaces that features offer each other. */
-const contracts = '^src/features/(feature|offers)[.]ts$'
+const featureInterfaceFiles = '^src/features/(feature|offers)[.]ts$'
 
 /** Files that match `from` may import only what matches `to`. This applies to packages as well as project files. */
-const closed: readonly Rule[] = [
+const strictImportRules: readonly ImportRule[] = [
   { from: '^src/core/(?!ip/)', to: ['^src/core/'] },
-  { from: '^src/core/ip/', to: ['^src/core/ip/', folderOf('ip-num')] },
-  ...coreLayers.map((floor, at) => ({
-    from: `^src/core/(?!ip/)(${floor})/`,
-    to: [`^src/core/(${coreLayers.slice(0, at).join('|')}|$1)/`, vocabulary],
+  { from: '^src/core/ip/', to: ['^src/core/ip/', packageFolder('ip-num')] },
+  ...coreLayers.map((layer, at) => ({
+    from: `^src/core/(?!ip/)(${layer})/`,
+    to: [`^src/core/(${coreLayers.slice(0, at).join('|')}|$1)/`, sharedCoreFiles],
   })),
   {
     from: '^src/features/(\\w+)/(core/|codes[.]ts)',
@@ -70,7 +70,7 @@ const closed: readonly Rule[] = [
   // Every process loads all feature.ts files, so they must import little.
   {
     from: '^src/features/(\\w+)/feature[.]ts$',
-    to: ['^src/(core/|config/(field|parsers)[.]ts$)', contracts, '^src/features/$1/'],
+    to: ['^src/(core/|config/(field|parsers)[.]ts$)', featureInterfaceFiles, '^src/features/$1/'],
   },
   { from: '^src/features/offers[.]ts$', to: ['^src/core/'] },
   { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/'] },
@@ -79,7 +79,7 @@ const closed: readonly Rule[] = [
     from: '^src/wire/',
     to: [
       '^src/(core|wire)/',
-      ...['msgpackr', 'multiformats', 'quick-lru'].map(folderOf),
+      ...['msgpackr', 'multiformats', 'quick-lru'].map(packageFolder),
       '^(crypto|net)$',
     ],
   },
@@ -96,24 +96,28 @@ const closed: readonly Rule[] = [
       '^src/(features/page/browser|messages/status|core/ip|core/text)/',
       // The browser code may import these files for their message types.
       '^src/(features/page/(messages|pool-map)|wire/proto/starling)[.]ts$',
-      ...['preact', '@preact'].map(folderOf),
+      ...['preact', '@preact'].map(packageFolder),
     ],
   },
 ]
 
 /** Files that match `from` may import any package, but only the project files that match `to`. */
-const bordered: readonly Rule[] = [
+const projectImportRules: readonly ImportRule[] = [
   ...layers.slice(0, -1).map((layer, at) => ({
     from: `^src/${layer}/`,
     to: [`^src/(${layers.slice(0, at + 1).join('|')})/`],
   })),
   {
     from: `^src/features/(?!(?:${Object.keys(allowedFeatureImports).join('|')})/)(\\w+)/`,
-    to: ['^src/(?!features/)\\w+/', contracts, '^src/features/$1/'],
+    to: ['^src/(?!features/)\\w+/', featureInterfaceFiles, '^src/features/$1/'],
   },
   ...Object.entries(allowedFeatureImports).map(([name, others]) => ({
     from: `^src/features/${name}/`,
-    to: ['^src/(?!features/)\\w+/', contracts, `^src/features/(${[name, ...others].join('|')})/`],
+    to: [
+      '^src/(?!features/)\\w+/',
+      featureInterfaceFiles,
+      `^src/features/(${[name, ...others].join('|')})/`,
+    ],
   })),
   {
     from: '^src/adapters/(?!doctor/)([^/]+)/',
@@ -164,20 +168,20 @@ const bordered: readonly Rule[] = [
  * Files that match `from` must not import files that match `to`, even indirectly. Imports through the module that
  * lists all features do not count, because it loads them lazily.
  */
-const outOfReach: readonly Rule[] = [
+const transitiveImportBans: readonly ImportRule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },
   {
     from: '^src/(features/\\w+/)?cli/',
     to: [
       '^src/adapters/(libp2p|netlink)/',
       '^src/runtime/',
-      ...['libp2p', '@libp2p', 'netlink'].map(folderOf),
+      ...['libp2p', '@libp2p', 'netlink'].map(packageFolder),
     ],
   },
 ]
 
 /** Only one folder may import each of these packages. */
-const owners: readonly Rule[] = [
+const packageOwners: readonly ImportRule[] = [
   { from: '^src/adapters/libp2p/', to: ['libp2p', '@libp2p', '@chainsafe', '@multiformats'] },
   { from: '^src/adapters/netlink/', to: ['netlink'] },
   { from: '^src/(api|features/stellar)/', to: ['@grpc'] },
@@ -189,7 +193,7 @@ const owners: readonly Rule[] = [
   { from: '^src/config', to: ['yaml', 'fastest-levenshtein'] },
 ]
 
-const ours = '^(src|simulations|bench|test)/'
+const projectFiles = '^(src|simulations|bench|test)/'
 
 const forbidden: IForbiddenRuleType[] = [
   // Cycles through feature.ts are allowed, because a feature's code imports the settings types that are declared there.
@@ -209,21 +213,25 @@ const forbidden: IForbiddenRuleType[] = [
     to: {},
   },
   { name: 'no unknown imports', from: {}, to: { couldNotResolve: true } },
-  { name: 'sources know no tests', from: { path: '^src/' }, to: { path: ours, pathNot: '^src/' } },
-  ...closed.map(({ from, to }) => ({
+  {
+    name: 'sources know no tests',
+    from: { path: '^src/' },
+    to: { path: projectFiles, pathNot: '^src/' },
+  },
+  ...strictImportRules.map(({ from, to }) => ({
     name: `${from} is closed`,
     from: { path: from },
     to: { pathNot: [...to] },
   })),
-  ...bordered.map(({ from, to }) => ({
+  ...projectImportRules.map(({ from, to }) => ({
     name: `${from} has a border`,
     from: { path: from },
-    to: { path: ours, pathNot: [...to] },
+    to: { path: projectFiles, pathNot: [...to] },
   })),
-  ...owners.map(({ from, to }) => ({
+  ...packageOwners.map(({ from, to }) => ({
     name: `known to ${from} alone`,
     from: { path: '^src/', pathNot: from },
-    to: { path: to.map(folderOf) },
+    to: { path: to.map(packageFolder) },
   })),
 ]
 
@@ -239,17 +247,20 @@ export async function checkImportRules(
   baseDir: string,
   folders: readonly string[],
 ): Promise<ImportCheckResult> {
-  const { modules, summary } = await cruiseResult(baseDir, folders)
+  const { modules, summary } = await runDependencyCruiser(baseDir, folders)
   return {
-    files: modules.map(({ source }) => source).filter((source) => source.match(ours)),
+    files: modules.map(({ source }) => source).filter((source) => source.match(projectFiles)),
     violations: [
       ...summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} -> ${to}`),
-      ...outOfReach.flatMap((rule) => reached(modules, rule)),
+      ...transitiveImportBans.flatMap((rule) => findTransitiveViolations(modules, rule)),
     ],
   }
 }
 
-function reached(modules: ICruiseResult['modules'], { from, to }: Rule): string[] {
+function findTransitiveViolations(
+  modules: ICruiseResult['modules'],
+  { from, to }: ImportRule,
+): string[] {
   const imports = new Map(modules.map(({ source, dependencies }) => [source, dependencies]))
   const starts = new Map(
     [...imports.keys()].flatMap((file) => (file.match(from) ? [[file, file]] : [])),
@@ -264,7 +275,10 @@ function reached(modules: ICruiseResult['modules'], { from, to }: Rule): string[
     .map(([file, start]) => `out of reach of ${from}: ${start} -> ${file}`)
 }
 
-async function cruiseResult(baseDir: string, folders: readonly string[]): Promise<ICruiseResult> {
+async function runDependencyCruiser(
+  baseDir: string,
+  folders: readonly string[],
+): Promise<ICruiseResult> {
   const { output } = await cruise(
     [...folders],
     {
@@ -284,6 +298,6 @@ async function cruiseResult(baseDir: string, folders: readonly string[]): Promis
   return output
 }
 
-function folderOf(packageName: string): string {
+function packageFolder(packageName: string): string {
   return `node_modules/${packageName}/`
 }

@@ -37,9 +37,9 @@ async function main(command: string): Promise<number> {
   await appendFile(join(root, 'etc/passwd'), `user:x:1000:1000::${home}:/bin/sh\n`)
   await appendFile(join(root, 'etc/group'), 'user:x:1000:\n')
   await copySources(join(root, sources))
-  await fillCache(root)
+  await fillNpmCache(root)
   await run(['chown', '-R', '1000:1000', join(root, home)])
-  return runInside(root, command)
+  return runInChroot(root, command)
 }
 
 async function copySources(destination: string): Promise<void> {
@@ -52,7 +52,7 @@ async function copySources(destination: string): Promise<void> {
 }
 
 /** Fills npm's cache from outside the chroot, where the registry's certificates and proxy are configured. */
-async function fillCache(root: string): Promise<void> {
+async function fillNpmCache(root: string): Promise<void> {
   const cwd = join(root, sources)
   const options = ['--ignore-scripts', '--no-audit', '--cache', join(root, home, '.npm')]
   await run(['npm', 'ci', '--prefix', cwd, ...options], { cwd, timeoutMs: 600_000 })
@@ -62,7 +62,7 @@ async function fillCache(root: string): Promise<void> {
   await writeFile(join(root, home, '.npmrc'), `${settings.join('\n')}\n`)
 }
 
-async function runInside(root: string, command: string): Promise<number> {
+async function runInChroot(root: string, command: string): Promise<number> {
   const script = `ip link set lo up
     mount -t proc proc "$1/proc"
     mount -t sysfs -o ro sysfs "$1/sys"
@@ -70,8 +70,8 @@ async function runInside(root: string, command: string): Promise<number> {
     mount -t tmpfs tmpfs "$1/dev/shm"
     chroot --userspec=1000:1000 "$1" env -i -C ${sources} HOME=${home} PATH=/usr/local/bin:/usr/bin sh -c "$2"`
   const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
-  const words = [...namespaces, 'sh', '-ec', script, 'sh', root, command]
-  const child = spawn('unshare', words, { stdio: 'inherit' })
+  const args = [...namespaces, 'sh', '-ec', script, 'sh', root, command]
+  const child = spawn('unshare', args, { stdio: 'inherit' })
   registerCleanup(() => stopProcess(child, 'SIGKILL'))
   await once(child, 'exit')
   return child.exitCode ?? 1

@@ -20,7 +20,7 @@ test('a kernel has its route after a second one has covered a change of it', asy
     return () => undefined
   }
   const complete = completion({ listen }, { places: 1, routes: 1, protocol: 83 })
-  const route = { place: 0, destination: '172.16.4.0/22', protocol: 83, isUnicast: true }
+  const route = { namespaceIndex: 0, destination: '172.16.4.0/22', protocol: 83, isUnicast: true }
   for (const [at, [type, metric]] of changes.entries())
     listeners[0]?.({ ...route, type, metric, at })
   t.mock.timers.runAll()

@@ -20,7 +20,8 @@ export interface TestFileResult {
 
 /** How long Node's test runner has after SIGTERM to report its finished tests, before it is killed. */
 const graceMs = 5_000
-const totals = /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
+const summaryLinePattern =
+  /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
 
 /**
  * Runs a test file, passing `flags` to Node, and kills it after `limitMs`.
@@ -41,7 +42,7 @@ export async function runTestFile(
     env: { ...process.env, NODE_TEST_CONTEXT: undefined },
   })
   const exited = once(runner, 'exit')
-  const end = registerCleanup(async () => {
+  const stopRunner = registerCleanup(async () => {
     if (runner.pid === undefined) return
     kill(-runner.pid, 'SIGTERM')
     await Promise.race([exited, once(AbortSignal.timeout(graceMs), 'abort')])
@@ -50,17 +51,17 @@ export async function runTestFile(
   let failure: string | undefined
   const limit = setTimeout(() => {
     failure = `did not end within ${limitMs / 1_000} s`
-    void end()
+    void stopRunner()
   }, limitMs)
   const [output] = await Promise.all([text(runner.stdout), exited])
   clearTimeout(limit)
-  await end()
+  await stopRunner()
   if (runner.exitCode !== 0) failure ??= 'failed'
   const report = stripVTControlCharacters(output)
   return {
     file,
     failure,
-    report: report.replace(totals, '').trimEnd(),
+    report: report.replace(summaryLinePattern, '').trimEnd(),
     passed: Number(/^ℹ pass (\d+)$/m.exec(report)?.[1] ?? 0),
     skipped: report.match(/(?<=^ *﹣ ).*/gm) ?? [],
   }

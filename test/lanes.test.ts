@@ -10,7 +10,7 @@ async function play(idleCores: number, demanding?: number): Promise<number[][]> 
   const running = new Set<number>()
   const seen: number[][] = []
   const jobs = Array.from({ length: 9 }, (_, index) => ({
-    needsCore: index === demanding,
+    isCpuIntensive: index === demanding,
     run: async (): Promise<void> => {
       seen.push([...running.add(index)])
       for (let turn = 0; turn < 10 + 3 * index; turn += 1) await nextTurn()
@@ -42,6 +42,6 @@ describe('lanes', () => {
 
   it('fail if a job does', () => {
     const run = (): Promise<void> => Promise.reject(new Error('broken'))
-    return assert.rejects(runJobsInParallel([{ run, needsCore: false }]), /broken/)
+    return assert.rejects(runJobsInParallel([{ run, isCpuIntensive: false }]), /broken/)
   })
 })

@@ -25,7 +25,7 @@ import {
 import { untriggeredProblemCodes } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
-const limitsMs: Readonly<Record<TestTier, number>> = {
+const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {
   quick: 5 * 60_000,
   long: 5 * 60_000,
   system: 15 * 60_000,
@@ -47,15 +47,17 @@ async function main(args: readonly string[]): Promise<number> {
   const paths = named.length > 0 ? named : ['test']
   const files = new Set(paths.flatMap((path) => selectTests(path, tier)))
   const tiers = new Set(files.values().map(tierOf))
-  const hindrances = [
+  const blockers = [
     ...paths
       .filter((path) => listTestFiles(path).length === 0)
       .map((path) => `no tests in ${path}`),
-    ...([...tiers].some((each) => each !== 'quick' && each !== 'long') ? unmetNeeds() : []),
+    ...([...tiers].some((each) => each !== 'quick' && each !== 'long')
+      ? missingRequirements()
+      : []),
     ...(tiers.has('runtimes') ? [installRuntimes() ?? []].flat() : []),
   ]
-  for (const line of hindrances) console.error(`cannot test: ${line}`)
-  if (hindrances.length > 0) return 1
+  for (const line of blockers) console.error(`cannot test: ${line}`)
+  if (blockers.length > 0) return 1
 
   keepTemporaryFilesInMemory()
   // Cache compiled code, because hundreds of processes load the same sources.
@@ -64,15 +66,15 @@ async function main(args: readonly string[]): Promise<number> {
   const seen = startCollectingLogCodes()
   const results = await runAll(files, flags)
   printSummary(results)
-  const isWhole = tier === 'system' && named.length + flags.length === 0
-  const uncaused = isWhole ? untriggeredProblemCodes(seen()) : []
-  for (const code of uncaused)
+  const isFullSystemRun = tier === 'system' && named.length + flags.length === 0
+  const untriggeredCodes = isFullSystemRun ? untriggeredProblemCodes(seen()) : []
+  for (const code of untriggeredCodes)
     console.log(`✖ no test has caused the problem ${code} on a real agent`)
-  printLeft(new Set(paths.flatMap(listTestFiles).filter((file) => !files.has(file))))
-  return uncaused.length > 0 || results.some(({ failure }) => failure) ? 1 : 0
+  printFilesNotRun(new Set(paths.flatMap(listTestFiles).filter((file) => !files.has(file))))
+  return untriggeredCodes.length > 0 || results.some(({ failure }) => failure) ? 1 : 0
 }
 
-function unmetNeeds(): string[] {
+function missingRequirements(): string[] {
   return [
     ...(isRoot
       ? []
@@ -95,7 +97,7 @@ async function runAll(
   const results: TestFileResult[] = []
   const runOne = async (file: string): Promise<void> => {
     const fromMs = performance.now()
-    const result = await runTestFile(file, limitsMs[tierOf(file)], flags)
+    const result = await runTestFile(file, fileTimeoutsMs[tierOf(file)], flags)
     interruptSignal.throwIfAborted()
     results.push(result)
     const progress = `[${results.length}/${files.size}]`
@@ -105,7 +107,7 @@ async function runAll(
   await runJobsInParallel(
     sortSlowestTestsFirst(files).map((file) => ({
       run: () => runOne(file),
-      needsCore: isCpuIntensiveTest(file),
+      isCpuIntensive: isCpuIntensiveTest(file),
     })),
   )
   return results
@@ -124,7 +126,7 @@ function printSummary(results: readonly TestFileResult[]): void {
   }
 }
 
-function printLeft(files: ReadonlySet<string>): void {
+function printFilesNotRun(files: ReadonlySet<string>): void {
   for (const [tier, left] of Map.groupBy(files, tierOf)) {
     const command = tier === 'quick' ? 'npm test' : `npm run test:${tier}`
     for (const [need, { length }] of Map.groupBy(left, systemTestGroupOf)) {

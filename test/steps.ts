@@ -8,16 +8,16 @@ session.post('Profiler.enable')
 session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
 
 export function countExecutedBasicBlocks(work: () => void): number {
-  takeSteps()
+  readAndResetCounts()
   work()
-  return takeSteps()
+  return readAndResetCounts()
 }
 
 /**
  * Reads and resets the execution counts. The callback runs synchronously, because the inspector session is on the same
  * thread.
  */
-function takeSteps(): number {
+function readAndResetCounts(): number {
   let steps = 0
   session.post('Profiler.takePreciseCoverage', (_, { result }) => {
     const ranges = result

@@ -134,6 +134,6 @@ export function listTestFiles(path: string): string[] {
  */
 export function selectTests(path: string, tier: TestTier): string[] {
   const all = listTestFiles(path)
-  const own = all.filter((file) => tierOf(file) === tier)
-  return own.length > 0 ? own : all
+  const inTier = all.filter((file) => tierOf(file) === tier)
+  return inTier.length > 0 ? inTier : all
 }

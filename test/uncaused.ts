@@ -9,7 +9,7 @@ import { messages } from './product.ts'
  * These codes must be listed by hand, because their tests either start no real agent in a lab, or run after the system
  * tests.
  */
-const causedElsewhere: ReadonlyMap<string, string> = new Map([
+const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],
   ['kubernetes-failed', 'Kubernetes'],
   ['docker-containers-down', 'bystanders'],
@@ -27,6 +27,6 @@ const causedElsewhere: ReadonlyMap<string, string> = new Map([
 ])
 
 export const untriggeredProblemCodes = (seen: ReadonlySet<string>): string[] =>
-  [...messages].flatMap(([code, message]) =>
-    isProblem(message) && !seen.has(code) && !causedElsewhere.has(code) ? code : [],
+  [...messages].flatMap(([code, definition]) =>
+    isProblem(definition) && !seen.has(code) && !codesTestedElsewhere.has(code) ? code : [],
   )

@@ -16,9 +16,9 @@ import { ChaosContainer } from './container.ts'
 import { chaosAddressPool } from './pool.ts'
 
 /** How long an agent may take to start. */
-const answersWithinMs = 60_000
+const startTimeoutMs = 60_000
 /** How long an agent may take to converge. */
-const waitMs = 20_000
+const convergeTimeoutMs = 20_000
 
 export interface ChaosHostOptions {
   readonly number: number
@@ -28,41 +28,41 @@ export interface ChaosHostOptions {
   /** The directory on this machine that the agent's container mounts as /run/starling. */
   readonly directory: string
   /** The directory on this machine that the agent's container mounts as /var/lib/starling. */
-  readonly state: string
+  readonly stateDirectory: string
 }
 
 export class ChaosHost extends AgentHost {
   readonly number: number
-  readonly state: string
+  readonly stateDirectory: string
   /** The test container that exchanges echo requests and replies with the containers of all other hosts. */
-  readonly guest: ChaosContainer
+  readonly echoContainer: ChaosContainer
   /** The container that probes unreachable addresses, to check that they produce an ICMP error. */
-  readonly prober: ChaosContainer
+  readonly probeContainer: ChaosContainer
   /** The MAC address of the host's interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
-  protected override readonly callMs = 5_000
+  protected override readonly callTimeoutMs = 5_000
   readonly #docker: DockerCli
   readonly #project: string
   readonly #runtime: CniRuntime<ChaosHost>
 
-  constructor({ number, docker, project, directory, state }: ChaosHostOptions) {
+  constructor({ number, docker, project, directory, stateDirectory }: ChaosHostOptions) {
     const namespace = `${project}-h${number}`
     super({ name: `host${number}`, namespace, address: hostLanAddress(number), directory })
     this.number = number
-    this.state = state
+    this.stateDirectory = stateDirectory
     this.#docker = docker
     this.#project = project
     this.#runtime = new CniRuntime(this)
-    this.guest = new ChaosContainer(`${project}-w${number}`, this.#runtime)
-    this.prober = new ChaosContainer(`${project}-wp${number}`, this.#runtime)
+    this.echoContainer = new ChaosContainer(`${project}-w${number}`, this.#runtime)
+    this.probeContainer = new ChaosContainer(`${project}-wp${number}`, this.#runtime)
   }
 
   /** The name of the Docker container that runs the agent. */
-  get agent(): string {
+  get agentContainerName(): string {
     return `${this.#project}_${composeServiceOfAgent(this.number)}_1`
   }
 
-  get holder(): string {
+  get pauseContainerName(): string {
     return `${this.#project}_${composeServiceOfPauseContainer(this.number)}_1`
   }
 
@@ -70,11 +70,11 @@ export class ChaosHost extends AgentHost {
 
   /** Returns the agent's pid as seen from outside its container, or 0 if it is not running. */
   async agentPid(): Promise<number> {
-    return Number(await this.#docker.inspect(this.agent, '{{.State.Pid}}'))
+    return Number(await this.#docker.inspect(this.agentContainerName, '{{.State.Pid}}'))
   }
 
-  async agentId(): Promise<string> {
-    return this.#docker.inspect(this.agent, '{{.Id}}')
+  async agentContainerId(): Promise<string> {
+    return this.#docker.inspect(this.agentContainerName, '{{.Id}}')
   }
 
   /** Returns the pid of the agent's netlink monitor (a child process), or 0 if the monitor is not running. */
@@ -88,11 +88,12 @@ export class ChaosHost extends AgentHost {
     return owned.filter(({ dst }) => dst !== chaosAddressPool)
   }
 
-  /** Resolves with the agent's status once it has converged, or after `waitMs`. Rejects if the agent never responds. */
-  converged(): Promise<StatusResponse> {
-    const request = { wait: true, timeoutMs: waitMs }
-    const ask = () => this.ask('Status', request, waitMs + this.callMs).catch(() => undefined)
-    return until(`the agent of ${this.name} answers`, ask, answersWithinMs)
+  /** Resolves with the agent's status once it has converged, or after `convergeTimeoutMs`. Rejects if the agent never responds. */
+  waitForConvergence(): Promise<StatusResponse> {
+    const request = { wait: true, timeoutMs: convergeTimeoutMs }
+    const ask = () =>
+      this.callApi('Status', request, convergeTimeoutMs + this.callTimeoutMs).catch(() => undefined)
+    return until(`the agent of ${this.name} answers`, ask, startTimeoutMs)
   }
 
   // Actions
@@ -101,27 +102,27 @@ export class ChaosHost extends AgentHost {
    * Registers the host's network namespace with `ip netns`. Call it after each start of the container that holds the
    * namespace.
    */
-  async attach(): Promise<void> {
+  async registerNamespace(): Promise<void> {
     await ip(
-      `netns attach ${this.namespace} ${await this.#docker.inspect(this.holder, '{{.State.Pid}}')}`,
+      `netns attach ${this.namespace} ${await this.#docker.inspect(this.pauseContainerName, '{{.State.Pid}}')}`,
     )
     const [link] = JSON.parse(await this.ip('-j link show dev eth0')) as { address: string }[]
     this.mac = link?.address ?? ''
   }
 
-  async detach(): Promise<void> {
+  async unregisterNamespace(): Promise<void> {
     await ip(`netns del ${this.namespace}`)
   }
 
-  /** Attaches the host's two test containers, `guest` and `prober`, to its subnet through CNI. */
+  /** Attaches the host's two test containers, `echoContainer` and `probeContainer`, to its subnet through CNI. */
   async attachContainers(): Promise<void> {
     if (this.#runtime.conflist.plugins.length === 0) await this.#runtime.install()
-    await this.guest.attach()
-    await this.prober.attach()
+    await this.echoContainer.attach()
+    await this.probeContainer.attach()
   }
 
   async detachContainers(): Promise<void> {
-    await this.guest.detach()
-    await this.prober.detach()
+    await this.echoContainer.detach()
+    await this.probeContainer.detach()
   }
 }

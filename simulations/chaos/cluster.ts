@@ -34,7 +34,7 @@ export class ComposeCluster {
   }
 
   /** Removes stopped hosts and their state. */
-  async removeEnded(): Promise<void> {
+  async removeStopped(): Promise<void> {
     await this.compose('rm', '--force', '-v')
   }
 
@@ -42,17 +42,21 @@ export class ComposeCluster {
     await this.compose('down', '-v', '--remove-orphans', '--timeout', '5')
   }
 
-  compose(...words: readonly string[]): Promise<string> {
+  compose(...args: readonly string[]): Promise<string> {
     const project = { file: this.#file, project: this.project }
-    return this.#docker.compose(project, words, { STARLING_IMAGE: this.#image })
+    return this.#docker.compose(project, args, { STARLING_IMAGE: this.#image })
   }
 
   /** Returns a service's containers in numerical order, including stopped ones. */
   async hosts(service = 'host'): Promise<ComposeHost[]> {
-    const filters = [...this.#own(), '--filter', `label=com.docker.compose.service=${service}`]
+    const filters = [
+      ...this.#projectFilter(),
+      '--filter',
+      `label=com.docker.compose.service=${service}`,
+    ]
     const format = '{{.ID}} {{.Label "com.docker.compose.container-number"}}'
     const shown = await this.#docker.run('ps', '--all', ...filters, '--format', format)
-    return lines(shown)
+    return nonEmptyLines(shown)
       .map((line) => line.split(' ') as [string, string])
       .sort(([, a], [, b]) => Number(a) - Number(b))
       .map(([id, number]) => new ComposeHost(this.#docker, id, `${service} ${number}`))
@@ -72,16 +76,20 @@ export class ComposeCluster {
   }
 
   /** Lists the containers, networks and volumes that remain of this cluster's Docker Compose project. */
-  async remains(): Promise<string[]> {
-    const containers = await this.#docker.run('ps', '--all', '--quiet', ...this.#own())
-    return [...lines(containers), ...(await this.#list('network')), ...(await this.#list('volume'))]
+  async listLeftovers(): Promise<string[]> {
+    const containers = await this.#docker.run('ps', '--all', '--quiet', ...this.#projectFilter())
+    return [
+      ...nonEmptyLines(containers),
+      ...(await this.#list('network')),
+      ...(await this.#list('volume')),
+    ]
   }
 
   async #list(kind: 'network' | 'volume'): Promise<string[]> {
-    return lines(await this.#docker.run(kind, 'ls', '--quiet', ...this.#own()))
+    return nonEmptyLines(await this.#docker.run(kind, 'ls', '--quiet', ...this.#projectFilter()))
   }
 
-  #own(): string[] {
+  #projectFilter(): string[] {
     return ['--filter', `label=com.docker.compose.project=${this.project}`]
   }
 }
@@ -98,7 +106,7 @@ export async function hostByIndex(cluster: ComposeCluster, index: number): Promi
  * volumes.
  */
 export async function listDockerVolumes(docker: DockerCli): Promise<string[]> {
-  return lines(await docker.run('volume', 'ls', '--quiet'))
+  return nonEmptyLines(await docker.run('volume', 'ls', '--quiet'))
 }
 
-const lines = (text: string): string[] => text.split('\n').filter(Boolean)
+const nonEmptyLines = (text: string): string[] => text.split('\n').filter(Boolean)

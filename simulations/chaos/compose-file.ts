@@ -11,13 +11,13 @@ export interface ChaosComposeProject {
   /** The Docker image that the agents run. */
   readonly image: string
   /** Overrides for individual hosts, by host number. */
-  readonly changes: ReadonlyMap<number, AgentContainerOverrides>
+  readonly overrides: ReadonlyMap<number, AgentContainerOverrides>
   /** The image for the containers that hold the namespaces. It must contain `sleep`. */
-  readonly holderImage: string
+  readonly pauseImage: string
   /** The directory that holds each host's /run/starling and /var/lib/starling. */
   readonly directory: string
   /** Path of libfaketime. Undefined if clocks are not changed. */
-  readonly clockLibrary: string | undefined
+  readonly libfaketimePath: string | undefined
   readonly isEncrypted: boolean
 }
 
@@ -43,8 +43,8 @@ export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}
 export function buildComposeFile(project: ChaosComposeProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [composeServiceOfPauseContainer(host), holder(project, host)],
-    [composeServiceOfAgent(host), agent(project, host)],
+    [composeServiceOfPauseContainer(host), pauseService(project, host)],
+    [composeServiceOfAgent(host), agentService(project, host)],
   ])
   return JSON.stringify({
     version: '2.4',
@@ -53,8 +53,8 @@ export function buildComposeFile(project: ChaosComposeProject): string {
   })
 }
 
-const holder = ({ holderImage }: ChaosComposeProject, host: number) => ({
-  image: holderImage,
+const pauseService = ({ pauseImage }: ChaosComposeProject, host: number) => ({
+  image: pauseImage,
   command: ['sleep', 'infinity'],
   // Stop with SIGKILL, because `sleep` runs as PID 1 in the container and would ignore SIGTERM.
   stop_signal: 'SIGKILL',
@@ -62,21 +62,21 @@ const holder = ({ holderImage }: ChaosComposeProject, host: number) => ({
   sysctls: { 'net.ipv4.ip_forward': 1 },
 })
 
-const preloaded = '/usr/local/lib/libfaketime.so.1'
+const libfaketimeMountPath = '/usr/local/lib/libfaketime.so.1'
 
 /** The libfaketime settings. Only the wall clock is shifted, as when someone sets the system time. */
 const clockEnvironment = {
-  LD_PRELOAD: preloaded,
+  LD_PRELOAD: libfaketimeMountPath,
   FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockOffsetFile}`,
   FAKETIME_DONT_FAKE_MONOTONIC: '1',
   FAKETIME_CACHE_DURATION: '1',
 }
 
-const agent = (
-  { image, changes, directory, clockLibrary, isEncrypted }: ChaosComposeProject,
+const agentService = (
+  { image, overrides, directory, libfaketimePath, isEncrypted }: ChaosComposeProject,
   host: number,
 ) => ({
-  image: changes.get(host)?.image ?? image,
+  image: overrides.get(host)?.image ?? image,
   network_mode: `service:${composeServiceOfPauseContainer(host)}`,
   environment: {
     STARLING_SEED: 'host',
@@ -85,8 +85,8 @@ const agent = (
     STARLING_TENURE_MS: '3s',
     STARLING_REFUSE_UNCLAIMED: 'true',
     ...(isEncrypted && { STARLING_ENCRYPT: 'required' }),
-    ...(clockLibrary === undefined ? {} : clockEnvironment),
-    ...changes.get(host)?.environment,
+    ...(libfaketimePath === undefined ? {} : clockEnvironment),
+    ...overrides.get(host)?.environment,
   },
   cap_drop: ['ALL'],
   cap_add: ['NET_ADMIN'],
@@ -97,7 +97,7 @@ const agent = (
     `${runDirectoryOf(directory, host)}:/run/starling`,
     `${stateDirectoryOf(directory, host)}:/var/lib/starling`,
     ...(isEncrypted ? [`${runDirectoryOf(directory, host)}:/var/run/wireguard`] : []),
-    ...(clockLibrary === undefined ? [] : [`${clockLibrary}:${preloaded}:ro`]),
+    ...(libfaketimePath === undefined ? [] : [`${libfaketimePath}:${libfaketimeMountPath}:ro`]),
   ],
   restart: 'on-failure',
 })

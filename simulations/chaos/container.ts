@@ -28,7 +28,7 @@ export class ChaosContainer {
     await this.detach()
     this.#attachCount += 1
     const id = `${this.namespace}-${this.#attachCount}`
-    const result = await this.#runtime.add({ id, ifname, netns: this.#path })
+    const result = await this.#runtime.add({ id, ifname, netns: this.#namespacePath })
     this.#attachment = { id, result }
     this.address = result.ips[0]?.address.split('/')[0]
   }
@@ -38,10 +38,10 @@ export class ChaosContainer {
     const { id, result } = this.#attachment
     this.#attachment = undefined
     this.address = undefined
-    await this.#runtime.del({ id, ifname, netns: this.#path }, result)
+    await this.#runtime.del({ id, ifname, netns: this.#namespacePath }, result)
   }
 
-  get #path(): string {
+  get #namespacePath(): string {
     return `/run/netns/${this.namespace}`
   }
 }

@@ -35,18 +35,18 @@ export const releasedCommits = [
 ] as const
 export const [latestReleaseCommit] = releasedCommits
 
-/** Extracts a commit's sources into `place`. Returns false if this clone lacks the commit. */
-export async function extractEarlierVersion(place: string, commit: string): Promise<boolean> {
-  await mkdir(place, { recursive: true })
-  const archive = `${place}.tar`
+/** Extracts a commit's sources into `directory`. Returns false if this clone lacks the commit. */
+export async function extractEarlierVersion(directory: string, commit: string): Promise<boolean> {
+  await mkdir(directory, { recursive: true })
+  const archive = `${directory}.tar`
   try {
     // Set `safe.directory`, because git otherwise refuses to read a clone that belongs to another user.
     const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, commit]
-    await run(['git', ...git], { cwd: repository, variables: { LC_ALL: 'C' } })
-    await run(['tar', '--extract', '--file', archive, '--directory', place])
+    await run(['git', ...git], { cwd: repository, env: { LC_ALL: 'C' } })
+    await run(['tar', '--extract', '--file', archive, '--directory', directory])
     return true
   } catch (error) {
-    if (isUnknown(error)) return false
+    if (isMissingCommitError(error)) return false
     throw error
   } finally {
     await rm(archive, { force: true })
@@ -58,15 +58,15 @@ export async function extractEarlierVersion(place: string, commit: string): Prom
  * this clone lacks the commit.
  */
 export async function buildEarlierVersion(
-  place: string,
+  directory: string,
   commit: string,
 ): Promise<string | undefined> {
-  if (!(await extractEarlierVersion(place, commit))) return undefined
+  if (!(await extractEarlierVersion(directory, commit))) return undefined
   // Reuse this checkout's node_modules. Earlier releases import zod, so our package.json keeps zod as a development
   // dependency.
-  await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
-  await run([process.execPath, 'build.ts'], { cwd: place })
-  return join(place, 'dist/starling.js')
+  await symlink(join(repository, 'node_modules'), join(directory, 'node_modules'))
+  await run([process.execPath, 'build.ts'], { cwd: directory })
+  return join(directory, 'dist/starling.js')
 }
 
 /** Builds a Docker image of starling's latest release. Returns false if this Git clone lacks the release's commit. */
@@ -82,6 +82,6 @@ export async function buildLatestReleaseImage(docker: DockerCli, tag: string): P
   }
 }
 
-const isUnknown = (error: unknown): boolean =>
+const isMissingCommitError = (error: unknown): boolean =>
   error instanceof Error &&
   /not a valid object name|not a tree object|not a git repository/.test(error.message)

@@ -6,7 +6,7 @@ import { repeatInBackground } from '../lab/poll.ts'
 import type { ChaosCluster } from './site.ts'
 
 /** The delay between attempts to subscribe to an agent's events. */
-const againMs = 200
+const resubscribeDelayMs = 200
 
 /** Subscribes to the events of every agent. Returns a function that unsubscribes. */
 export function startCollectingAgentEvents({ hosts, report }: ChaosCluster): () => Promise<void> {
@@ -21,7 +21,7 @@ export function startCollectingAgentEvents({ hosts, report }: ChaosCluster): () 
         },
       )
     // Resubscribe repeatedly, because the stream ends whenever the agent exits.
-    return repeatInBackground(() => host.withApi(watch).catch(() => undefined), againMs)
+    return repeatInBackground(() => host.withApi(watch).catch(() => undefined), resubscribeDelayMs)
   })
   return async () => {
     ending.abort()

@@ -23,13 +23,13 @@ export interface MachineSnapshot {
  */
 export async function snapshotMachine(prefix: string): Promise<MachineSnapshot> {
   const lines = [
-    ...(await shown('link', ['ip', '-o', 'link', 'show'])),
-    ...(await shown('address', ['ip', '-o', 'address', 'show'])),
-    ...(await shown('route', ['ip', '-o', 'route', 'show', 'table', 'all'])),
-    ...(await shown('iptables', ['iptables-save'])),
-    ...(await shown('ip6tables', ['ip6tables-save'])),
-    ...(await shown('nft', ['nft', 'list', 'ruleset'])),
-    ...(await Promise.all(sysctlFolders.map(sysctls))).flat(),
+    ...(await snapshotCommandOutput('link', ['ip', '-o', 'link', 'show'])),
+    ...(await snapshotCommandOutput('address', ['ip', '-o', 'address', 'show'])),
+    ...(await snapshotCommandOutput('route', ['ip', '-o', 'route', 'show', 'table', 'all'])),
+    ...(await snapshotCommandOutput('iptables', ['iptables-save'])),
+    ...(await snapshotCommandOutput('ip6tables', ['ip6tables-save'])),
+    ...(await snapshotCommandOutput('nft', ['nft', 'list', 'ruleset'])),
+    ...(await Promise.all(sysctlFolders.map(snapshotSysctls))).flat(),
     ...(await namespacesWithPrefix(prefix)).map((name) => `namespace ${name}`),
   ]
   return { lines: new Set(lines) }
@@ -43,7 +43,10 @@ export function diffSnapshots(before: MachineSnapshot, after: MachineSnapshot): 
   ]
 }
 
-async function shown(kind: string, command: readonly [string, ...string[]]): Promise<string[]> {
+async function snapshotCommandOutput(
+  kind: string,
+  command: readonly [string, ...string[]],
+): Promise<string[]> {
   // Skip a command that is not installed.
   if (!isThere(command[0])) return []
   // Ignore failures, because iptables prints an error if there are no tables.
@@ -51,28 +54,28 @@ async function shown(kind: string, command: readonly [string, ...string[]]): Pro
   return stdout
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
-    .map((line) => `${kind} ${steady(line)}`)
+    .map((line) => `${kind} ${stripVolatileFields(line)}`)
 }
 
 /** Removes packet counters and lifetimes from a line, because they would differ between any two snapshots. */
-const steady = (line: string): string =>
+const stripVolatileFields = (line: string): string =>
   line
     .replace(/\[\d+:\d+\]/g, '')
     .replace(/(valid_lft|preferred_lft|expires) \S+/g, '')
     .replace(/counter packets \d+ bytes \d+/g, '')
     .trim()
 
-async function sysctls(folder: string): Promise<string[]> {
+async function snapshotSysctls(folder: string): Promise<string[]> {
   const found: string[] = []
   for (const entry of await readdir(folder, { withFileTypes: true }).catch(fallbackIfMissing([]))) {
     const file = join(folder, entry.name)
-    if (entry.isDirectory()) found.push(...(await sysctls(file)))
-    else found.push(`sysctl ${file.slice('/proc/sys/'.length)} ${await value(file)}`)
+    if (entry.isDirectory()) found.push(...(await snapshotSysctls(file)))
+    else found.push(`sysctl ${file.slice('/proc/sys/'.length)} ${await readSysctl(file)}`)
   }
   return found
 }
 
-async function value(file: string): Promise<string> {
+async function readSysctl(file: string): Promise<string> {
   // Use '-' for a sysctl that cannot be read. Some are write-only, such as route/flush, and others vanish with their
   // interface.
   const unreadable = fallbackIfMissing('-', ['EACCES', 'EPERM', 'EIO', 'EINVAL'])

@@ -25,15 +25,15 @@ export class ComposeHost {
     return {
       name: this.name,
       address: await this.address(),
-      status: await this.#json<ObservedAgentStatus>('status'),
+      status: await this.#runJsonCommand<ObservedAgentStatus>('status'),
       kernel: await this.routes(),
-      reported: (await this.#json<{ routes: RouteReportedByAgent[] }>('routes')).routes,
+      reported: (await this.#runJsonCommand<{ routes: RouteReportedByAgent[] }>('routes')).routes,
     }
   }
 
   /** Runs `starling WORDS` in the container. */
-  cli(...words: readonly string[]): Promise<LabProgramResult> {
-    return this.#docker.attempt(['exec', this.id, 'starling', ...words])
+  cli(...args: readonly string[]): Promise<LabProgramResult> {
+    return this.#docker.runAllowingFailure(['exec', this.id, 'starling', ...args])
   }
 
   async routes(): Promise<IpRouteEntry[]> {
@@ -61,7 +61,7 @@ export class ComposeHost {
   }
 
   async log(): Promise<LogLine[]> {
-    const { stdout, stderr } = await this.#docker.attempt(['logs', this.id])
+    const { stdout, stderr } = await this.#docker.runAllowingFailure(['logs', this.id])
     return `${stdout}${stderr}`.split('\n').filter(Boolean).map(parseLogLine)
   }
 
@@ -69,7 +69,7 @@ export class ComposeHost {
    * Runs a command with --json and parses its output. Exit code 1 is accepted, because it only means that the output
    * reports a problem.
    */
-  async #json<T>(command: string): Promise<T> {
+  async #runJsonCommand<T>(command: string): Promise<T> {
     const { exitCode, stdout, stderr } = await this.cli(command, '--json')
     if (exitCode === 0 || exitCode === 1) return JSON.parse(stdout) as T
     throw new Error(`starling ${command}: exit code ${exitCode}: ${stderr}`)

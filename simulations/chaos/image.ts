@@ -12,7 +12,7 @@ import { run, runAllowingFailure } from '../lab/programs.ts'
 const repository = new URL('../..', import.meta.url).pathname
 
 /** Programs that the Dockerfile uses in its build stage. */
-const programs = [
+const buildStagePrograms = [
   ...['sh', 'bash', 'env', 'chroot', 'find', 'rm', 'mkdir', 'cp', 'ln', 'sort', 'grep', 'ldd'],
   ...['cat', 'chmod'],
   'nft',
@@ -56,14 +56,14 @@ export async function buildImage(
   const context = join(directory, 'context')
   const base = `${tag}-base`
   try {
-    await importBase(docker, base, join(directory, 'root'))
+    await createBaseImage(docker, base, join(directory, 'root'))
     await prepareBuildContext(context, sources)
     const settings = ['--build-arg', `BASE=${base}`, '--build-arg', 'PREPARED=1']
     const command = ['docker', 'build', '--tag', tag, '--network', 'none', ...settings, context]
     const variables = builder === 'buildkit' ? { DOCKER_BUILDKIT: '1' } : {}
-    await run(command, { variables: { ...docker.variables, ...variables } })
+    await run(command, { env: { ...docker.env, ...variables } })
   } finally {
-    await docker.attempt(['image', 'rm', base])
+    await docker.runAllowingFailure(['image', 'rm', base])
     await rm(directory, { recursive: true, force: true })
   }
 }
@@ -85,8 +85,8 @@ export async function createImageFromPrograms(
  * Creates a local substitute for the Dockerfile's base image (Debian with Node). The files that the build needs are at
  * the same paths as in the real image.
  */
-async function importBase(docker: DockerCli, tag: string, root: string): Promise<void> {
-  await copyPrograms(root, [...programs, process.execPath])
+async function createBaseImage(docker: DockerCli, tag: string, root: string): Promise<void> {
+  await copyPrograms(root, [...buildStagePrograms, process.execPath])
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
   for await (const extension of glob('/usr/lib/*/xtables/*.so'))
     await copy(extension, join(root, extension))
@@ -102,7 +102,7 @@ async function importBase(docker: DockerCli, tag: string, root: string): Promise
 
 /** Copies programs into `root`, with the shared libraries that they load. */
 export async function copyPrograms(root: string, names: readonly string[]): Promise<void> {
-  await mergeUsr(root)
+  await createUsrSymlinks(root)
   const files = new Set<string>()
   for (const name of names) files.add((await run(['sh', '-c', `command -v ${name}`])).trim())
   // Ignore ldd's exit code. It fails if any file is a script, but still lists the libraries of the others.
@@ -135,7 +135,7 @@ export async function prepareBuildContext(context: string, checkout: string): Pr
 }
 
 /** Creates /bin, /sbin, /lib and /lib64 under `root` as symlinks into /usr, as Debian does. */
-async function mergeUsr(root: string): Promise<void> {
+async function createUsrSymlinks(root: string): Promise<void> {
   for (const name of ['bin', 'sbin', 'lib', 'lib64']) {
     await mkdir(join(root, 'usr', name), { recursive: true })
     await symlink(`usr/${name}`, join(root, name))

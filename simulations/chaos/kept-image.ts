@@ -19,9 +19,9 @@ import type { DockerCli } from '../lab/docker.ts'
 import { buildImage, imageSourcePaths } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
-const directory = join(repository, 'node_modules/.cache/starling-images')
+const cacheDirectory = join(repository, 'node_modules/.cache/starling-images')
 /** How many images to cache, for the current version and earlier releases. */
-const keptMax = 3
+const cachedImagesMax = 3
 
 /** Like `buildImage`, but uses a cached image of the same sources if there is one. */
 export async function buildOrReuseImage(
@@ -30,22 +30,22 @@ export async function buildOrReuseImage(
   sources = repository,
 ): Promise<void> {
   const digest = imageCacheKey(sources)
-  const kept = `starling-kept:${digest}`
-  const archive = join(directory, `${digest}.tar`)
+  const cacheTag = `starling-kept:${digest}`
+  const archive = join(cacheDirectory, `${digest}.tar`)
   if (existsSync(archive)) {
     utimesSync(archive, new Date(), new Date())
     await docker.run('load', '--input', archive)
   } else {
-    await buildImage(docker, kept, { sources })
-    mkdirSync(directory, { recursive: true })
+    await buildImage(docker, cacheTag, { sources })
+    mkdirSync(cacheDirectory, { recursive: true })
     // Write to a temporary file, so that a concurrent process never loads a partial archive.
     const partial = `${archive}.${process.pid}`
-    await docker.run('save', '--output', partial, kept)
+    await docker.run('save', '--output', partial, cacheTag)
     renameSync(partial, archive)
     prune()
   }
-  await docker.run('tag', kept, tag)
-  await docker.run('image', 'rm', kept)
+  await docker.run('tag', cacheTag, tag)
+  await docker.run('image', 'rm', cacheTag)
 }
 
 /**
@@ -66,6 +66,6 @@ export function imageCacheKey(sources: string): string {
 
 function prune(): void {
   const usedAt = (path: string) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
-  const archives = globSync(join(directory, '*.tar')).sort((a, b) => usedAt(b) - usedAt(a))
-  for (const old of archives.slice(keptMax)) rmSync(old, { force: true })
+  const archives = globSync(join(cacheDirectory, '*.tar')).sort((a, b) => usedAt(b) - usedAt(a))
+  for (const old of archives.slice(cachedImagesMax)) rmSync(old, { force: true })
 }

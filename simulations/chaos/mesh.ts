@@ -15,25 +15,25 @@ import { LeaseChecker } from './lease-book.ts'
  */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 
-interface Ends {
+interface HostTrafficClients {
   readonly echoes: EchoClient
   readonly probes: EchoClient
-  readonly book: LeaseChecker
+  readonly leaseChecker: LeaseChecker
 }
 
 export class TrafficMesh {
   readonly #hosts: readonly ChaosHost[]
   readonly #mtu: number
   readonly #report: (line: ChaosLogLine) => void
-  readonly #ends = new Map<ChaosHost, Ends>()
-  #isOver = false
+  readonly #clientsByHost = new Map<ChaosHost, HostTrafficClients>()
+  #isStopping = false
 
   constructor(hosts: readonly ChaosHost[], mtu: number, report: (line: ChaosLogLine) => void) {
     this.#hosts = hosts
     this.#mtu = mtu
     // Ignore losses during shutdown, because the echo programs do not all stop at the same time.
     this.#report = (line) => {
-      if (!this.#isOver || line.type === 'moved') report(line)
+      if (!this.#isStopping || line.type === 'moved') report(line)
     }
   }
 
@@ -43,26 +43,34 @@ export class TrafficMesh {
    */
   async start(claims: readonly string[]): Promise<void> {
     const report = this.#report
-    await Promise.all(this.#hosts.map((host) => this.#add(host)))
-    for (const host of this.#hosts) this.sendAll(host)
+    await Promise.all(this.#hosts.map((host) => this.#addHost(host)))
+    for (const host of this.#hosts) this.updateTargets(host)
     const prefix = freePrefixes.find((each) => !claims.includes(each)) ?? ''
     const network = parsePrefix(prefix)?.text.split('/')[0]?.replace(/0$/, '9')
     report({ type: 'free', prefix })
     if (network)
-      for (const { probes } of this.#ends.values())
-        probes.towards(hostNumberForUnclaimedSubnet, network)
+      for (const { probes } of this.#clientsByHost.values())
+        probes.setPeerAddress(hostNumberForUnclaimedSubnet, network)
   }
 
-  async #add(host: ChaosHost): Promise<void> {
-    const { number: self, guest, prober } = host
+  async #addHost(host: ChaosHost): Promise<void> {
+    const { number: self, echoContainer, probeContainer } = host
     const report = this.#report
-    await guest.create()
-    await prober.create()
-    const options = { self, next: this.#next(host).number, mtu: this.#mtu, report }
-    this.#ends.set(host, {
-      echoes: await EchoClient.start({ ...options, namespace: guest.namespace, isProbe: false }),
-      probes: await EchoClient.start({ ...options, namespace: prober.namespace, isProbe: true }),
-      book: new LeaseChecker(host, report),
+    await echoContainer.create()
+    await probeContainer.create()
+    const options = { self, tcpPeer: this.#nextHost(host).number, mtu: this.#mtu, report }
+    this.#clientsByHost.set(host, {
+      echoes: await EchoClient.start({
+        ...options,
+        namespace: echoContainer.namespace,
+        isProbe: false,
+      }),
+      probes: await EchoClient.start({
+        ...options,
+        namespace: probeContainer.namespace,
+        isProbe: true,
+      }),
+      leaseChecker: new LeaseChecker(host, report),
     })
     await host.attachContainers()
   }
@@ -71,51 +79,52 @@ export class TrafficMesh {
    * Starts test packets (echoes) in both directions between this host and every other host. If this host's container
    * has no address, the other hosts stop sending to it instead.
    */
-  sendAll(host: ChaosHost): void {
-    const own = this.#ends.get(host)
-    for (const [other, { echoes, probes }] of this.#ends) {
+  updateTargets(host: ChaosHost): void {
+    const own = this.#clientsByHost.get(host)
+    for (const [other, { echoes, probes }] of this.#clientsByHost) {
       if (other === host) continue
       for (const sender of [echoes, probes]) {
-        if (host.guest.address) sender.towards(host.number, host.guest.address)
-        else sender.leave(host.number)
+        if (host.echoContainer.address)
+          sender.setPeerAddress(host.number, host.echoContainer.address)
+        else sender.removePeer(host.number)
       }
-      if (!other.guest.address) continue
+      if (!other.echoContainer.address) continue
       for (const sender of [own?.echoes, own?.probes]) {
-        sender?.towards(other.number, other.guest.address)
+        sender?.setPeerAddress(other.number, other.echoContainer.address)
       }
     }
-    for (const [from, { echoes }] of this.#ends) {
-      echoes.connect(from.guest.address, this.#next(from).guest.address)
+    for (const [from, { echoes }] of this.#clientsByHost) {
+      echoes.connect(from.echoContainer.address, this.#nextHost(from).echoContainer.address)
     }
   }
 
   /** Stops expecting the host's earlier leases. Call it when the host's agent loses its stored state. */
   forgetLeases(host: ChaosHost): void {
-    this.#ends.get(host)?.book.forget()
+    this.#clientsByHost.get(host)?.leaseChecker.forget()
   }
 
   async checkLeases(atMs: number): Promise<void> {
-    for (const { book } of this.#ends.values()) await book.check(atMs)
+    for (const { leaseChecker } of this.#clientsByHost.values()) await leaseChecker.check(atMs)
   }
 
   /** Makes the echo clients in all test containers log their packet totals, and waits until they have. */
-  async sum(): Promise<void> {
-    for (const { echoes, probes } of this.#ends.values()) {
-      await echoes.sum()
-      await probes.sum()
+  async reportTotals(): Promise<void> {
+    for (const { echoes, probes } of this.#clientsByHost.values()) {
+      await echoes.reportTotals()
+      await probes.reportTotals()
     }
   }
 
   async stop(): Promise<void> {
-    this.#isOver = true
-    for (const { echoes, probes, book } of this.#ends.values()) {
-      await book.stop()
+    this.#isStopping = true
+    for (const { echoes, probes, leaseChecker } of this.#clientsByHost.values()) {
+      await leaseChecker.stop()
       await Promise.all([echoes.stop(), probes.stop()])
     }
-    this.#ends.clear()
+    this.#clientsByHost.clear()
   }
 
-  #next({ number }: ChaosHost): ChaosHost {
+  #nextHost({ number }: ChaosHost): ChaosHost {
     return this.#hosts[(number + 1) % this.#hosts.length] as ChaosHost
   }
 }

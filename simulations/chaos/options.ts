@@ -25,9 +25,9 @@ export const usageText = `npm run chaos -- [options]
 export interface ChaosRunRequest {
   readonly type: 'play'
   readonly schedule: ChaosSchedule
-  readonly times: number
-  readonly shrinkMs: number
-  readonly out: string
+  readonly repetitions: number
+  readonly shrinkBudgetMs: number
+  readonly logFile: string
   readonly report: string | undefined
 }
 
@@ -42,20 +42,20 @@ const durationMaxS = 86_400
 
 /** Parses the arguments. Returns an error message if they are invalid. */
 export function parseChaosArguments(args: string[]): ChaosCliRequest | string {
-  const values = valuesOf(args)
+  const values = parseOptionValues(args)
   if (typeof values === 'string') return values
   if (values.help) return { type: 'help' }
   if (values.list) return { type: 'list' }
-  const { report, out } = values
+  const { report, out: logFile } = values
   if (values.check !== undefined) return { type: 'check', file: values.check, report }
   const schedule = scheduleOf(values)
   if (typeof schedule === 'string') return schedule
   if (values.plan) return { type: 'plan', schedule }
-  const times = Number(values.repeat)
-  if (!Number.isSafeInteger(times) || times < 1) return '--repeat is a number above 0'
+  const repetitions = Number(values.repeat)
+  if (!Number.isSafeInteger(repetitions) || repetitions < 1) return '--repeat is a number above 0'
   const minutes = Number(values.shrink)
   if (!(minutes >= 0)) return '--shrink is a number of minutes'
-  return { type: 'play', schedule, times, shrinkMs: minutes * 60_000, out, report }
+  return { type: 'play', schedule, repetitions, shrinkBudgetMs: minutes * 60_000, logFile, report }
 }
 
 function scheduleOf(values: {
@@ -94,7 +94,7 @@ function scheduleOf(values: {
     : `nothing is left of ${drawn.rounds.length} rounds: --plan shows all of them`
 }
 
-function valuesOf(args: string[]) {
+function parseOptionValues(args: string[]) {
   try {
     return parseArgs({
       args,

@@ -35,21 +35,22 @@ async function main(args: string[]): Promise<number> {
       console.log(usageText)
       return 0
     case 'list':
-      console.log(listText())
+      console.log(formatScenarioList())
       return 0
     case 'plan':
       console.log(formatSchedule(request.schedule))
       return 0
     case 'check':
-      return check(request)
+      return evaluateLogFile(request)
     case 'play':
-      return perform(request)
+      return runChaos(request)
   }
 }
 
-function check({ file, report }: { file: string; report: string | undefined }): number {
+function evaluateLogFile({ file, report }: { file: string; report: string | undefined }): number {
   try {
-    return reported(parseChaosLog(readFileSync(file, 'utf8')), report).violations.length === 0
+    return evaluateAndReport(parseChaosLog(readFileSync(file, 'utf8')), report).violations
+      .length === 0
       ? 0
       : 1
   } catch (error) {
@@ -58,7 +59,7 @@ function check({ file, report }: { file: string; report: string | undefined }): 
   }
 }
 
-async function perform(request: ChaosRunRequest): Promise<number> {
+async function runChaos(request: ChaosRunRequest): Promise<number> {
   const screen = new LabConsole()
   console.log(formatSchedule(request.schedule))
   requireRootAndIproute()
@@ -75,18 +76,19 @@ async function perform(request: ChaosRunRequest): Promise<number> {
   })
   const session = await opening
   interruptSignal.throwIfAborted()
-  const { schedule, times, shrinkMs, out, report } = request
+  const { schedule, repetitions, shrinkBudgetMs, logFile, report } = request
   let failed = 0
-  for (let time = 1; time <= times; time += 1) {
-    const verdict = reported(await stored(session, schedule, out), report)
+  for (let time = 1; time <= repetitions; time += 1) {
+    const verdict = evaluateAndReport(await runAndSaveLog(session, schedule, logFile), report)
     if (verdict.violations.length > 0) failed += 1
   }
-  if (times > 1) screen.title(`${failed} of ${times} runs failed`)
-  if (failed > 0 && shrinkMs > 0) await shrunk(session, screen, schedule, shrinkMs)
+  if (repetitions > 1) screen.title(`${failed} of ${repetitions} runs failed`)
+  if (failed > 0 && shrinkBudgetMs > 0)
+    await shrinkFailingSchedule(session, screen, schedule, shrinkBudgetMs)
   return failed === 0 ? 0 : 1
 }
 
-async function shrunk(
+async function shrinkFailingSchedule(
   session: ChaosSession,
   screen: LabConsole,
   schedule: ChaosSchedule,
@@ -98,23 +100,23 @@ async function shrunk(
     fails: async (fewer) => {
       screen.title(`fewer faults: ${formatReplayArguments(fewer)}`)
       const lines: ChaosLogLine[] = []
-      await session.play(fewer, (line) => lines.push(line))
+      await session.runSchedule(fewer, (line) => lines.push(line))
       return evaluateRun(lines).violations.length > 0
     },
   })
   console.log(`\nthe smallest that failed:\n${formatSchedule(smallest)}`)
 }
 
-/** Runs the schedule and returns its log, which it also writes to the file `out`. */
-async function stored(
+/** Runs the schedule and returns its log, which it also writes to the file `logFile`. */
+async function runAndSaveLog(
   session: ChaosSession,
   schedule: ChaosSchedule,
-  out: string,
+  logFile: string,
 ): Promise<ChaosLogLine[]> {
   const lines: ChaosLogLine[] = []
-  const file = createWriteStream(out)
+  const file = createWriteStream(logFile)
   try {
-    await session.play(schedule, (line) => {
+    await session.runSchedule(schedule, (line) => {
       lines.push(line)
       file.write(formatChaosLogLine(line))
     })
@@ -124,25 +126,28 @@ async function stored(
   return lines
 }
 
-function reported(lines: readonly ChaosLogLine[], report: string | undefined): ChaosResult {
+function evaluateAndReport(
+  lines: readonly ChaosLogLine[],
+  report: string | undefined,
+): ChaosResult {
   const verdict = evaluateRun(lines)
   const schedule = lines.find((line) => line.type === 'run')?.schedule
-  const again = schedule ? formatReplayArguments(schedule) : ''
-  console.log(`\n${formatChaosResult(verdict, again)}`)
+  const replayArguments = schedule ? formatReplayArguments(schedule) : ''
+  console.log(`\n${formatChaosResult(verdict, replayArguments)}`)
   if (report !== undefined) {
-    writeFileSync(report, renderChaosReport(lines, verdict, again))
+    writeFileSync(report, renderChaosReport(lines, verdict, replayArguments))
     console.log(`how it went: ${report}`)
   }
   return verdict
 }
 
-function listText(): string {
+function formatScenarioList(): string {
   return scenarios
-    .flatMap(({ name, promise, faults }) => [
-      `${name}: ${promise}`,
+    .flatMap(({ name, guarantee, faults }) => [
+      `${name}: ${guarantee}`,
       ...(name === 'everything'
         ? []
-        : faults.map((fault) => `  ${fault.padEnd(20)}${faultCatalogue[fault].what}`)),
+        : faults.map((fault) => `  ${fault.padEnd(20)}${faultCatalogue[fault].description}`)),
     ])
     .join('\n')
 }

@@ -15,30 +15,33 @@ import { addNftCounters, type NftCounters } from './counters.ts'
 import { chaosAddressPool } from './pool.ts'
 import type { ChaosCluster } from './site.ts'
 
-const everyMs = 1_000
+const sampleIntervalMs = 1_000
 const port = 7871
 
-type Counted = 'leaked' | 'reported' | 'plaintext'
+type CounterName = 'leaked' | 'reported' | 'plaintext'
 
 export class ResourceUsageSampler {
-  readonly #site: ChaosCluster
+  readonly #cluster: ChaosCluster
   /** Stops sampling. Rejects if any sample failed. */
   readonly stop: () => Promise<void>
   #runnerCpu = process.cpuUsage()
-  readonly #cpu = new Map<ChaosHost, number>()
-  readonly #reported = new Map<ChaosHost, string>()
+  readonly #lastCpuTimeMs = new Map<ChaosHost, number>()
+  readonly #lastReportedState = new Map<ChaosHost, string>()
   /** When each agent last answered. */
-  readonly #receivedAtMs = new Map<ChaosHost, number>()
+  readonly #lastAnsweredAtMs = new Map<ChaosHost, number>()
 
-  private constructor(site: ChaosCluster, counters: Readonly<Record<Counted, NftCounters>>) {
-    this.#site = site
-    this.stop = repeatInBackground(() => sleep(everyMs).then(() => this.#sample(counters)), 0)
+  private constructor(cluster: ChaosCluster, counters: Readonly<Record<CounterName, NftCounters>>) {
+    this.#cluster = cluster
+    this.stop = repeatInBackground(
+      () => sleep(sampleIntervalMs).then(() => this.#sample(counters)),
+      0,
+    )
   }
 
-  static async start(site: ChaosCluster): Promise<ResourceUsageSampler> {
+  static async start(cluster: ChaosCluster): Promise<ResourceUsageSampler> {
     const count = (hook: string, ...rules: readonly string[]): Promise<NftCounters> =>
       addNftCounters(
-        site.daemonNamespace,
+        cluster.daemonNamespace,
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
         rules,
       )
@@ -55,25 +58,27 @@ export class ResourceUsageSampler {
       `ip saddr ${chaosAddressPool} counter`,
       `ip daddr ${chaosAddressPool} counter`,
     )
-    return new ResourceUsageSampler(site, { leaked, reported, plaintext })
+    return new ResourceUsageSampler(cluster, { leaked, reported, plaintext })
   }
 
   async #sample({
     leaked,
     reported,
     plaintext,
-  }: Readonly<Record<Counted, NftCounters>>): Promise<void> {
-    const site = this.#site
-    const pids = await site.agentPids()
+  }: Readonly<Record<CounterName, NftCounters>>): Promise<void> {
+    const cluster = this.#cluster
+    const pids = await cluster.agentPids()
     const answers = await Promise.all(
-      site.hosts.map((host) => this.#check(host, pids.get(host.agent) ?? 0)),
+      cluster.hosts.map((host) => this.#sampleHost(host, pids.get(host.agentContainerName) ?? 0)),
     )
     const used = process.cpuUsage(this.#runnerCpu)
     this.#runnerCpu = process.cpuUsage()
-    site.report({
+    cluster.report({
       type: 'sample',
       atMs: monotonicNow(),
-      complete: site.hosts.filter((host) => site.routesOf(host) >= site.hosts.length - 1).length,
+      complete: cluster.hosts.filter(
+        (host) => cluster.routeCountOf(host) >= cluster.hosts.length - 1,
+      ).length,
       digests: new Set(answers.flatMap(({ digest }) => digest ?? [])).size,
       agentsCpuMs: answers.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
       runnerCpuMs: (used.user + used.system) / 1_000,
@@ -83,23 +88,23 @@ export class ResourceUsageSampler {
     })
   }
 
-  async #check(
+  async #sampleHost(
     host: ChaosHost,
     pid: number,
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
-    const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
+    const status = await host.callApi('Status', {}, sampleIntervalMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
     const usedMs = measureProcessOrZero(pid, cpuTimeMs)
-    const before = this.#cpu.get(host) ?? usedMs
-    this.#cpu.set(host, usedMs)
+    const before = this.#lastCpuTimeMs.get(host) ?? usedMs
+    this.#lastCpuTimeMs.set(host, usedMs)
     // If the CPU counter went down, the agent has restarted and the counter began again at zero.
     return { digest: status?.digest, cpuMs: usedMs >= before ? usedMs - before : usedMs }
   }
 
   #reportNode(host: ChaosHost, pid: number, status: StatusResponse): void {
     const atMs = monotonicNow()
-    const sinceMs = this.#receivedAtMs.get(host) ?? atMs
-    this.#receivedAtMs.set(host, atMs)
+    const sinceMs = this.#lastAnsweredAtMs.get(host) ?? atMs
+    this.#lastAnsweredAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
     const residentMb = Math.round(measureProcessOrZero(pid, residentBytes) / 1e6)
@@ -112,9 +117,9 @@ export class ResourceUsageSampler {
       residentMb >> 5,
       descriptors >> 6,
     ])
-    if (this.#reported.get(host) === reported) return
-    this.#reported.set(host, reported)
-    this.#site.report({
+    if (this.#lastReportedState.get(host) === reported) return
+    this.#lastReportedState.set(host, reported)
+    this.#cluster.report({
       type: 'node',
       host: host.number,
       atMs,

@@ -12,58 +12,60 @@ import { faultDefinitionOf } from './plan/catalogue.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from './plan/schedule.ts'
 import type { ChaosCluster, ConvergenceWaitResult } from './site.ts'
 
-const quietMs = 5_000
+const quietPeriodMs = 5_000
 
 export class ScheduleRunner {
-  readonly #site: ChaosCluster
+  readonly #cluster: ChaosCluster
   readonly #screen: LabConsole
 
-  constructor(site: ChaosCluster, screen: LabConsole) {
-    this.#site = site
+  constructor(cluster: ChaosCluster, screen: LabConsole) {
+    this.#cluster = cluster
     this.#screen = screen
   }
 
-  async play({ rounds }: ChaosSchedule): Promise<void> {
-    for (const round of rounds) await this.#round(round)
+  async run({ rounds }: ChaosSchedule): Promise<void> {
+    for (const round of rounds) await this.#runRound(round)
   }
 
-  async #round({ number, forMs, faults }: FaultRound): Promise<void> {
-    const { report } = this.#site
-    this.#screen.title(`round ${number}: ${faults.length} faults within ${seconds(forMs)}`)
+  async #runRound({ number, forMs, faults }: FaultRound): Promise<void> {
+    const { report } = this.#cluster
+    this.#screen.title(`round ${number}: ${faults.length} faults within ${formatSeconds(forMs)}`)
     report({ type: 'round', number, atMs: monotonicNow() })
-    await Promise.all(faults.map((fault) => this.#fault(fault)))
+    await Promise.all(faults.map((fault) => this.#injectAndRepair(fault)))
     const mendedAtMs = monotonicNow()
     await this.#reattachContainers(faults)
-    const { rightAtMs, wrong } = await this.#settle(faults, mendedAtMs)
-    if (rightAtMs !== undefined) await this.#site.mesh.checkLeases(monotonicNow())
+    const { rightAtMs, wrong } = await this.#waitForRecovery(faults, mendedAtMs)
+    if (rightAtMs !== undefined) await this.#cluster.mesh.checkLeases(monotonicNow())
     report({ type: 'settled', round: number, mendedAtMs, rightAtMs, wrong })
-    if (rightAtMs === undefined) return this.#screen.bad(`not right: ${wrong.join('; ')}`)
-    this.#screen.good(
-      `every kernel was right ${seconds(Math.max(0, rightAtMs - mendedAtMs))} after the last fault was mended`,
+    if (rightAtMs === undefined) return this.#screen.failure(`not right: ${wrong.join('; ')}`)
+    this.#screen.success(
+      `every kernel was right ${formatSeconds(Math.max(0, rightAtMs - mendedAtMs))} after the last fault was mended`,
     )
-    const before = this.#site.changes
-    await sleep(quietMs)
-    report({ type: 'quiet', round: number, changes: this.#site.changes - before })
+    const before = this.#cluster.changes
+    await sleep(quietPeriodMs)
+    report({ type: 'quiet', round: number, changes: this.#cluster.changes - before })
   }
 
   /**
    * Waits for the cluster to recover. After some faults, agents deliberately keep reporting a problem for a while.
    * These problems do not count towards the recovery time, but must clear within their own time limit.
    */
-  async #settle(
+  async #waitForRecovery(
     faults: readonly ScheduledFault[],
     mendedAtMs: number,
   ): Promise<ConvergenceWaitResult> {
-    const lingering = faults.flatMap(({ name }) => faultDefinitionOf(name).lingering ?? [])
-    const settled = await this.#site.settle({ except: lingering.flatMap(({ codes }) => codes) })
+    const lingering = faults.flatMap(({ name }) => faultDefinitionOf(name).lingeringProblems ?? [])
+    const settled = await this.#cluster.waitForRecovery({
+      ignoredProblems: lingering.flatMap(({ codes }) => codes),
+    })
     if (lingering.length === 0 || settled.rightAtMs === undefined) return settled
-    const endMs = mendedAtMs + Math.max(...lingering.map(({ forMs }) => forMs))
-    const later = await this.#site.settle({ withinMs: endMs - monotonicNow() })
+    const endMs = mendedAtMs + Math.max(...lingering.map(({ gracePeriodMs }) => gracePeriodMs))
+    const later = await this.#cluster.waitForRecovery({ timeoutMs: endMs - monotonicNow() })
     return later.rightAtMs === undefined ? later : settled
   }
 
-  async #fault(fault: ScheduledFault): Promise<void> {
-    const { report, hosts } = this.#site
+  async #injectAndRepair(fault: ScheduledFault): Promise<void> {
+    const { report, hosts } = this.#cluster
     const victims = fault.hosts.flatMap((number) => hosts[number] ?? [])
     const [host] = victims
     await sleep(fault.atMs)
@@ -74,21 +76,22 @@ export class ScheduleRunner {
     const atMs = monotonicNow()
     const kind = faultDefinitionOf(fault.name)
     const forgetLeases = () => {
-      if (kind.agents === 'lost') for (const each of victims) this.#site.mesh.forgetLeases(each)
+      if (kind.agentImpact === 'lost')
+        for (const each of victims) this.#cluster.mesh.forgetLeases(each)
     }
     try {
       forgetLeases()
-      const fix = await faultInjectors[fault.name]({
-        site: this.#site,
+      const repair = await faultInjectors[fault.name]({
+        cluster: this.#cluster,
         fault,
         hosts: victims,
         host,
       })
       report({ type: 'begun', fault: fault.id, atMs, bittenAtMs: monotonicNow() })
-      this.#screen.event(`#${fault.id}`, `${fault.name} ${whom}: ${kind.what}`)
+      this.#screen.event(`#${fault.id}`, `${fault.name} ${whom}: ${kind.description}`)
       await sleep(Math.max(0, fault.forMs - (monotonicNow() - atMs)))
       const sinceMs = monotonicNow()
-      const witness = await fix()
+      const witness = await repair()
       forgetLeases()
       report({ type: 'mended', fault: fault.id, sinceMs, atMs: monotonicNow(), witness })
       this.#screen.event(`#${fault.id}`, `mended; ${witness.what}: ${witness.count}`)
@@ -103,17 +106,17 @@ export class ScheduleRunner {
   async #reattachContainers(faults: readonly ScheduledFault[]): Promise<void> {
     const numbers = new Set(
       faults
-        .filter(({ name }) => faultDefinitionOf(name).takesContainer)
+        .filter(({ name }) => faultDefinitionOf(name).breaksContainerNetwork)
         .flatMap((fault) => fault.hosts),
     )
     for (const number of numbers) {
-      const host = this.#site.hosts[number]
+      const host = this.#cluster.hosts[number]
       if (!host) continue
-      await host.converged()
+      await host.waitForConvergence()
       await host.attachContainers()
-      this.#site.mesh.sendAll(host)
+      this.#cluster.mesh.updateTargets(host)
     }
   }
 }
 
-const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`
+const formatSeconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`

@@ -20,28 +20,28 @@ import { ScheduleRunner } from './schedule-runner.ts'
 import { ChaosCluster } from './site.ts'
 
 /** The name prefix for the session's images, namespaces and directory. */
-const name = 'starling-chaos'
+const namePrefix = 'starling-chaos'
 const images = {
-  starling: `${name}:latest`,
-  earlier: `${name}:earlier`,
-  holder: `${name}-holder:latest`,
+  starling: `${namePrefix}:latest`,
+  earlier: `${namePrefix}:earlier`,
+  holder: `${namePrefix}-holder:latest`,
 }
 /**
  * Returns the working directory. It is computed on demand, because a command may change TMPDIR after this file is
  * loaded.
  */
-const directory = (): string => join(tmpdir(), name)
+const workingDirectory = (): string => join(tmpdir(), namePrefix)
 
 export class ChaosSession {
   readonly #daemon: Dockerd
   readonly #screen: LabConsole
-  readonly #before: MachineSnapshot
+  readonly #initialSnapshot: MachineSnapshot
   #earlierImage: Promise<boolean> | undefined
 
-  private constructor(daemon: Dockerd, screen: LabConsole, before: MachineSnapshot) {
+  private constructor(daemon: Dockerd, screen: LabConsole, initialSnapshot: MachineSnapshot) {
     this.#daemon = daemon
     this.#screen = screen
-    this.#before = before
+    this.#initialSnapshot = initialSnapshot
   }
 
   /**
@@ -49,13 +49,13 @@ export class ChaosSession {
    * images.
    */
   static async open(screen: LabConsole): Promise<ChaosSession> {
-    await removeDockerd(name)
+    await removeDockerd(namePrefix)
     await removeAll()
-    const before = await snapshotMachine(name)
-    const daemon = await Dockerd.isolated(name)
+    const before = await snapshotMachine(namePrefix)
+    const daemon = await Dockerd.startIsolated(namePrefix)
     const session = new ChaosSession(daemon, screen, before)
     try {
-      await session.#makeImages()
+      await session.#buildImages()
     } catch (error) {
       await session.close()
       throw error
@@ -67,7 +67,7 @@ export class ChaosSession {
    * Runs a schedule on new hosts, and rejects if they do not start. `image` is the starling image, by default built
    * from this checkout. `sabotage` is called once the cluster is up, to cause damage that no logged fault explains.
    */
-  async play(
+  async runSchedule(
     schedule: ChaosSchedule,
     report: (line: ChaosLogLine) => void,
     {
@@ -80,48 +80,48 @@ export class ChaosSession {
   ): Promise<void> {
     report({ type: 'run', schedule })
     const faults = allScheduledFaults(schedule)
-    const site = new ChaosCluster({
+    const cluster = new ChaosCluster({
       daemon: this.#daemon,
       project: {
-        name,
+        name: namePrefix,
         hosts: schedule.hosts,
         image,
-        changes: new Map(),
-        holderImage: images.holder,
-        directory: directory(),
+        overrides: new Map(),
+        pauseImage: images.holder,
+        directory: workingDirectory(),
         isEncrypted: schedule.isEncrypted === true,
-        clockLibrary: faults.some((fault) => faultDefinitionOf(fault.name).realm === 'clock')
+        libfaketimePath: faults.some((fault) => faultDefinitionOf(fault.name).category === 'clock')
           ? findLibfaketime()
           : undefined,
       },
       report,
       earlierImage: faults.some((fault) => fault.name === 'other-version')
-        ? await this.#earlier()
+        ? await this.#latestReleaseImage()
         : undefined,
     })
     try {
       this.#screen.title(`${schedule.hosts} hosts`)
-      await site.up()
-      const { wrong } = await site.settle()
+      await cluster.up()
+      const { wrong } = await cluster.waitForRecovery()
       if (wrong.length > 0) throw new Error(`the hosts do not come up: ${wrong.join('; ')}`)
-      const statuses = await Promise.all(site.hosts.map((host) => host.ask('Status')))
-      await site.mesh.start(statuses.flatMap(({ claims }) => claims.map(({ prefix }) => prefix)))
-      this.#screen.good(
+      const statuses = await Promise.all(cluster.hosts.map((host) => host.callApi('Status')))
+      await cluster.mesh.start(statuses.flatMap(({ claims }) => claims.map(({ prefix }) => prefix)))
+      this.#screen.success(
         `all are up, and a container behind each sends echoes to ${schedule.hosts - 1} others`,
       )
-      const stopEvents = startCollectingAgentEvents(site)
-      const sampler = await ResourceUsageSampler.start(site)
+      const stopEvents = startCollectingAgentEvents(cluster)
+      const sampler = await ResourceUsageSampler.start(cluster)
       try {
-        const sabotaging = sabotage?.(site)
-        await new ScheduleRunner(site, this.#screen).play(schedule)
+        const sabotaging = sabotage?.(cluster)
+        await new ScheduleRunner(cluster, this.#screen).run(schedule)
         await sabotaging
-        await site.mesh.sum()
+        await cluster.mesh.reportTotals()
       } finally {
         await sampler.stop()
         await stopEvents()
       }
     } finally {
-      await site.down()
+      await cluster.down()
     }
   }
 
@@ -137,33 +137,33 @@ export class ChaosSession {
   async close(): Promise<readonly string[]> {
     await this.#daemon.remove()
     await removeAll()
-    return diffSnapshots(this.#before, await snapshotMachine(name))
+    return diffSnapshots(this.#initialSnapshot, await snapshotMachine(namePrefix))
   }
 
   /**
    * Returns the image tag of starling's latest release, and builds the image on first use. Returns undefined if this
    * git clone lacks the release's commit.
    */
-  async #earlier(): Promise<string | undefined> {
+  async #latestReleaseImage(): Promise<string | undefined> {
     this.#earlierImage ??= buildLatestReleaseImage(this.#daemon.docker, images.earlier)
     const made = await this.#earlierImage
     if (!made) this.#screen.event('no', 'earlier version: its commit is not in this clone')
     return made ? images.earlier : undefined
   }
 
-  async #makeImages(): Promise<void> {
+  async #buildImages(): Promise<void> {
     const { docker } = this.#daemon
     this.#screen.title('The images, built without a registry.')
     await buildOrReuseImage(docker, images.starling)
-    const root = join(this.#daemon.place.directory, 'holder')
+    const root = join(this.#daemon.location.directory, 'holder')
     await createImageFromPrograms(docker, images.holder, { root, programs: ['sleep'] })
   }
 }
 
 /** Removes the namespaces of containers and hosts, with their processes. */
 async function removeAll(): Promise<void> {
-  await removeNamespaces(`${name}-w`)
-  await removeNamespaces(`${name}-h`)
-  await removeMounts(directory())
-  await rm(directory(), { recursive: true, force: true })
+  await removeNamespaces(`${namePrefix}-w`)
+  await removeNamespaces(`${namePrefix}-h`)
+  await removeMounts(workingDirectory())
+  await rm(workingDirectory(), { recursive: true, force: true })
 }

@@ -6,20 +6,20 @@ import { until } from '../lab/poll.ts'
 import type { ComposeHost } from './host.ts'
 
 /** The time limit for convergence. It allows for an eviction, which gives the evicted node a minute to object. */
-const settledWithinMs = 90_000
+const convergeTimeoutMs = 90_000
 
 export function waitUntilSettled(hosts: readonly ComposeHost[]): Promise<readonly ObservedHost[]> {
-  let wrong: readonly string[] = []
+  let failures: readonly string[] = []
   const check = async (): Promise<readonly ObservedHost[] | false> => {
     // Check the kernels first, because querying an agent is more expensive.
     for (const host of hosts) {
       const { length } = await host.routes().catch(() => [])
-      wrong = [`${host.name}: its kernel has ${length} routes`]
+      failures = [`${host.name}: its kernel has ${length} routes`]
       if (length < hosts.length - 1) return false
     }
     const found = await checkClusterInvariants(hosts)
-    wrong = found.wrong
-    return wrong.length === 0 && found.observed
+    failures = found.wrong
+    return failures.length === 0 && found.observed
   }
-  return until(() => `the hosts settle:\n  ${wrong.join('\n  ')}`, check, settledWithinMs)
+  return until(() => `the hosts settle:\n  ${failures.join('\n  ')}`, check, convergeTimeoutMs)
 }

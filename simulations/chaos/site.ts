@@ -38,7 +38,7 @@ export interface ChaosClusterOptions {
 }
 
 /** Size of the file system for a host's state. */
-const stateMb = 32
+const stateDiskSizeMb = 32
 /** Routes that belong to another program, one outside and one inside the pool. Agents must leave them alone. */
 export const foreignRoutePrefixes = ['203.0.113.0/24', '172.31.254.0/24'] as const
 
@@ -46,8 +46,8 @@ const settleTimeoutMs = 60_000
 
 interface SettleOptions {
   /** The problem codes to ignore. */
-  readonly except?: readonly string[]
-  readonly withinMs?: number
+  readonly ignoredProblems?: readonly string[]
+  readonly timeoutMs?: number
 }
 
 export interface ConvergenceWaitResult {
@@ -67,7 +67,7 @@ export class ChaosCluster {
   readonly earlierImage: string | undefined
   readonly mesh: TrafficMesh
   /** When a route of any host last changed. */
-  changedAtMs = 0
+  lastRouteChangeAtMs = 0
   changes = 0
   readonly #changes = new Map<number, AgentContainerOverrides>()
   readonly #observers = new Map<ChaosHost, RouteObserver>()
@@ -79,7 +79,7 @@ export class ChaosCluster {
     this.daemon = daemon
     this.docker = docker
     this.project = project
-    this.daemonNamespace = daemon.place.namespace
+    this.daemonNamespace = daemon.location.namespace
     this.report = report
     this.earlierImage = earlierImage
     this.hosts = Array.from(
@@ -90,29 +90,29 @@ export class ChaosCluster {
           docker,
           project: project.name,
           directory: runDirectoryOf(project.directory, number),
-          state: stateDirectoryOf(project.directory, number),
+          stateDirectory: stateDirectoryOf(project.directory, number),
         }),
     )
     this.mesh = new TrafficMesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, report)
   }
 
-  get #file(): string {
+  get #composeFile(): string {
     return join(this.project.directory, 'compose.json')
   }
 
-  compose(...words: readonly string[]): Promise<string> {
-    return this.docker.compose({ file: this.#file, project: this.project.name }, words)
+  compose(...args: readonly string[]): Promise<string> {
+    return this.docker.compose({ file: this.#composeFile, project: this.project.name }, args)
   }
 
   async up(): Promise<void> {
     for (const host of this.hosts) {
       await mkdir(host.directory, { recursive: true })
-      await this.setClock(host, '+0')
-      await mkdir(host.state, { recursive: true })
-      const options = `size=${stateMb}m,mode=0700`
-      await run(['mount', '-t', 'tmpfs', '-o', options, 'starling-chaos', host.state])
+      await this.setClockOffset(host, '+0')
+      await mkdir(host.stateDirectory, { recursive: true })
+      const options = `size=${stateDiskSizeMb}m,mode=0700`
+      await run(['mount', '-t', 'tmpfs', '-o', options, 'starling-chaos', host.stateDirectory])
     }
-    await this.#describe()
+    await this.#writeComposeFile()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
     await up(...this.hosts.map(({ number }) => composeServiceOfPauseContainer(number)))
     for (const host of this.hosts) await this.attach(host)
@@ -120,26 +120,27 @@ export class ChaosCluster {
   }
 
   /** Sets the offset of an agent's clock, in libfaketime's format such as `+1h`. */
-  setClock(host: ChaosHost, ahead: string): Promise<void> {
-    return writeFile(join(host.directory, clockOffsetFile), `${ahead}\n`)
+  setClockOffset(host: ChaosHost, offset: string): Promise<void> {
+    return writeFile(join(host.directory, clockOffsetFile), `${offset}\n`)
   }
 
   /** Recreates the agent's container with these overrides. `{}` restores the default image and environment. */
   async change(host: ChaosHost, change: AgentContainerOverrides): Promise<void> {
     this.#changes.set(host.number, change)
-    await this.#describe()
-    await this.recreate(host)
+    await this.#writeComposeFile()
+    await this.recreateAgent(host)
   }
 
   /** Recreates the agent's container. */
-  async recreate({ number }: ChaosHost): Promise<void> {
+  async recreateAgent({ number }: ChaosHost): Promise<void> {
     const how = ['--detach', '--no-build', '--no-deps', '--force-recreate']
     await this.compose('up', ...how, composeServiceOfAgent(number))
   }
 
   /** Deletes the stored state of the host's agent. */
-  async clearState({ state }: ChaosHost): Promise<void> {
-    for (const name of await readdir(state)) await rm(join(state, name), { recursive: true })
+  async clearState({ stateDirectory }: ChaosHost): Promise<void> {
+    for (const name of await readdir(stateDirectory))
+      await rm(join(stateDirectory, name), { recursive: true })
   }
 
   /** The name of the bridge that connects the hosts. */
@@ -149,8 +150,11 @@ export class ChaosCluster {
     return bridges.find(({ ifname }) => ifname.startsWith('br-'))?.ifname ?? ''
   }
 
-  async #describe(): Promise<void> {
-    await writeFile(this.#file, buildComposeFile({ ...this.project, changes: this.#changes }))
+  async #writeComposeFile(): Promise<void> {
+    await writeFile(
+      this.#composeFile,
+      buildComposeFile({ ...this.project, overrides: this.#changes }),
+    )
   }
 
   /**
@@ -158,7 +162,7 @@ export class ChaosCluster {
    * the namespace, before the agent starts.
    */
   async attach(host: ChaosHost): Promise<void> {
-    await host.attach()
+    await host.registerNamespace()
     if (this.project.isEncrypted) await addWireguardDevice(host, 'starling-w')
     const observer = await RouteObserver.start([host.namespace])
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
@@ -167,7 +171,7 @@ export class ChaosCluster {
       if (destination === chaosAddressPool) return
       const isOwned = protocol === ownProtocol
       if (isOwned) {
-        this.changedAtMs = at
+        this.lastRouteChangeAtMs = at
         this.changes += 1
         if (type === 'added') routes.add(`${destination} ${metric}`)
         else routes.delete(`${destination} ${metric}`)
@@ -185,8 +189,8 @@ export class ChaosCluster {
    * left out.
    */
   async agentPids(): Promise<ReadonlyMap<string, number>> {
-    const names = this.hosts.map(({ agent }) => agent)
-    const { stdout } = await this.docker.attempt([
+    const names = this.hosts.map(({ agentContainerName }) => agentContainerName)
+    const { stdout } = await this.docker.runAllowingFailure([
       'inspect',
       ...names,
       '--format',
@@ -202,7 +206,7 @@ export class ChaosCluster {
   }
 
   /** Returns the number of starling's routes in a host's kernel. */
-  routesOf(host: ChaosHost): number {
+  routeCountOf(host: ChaosHost): number {
     return this.#routes.get(host)?.size ?? 0
   }
 
@@ -217,35 +221,35 @@ export class ChaosCluster {
     this.#observers.delete(host)
     // Delete the WireGuard device first. Otherwise its wireguard-go process would keep the namespace alive.
     if (this.project.isEncrypted) await host.ip('link del starling-w')
-    await host.detach()
+    await host.unregisterNamespace()
   }
 
   /**
    * Waits until the cluster has recovered, and returns the time of recovery. On timeout, returns a list of what is
    * still wrong.
    */
-  async settle({
-    except = [],
-    withinMs = settleTimeoutMs,
+  async waitForRecovery({
+    ignoredProblems = [],
+    timeoutMs = settleTimeoutMs,
   }: SettleOptions = {}): Promise<ConvergenceWaitResult> {
     let last = { wrong: [] as readonly string[], areRoutes: true }
     const rightAtMs = await poll(async () => {
       const askedAtMs = monotonicNow()
       const wereRoutes = last.areRoutes
-      last = await this.#wrong(except)
+      last = await this.#findFailures(ignoredProblems)
       if (last.wrong.length > 0) return undefined
       // The cluster has recovered, so return the time of recovery. If the previous poll was still waiting for routes,
       // use the time of the last route change, which is more precise than the time of this poll.
-      return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
-    }, withinMs)
+      return wereRoutes ? Math.min(askedAtMs, this.lastRouteChangeAtMs) : askedAtMs
+    }, timeoutMs)
     return { rightAtMs, wrong: last.wrong }
   }
 
   /**
-   * Checks the hosts' routes and agents, and returns the failures in `wrong`. `areRoutes` is true if the failure is
+   * Checks the hosts' routes and agents, and returns the failures in `findFailures`. `areRoutes` is true if the failure is
    * that a host's kernel has the wrong number of routes.
    */
-  async #wrong(
+  async #findFailures(
     except: readonly string[],
   ): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {
     // Count each host's kernel routes first, because that is cheaper than querying its agent.

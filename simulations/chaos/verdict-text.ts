@@ -3,30 +3,33 @@
 import { median, percentile } from '../statistics.ts'
 import type { ChaosResult } from './evaluation/evaluate.ts'
 
-const shownMax = 40
+const violationsShownMax = 40
 
-export function formatChaosResult(verdict: ChaosResult, again: string): string {
-  const { violations, echoes, recoveries, played, moved, unseen } = verdict
+export function formatChaosResult(verdict: ChaosResult, replayArguments: string): string {
+  const { violations, echoes, recoveryTimesMs, faultCounts, tcpMessagesEchoed, unseenLogCodes } =
+    verdict
   const excused = [...echoes.excused.values()].reduce((sum, count) => sum + count, 0)
   return [
-    `faults: ${[...played].map(([name, count]) => `${name} ${count}`).join(', ')}`,
+    `faults: ${[...faultCounts].map(([name, count]) => `${name} ${count}`).join(', ')}`,
     ...[...verdict.skipped].map(([why, count]) => `skipped ${count}: ${why}`),
     `echoes: ${echoes.sent} sent, ${echoes.good} good, ${excused} excused (${[...echoes.excused]
       .map(([name, count]) => `${name} ${count}`)
       .join(', ')}), ${echoes.unexcused} without excuse`,
-    `excused: ${percent(excused, echoes.sent)} of all; the faults that were played allow ${percent(echoes.allowed, echoes.sent)}`,
-    `by TCP: ${moved} numbers went and came back`,
+    `excused: ${percent(excused, echoes.sent)} of all; the faults that were played allow ${percent(echoes.excusableMax, echoes.sent)}`,
+    `by TCP: ${tcpMessagesEchoed} numbers went and came back`,
     'right after the last fault of a round was mended, rounds that had it:',
-    ...[...recoveries].map(([name, all]) => `  ${name.padEnd(20)}${recoveryText(all)}`),
+    ...[...recoveryTimesMs].map(([name, all]) => `  ${name.padEnd(20)}${recoveryText(all)}`),
     ...violations
-      .slice(0, shownMax)
+      .slice(0, violationsShownMax)
       .map(({ checker, round, what }) => `  ${checker}, round ${round ?? '?'}: ${what}`),
-    ...(violations.length > shownMax ? [`  and ${violations.length - shownMax} more`] : []),
-    `events that nobody reported: ${unseen.join(', ') || 'none'}`,
+    ...(violations.length > violationsShownMax
+      ? [`  and ${violations.length - violationsShownMax} more`]
+      : []),
+    `events that nobody reported: ${unseenLogCodes.join(', ') || 'none'}`,
     violations.length === 0
       ? 'no violation'
       : `VIOLATED: ${violations.length === 1 ? 'once' : `${violations.length} times`}`,
-    `again: npm run chaos -- ${again}`,
+    `again: npm run chaos -- ${replayArguments}`,
   ].join('\n')
 }
 

@@ -23,7 +23,7 @@ import {
 
 export interface AttackResult {
   /** Describes each failed check. */
-  readonly faults: readonly string[]
+  readonly failures: readonly string[]
   /** How long the attack took, or undefined if it exceeded the time limit. */
   readonly attackMs: number | undefined
   /** The resident memory, in MiB, of the agent that grew most. */
@@ -34,11 +34,11 @@ export interface AttackResult {
  * A decoy address that poses as a third party outside the hosts' LAN. It is routed to the attacker, so that the
  * attacker can count the connections that agents are tricked into making.
  */
-const strangerAddress = '203.0.113.9'
-const program = new URL('attack.ts', import.meta.url).pathname
-const key = '5a'.repeat(32)
+const decoyAddress = '203.0.113.9'
+const attackProgram = new URL('attack.ts', import.meta.url).pathname
+const testClusterKey = '5a'.repeat(32)
 const port = 7_871
-const honestHosts = 3
+const honestHostCount = 3
 const growthMbMax = 80
 /**
  * How long to wait for an attack to finish. If it takes longer, the test assumes that the victims have stalled the
@@ -49,59 +49,59 @@ const attackMsMax = 90_000
 const settleMs = 1_000
 const tenureMs = 3_000
 /** How long the nodes need to resolve a conflict over a subnet. */
-const decidedMs = tenureMs + 2_000
+const conflictResolutionMs = tenureMs + 2_000
 const joinMsMax = 30_000
 /**
  * The time limit for joining after an attack. The new host must process everything that the attacker sent, possibly on
  * a busy machine.
  */
-const newcomerMsMax = 90_000
+const joinAfterAttackMsMax = 90_000
 
 /** Creates the lab, runs the attack cases one after the other, and removes the lab. Returns a result for each case. */
 export async function runAttackCases(
-  wanted: readonly [AttackCase, ...AttackCase[]],
+  cases: readonly [AttackCase, ...AttackCase[]],
 ): Promise<AttackResult[]> {
-  const lab = new Lab({ name: `starling-hostile-${wanted[0].name}`.slice(0, 40) })
-  const arena = new Arena(lab, wanted)
+  const lab = new Lab({ name: `starling-hostile-${cases[0].name}`.slice(0, 40) })
+  const arena = new AttackRunner(lab, cases)
   try {
     await lab.up()
     return await arena.run()
   } finally {
-    arena.end()
+    arena.killAttacker()
     await lab.down()
   }
 }
 
-interface Before {
+interface Baseline {
   readonly subnets: ReadonlyMap<LabHost, string>
   readonly residentMb: ReadonlyMap<LabHost, number>
 }
 
-class Arena implements PostAttackObservations {
+class AttackRunner implements PostAttackObservations {
   readonly #lab: Lab
   readonly #cases: readonly AttackCase[]
-  #case: AttackCase
-  readonly #honest: LabHost[] = []
+  #currentCase: AttackCase
+  readonly #honestHosts: LabHost[] = []
   #attacker: ChildProcess | undefined
   #attackerHost: LabHost | undefined
   readonly #newcomers: LabHost[] = []
   readonly #operator = keyPairFromSeed(randomBytes(32))
-  hits = 0
+  decoyConnections = 0
 
   constructor(lab: Lab, cases: readonly [AttackCase, ...AttackCase[]]) {
     this.#lab = lab
     this.#cases = cases
-    this.#case = cases[0]
+    this.#currentCase = cases[0]
   }
 
   async run(): Promise<AttackResult[]> {
     const before = await this.#prepare()
     const outcomes: AttackResult[] = []
     for (const one of this.#cases) {
-      this.#case = one
-      this.hits = 0
-      outcomes.push(await this.#play(before, one === this.#cases.at(-1)))
-      this.end()
+      this.#currentCase = one
+      this.decoyConnections = 0
+      outcomes.push(await this.#runCase(before, one === this.#cases.at(-1)))
+      this.killAttacker()
     }
     return outcomes
   }
@@ -110,44 +110,48 @@ class Arena implements PostAttackObservations {
    * Runs one attack and checks the cluster afterwards. The last attack (`isLast`) is followed by more checks: a new
    * host must be able to join. If the attack targeted the agent's core, an agent must also be able to restart.
    */
-  async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<AttackResult> {
-    const before = { subnets, residentMb: this.#resident() }
+  async #runCase({ subnets }: Pick<Baseline, 'subnets'>, isLast: boolean): Promise<AttackResult> {
+    const before = { subnets, residentMb: this.#measureResidentMb() }
     const monitors = await Promise.all(
-      this.#honest.map(({ namespace }) => RouteMonitor.start(namespace)),
+      this.#honestHosts.map(({ namespace }) => RouteMonitor.start(namespace)),
     )
-    const absent = this.#case.absent ? this.#honest.at(-1) : undefined
+    const absent = this.#currentCase.stopsLastVictim ? this.#honestHosts.at(-1) : undefined
     await absent?.stopAgent()
-    const attackMs = await this.#attack()
-    await sleep(this.#case.established ? decidedMs : settleMs)
-    const after = absent?.lines.length ?? 0
-    await absent?.startAgent(this.#options)
-    await absent?.note('in-sync', { after, timeoutMs: joinMsMax })
-    const residentMb = this.#growth(before)
-    const faults = [
-      ...this.#memory(residentMb),
-      ...(isLast || this.#case.joined ? await this.#newcomer(before) : []),
-      ...(await this.#standing(before)),
+    const attackMs = await this.#runAttack()
+    await sleep(this.#currentCase.needsProtectedClaims ? conflictResolutionMs : settleMs)
+    const after = absent?.logLines.length ?? 0
+    await absent?.startAgent(this.#agentFlags)
+    await absent?.waitForNote('in-sync', { after, timeoutMs: joinMsMax })
+    const residentMb = this.#largestMemoryGrowth(before)
+    const failures = [
+      ...this.#checkMemoryGrowth(residentMb),
+      ...(isLast || this.#currentCase.checksNewHostJoins
+        ? await this.#checkNewHostJoins(before)
+        : []),
+      ...(await this.#checkSubnetsAndRoutes(before)),
       // Stop the route monitors, and report any route between honest hosts that changed. Do this before the test
       // case's own `check`, which may change routes by making hosts leave.
-      ...(await this.#flaps(monitors, before)),
-      ...((await this.#case.check?.(this)) ?? []),
-      ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
+      ...(await this.#checkNoRouteFlaps(monitors, before)),
+      ...((await this.#currentCase.check?.(this)) ?? []),
+      ...(isLast && this.#currentCase.defendedBy === 'core'
+        ? await this.#checkAgentRestarts(before)
+        : []),
     ]
-    return { faults, attackMs, residentMb }
+    return { failures, attackMs, residentMb }
   }
 
-  unbanned(): readonly string[] {
-    return this.#honest
+  checkAttackerBanned(): readonly string[] {
+    return this.#honestHosts
       .filter(
-        ({ lines }) =>
-          !lines.some(
+        ({ logLines }) =>
+          !logLines.some(
             ({ code, reason }) => code === 'peer-flooding' && reason === 'forged signatures',
           ),
       )
       .map(({ name }) => `${name} has not banned the attacker`)
   }
 
-  async claimsAlone(): Promise<readonly string[]> {
+  async checkLoneHostDoesNotClaim(): Promise<readonly string[]> {
     const host = await this.#lab.addHost('lone')
     const seed = this.#attackerHost?.address ?? ''
     const key = this.#keyOptions
@@ -155,33 +159,33 @@ class Arena implements PostAttackObservations {
     // Wait for the host's decision after `--join-timeout-ms` expires. It logs `join-held` if it keeps waiting for its
     // seed, or `claim-confirmed` if it takes a subnet on its own.
     const decided = ({ code }: LogLine) => code === 'join-held' || code === 'claim-confirmed'
-    await host.seen('it waits, or claims', decided, { timeoutMs: joinMsMax })
+    await host.waitForLogLine('it waits, or claims', decided, { timeoutMs: joinMsMax })
     await sleep(settleMs)
     const [subnet] = await subnetsOf(host)
     return subnet ? [`a host whose seed is silent took ${subnet} alone`] : []
   }
 
-  async leaves(): Promise<readonly string[]> {
+  async checkHostCanLeave(): Promise<readonly string[]> {
     const host = this.#newcomers.at(-1)
     const { exitCode, stderr } = (await host?.cli('leave', '--force')) ?? {}
     return exitCode === 0 ? [] : [`a host cannot leave: ${stderr}`]
   }
 
-  async leavesAndReturns(): Promise<readonly string[]> {
-    const host = this.#honest.at(-1)
+  async checkLeaveAndRejoin(): Promise<readonly string[]> {
+    const host = this.#honestHosts.at(-1)
     if (!host) return []
     const { exitCode, stderr } = await host.cli('leave', '--force')
     if (exitCode !== 0) return [`${host.name} cannot leave: ${stderr}`]
-    await host.agentEnded()
-    const after = host.lines.length
-    await host.startAgent(this.#options)
+    await host.waitForAgentExit()
+    const after = host.logLines.length
+    await host.startAgent(this.#agentFlags)
     const back = await poll(async () => (await subnetsOf(host)).length > 0, joinMsMax)
-    const last = host.lines.slice(after).at(-1)?.msg ?? ''
+    const last = host.logLines.slice(after).at(-1)?.msg ?? ''
     return back ? [] : [`${host.name} does not come back after a leave: ${last}`]
   }
 
-  async unprintable(): Promise<readonly string[]> {
-    const [host] = this.#honest
+  async checkOutputIsPrintable(): Promise<readonly string[]> {
+    const [host] = this.#honestHosts
     const printed = await Promise.all(
       ['peers', 'status', 'claims', 'routes'].map(async (verb) => [verb, await host?.cli(verb)]),
     )
@@ -191,96 +195,102 @@ class Arena implements PostAttackObservations {
     })
   }
 
-  async tombstoneCount(): Promise<number> {
-    const answers = await Promise.all(this.#honest.map((host) => host.ask('Status')))
+  async maxTombstoneCount(): Promise<number> {
+    const answers = await Promise.all(this.#honestHosts.map((host) => host.callApi('Status')))
     return Math.max(...answers.map(({ tombstones }) => tombstones))
   }
 
-  async routeCount(): Promise<number> {
-    const counts = await Promise.all(this.#honest.map(async (host) => (await host.routes()).length))
+  async maxRouteCount(): Promise<number> {
+    const counts = await Promise.all(
+      this.#honestHosts.map(async (host) => (await host.routes()).length),
+    )
     return Math.max(...counts)
   }
 
-  end(): void {
+  killAttacker(): void {
     this.#attacker?.kill('SIGKILL')
   }
 
-  get #isEstablished(): boolean {
-    return this.#cases.some(({ established }) => established)
+  get #needsProtectedClaims(): boolean {
+    return this.#cases.some(({ needsProtectedClaims }) => needsProtectedClaims)
   }
 
   get #keyOptions(): readonly string[] {
     // Turn discovery off. Otherwise a host that is cut off from its seed could still find the cluster, which would hide
     // the attack's effect.
-    return this.#case.key === 'none' ? [] : ['--cluster-key', key, '--discover', 'off']
+    return this.#currentCase.key === 'none'
+      ? []
+      : ['--cluster-key', testClusterKey, '--discover', 'off']
   }
 
   /** Creates a join token. Each token admits one node. */
-  #token(): string {
+  #newJoinToken(): string {
     const grant = { cluster: 'starling', serial: 1, names: '*', notAfterMs: undefined }
     return formatJoinToken(createJoinToken(grant, this.#operator, randomBytes(32)))
   }
 
   /** The agent flags for joining a cluster that requires certificates. Empty if this case uses no certificates. */
-  get #admission(): readonly string[] {
-    if (!this.#case.signed) return []
+  get #certificateFlags(): readonly string[] {
+    if (!this.#currentCase.attackerAdmission) return []
     const operator = formatOperatorKey(this.#operator.publicKey)
-    return ['--operator-key', operator, '--join-token', this.#token()]
+    return ['--operator-key', operator, '--join-token', this.#newJoinToken()]
   }
 
-  get #options(): readonly string[] {
-    const tenure = this.#isEstablished ? ['--tenure-ms', `${tenureMs}`] : []
+  get #agentFlags(): readonly string[] {
+    const tenure = this.#needsProtectedClaims ? ['--tenure-ms', `${tenureMs}`] : []
     return [
       '--seed',
-      this.#honest[0]?.address ?? '',
+      this.#honestHosts[0]?.address ?? '',
       ...tenure,
       ...this.#keyOptions,
-      ...this.#admission,
+      ...this.#certificateFlags,
     ]
   }
 
-  async #prepare(): Promise<Pick<Before, 'subnets'>> {
-    for (let index = 0; index < honestHosts; index += 1) {
-      this.#honest.push(await this.#lab.addHost())
+  async #prepare(): Promise<Pick<Baseline, 'subnets'>> {
+    for (let index = 0; index < honestHostCount; index += 1) {
+      this.#honestHosts.push(await this.#lab.addHost())
     }
     const attacker = await this.#lab.addHost('attacker')
     this.#attackerHost = attacker
-    await ip(`-n ${attacker.namespace} addr add ${strangerAddress}/32 dev lo`)
-    for (const host of this.#honest) {
-      await ip(`-n ${host.namespace} route add ${strangerAddress} via ${attacker.address}`)
+    await ip(`-n ${attacker.namespace} addr add ${decoyAddress}/32 dev lo`)
+    for (const host of this.#honestHosts) {
+      await ip(`-n ${host.namespace} route add ${decoyAddress} via ${attacker.address}`)
     }
     const subnets = new Map<LabHost, string>()
     await Promise.all(
-      this.#honest.map(async (host) => {
-        await host.startAgent(this.#options)
-        await host.note('claim-confirmed', { timeoutMs: 60_000 })
-        const { claims } = await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
+      this.#honestHosts.map(async (host) => {
+        await host.startAgent(this.#agentFlags)
+        await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
+        const { claims } = await host.callApi('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
         subnets.set(host, claims[0]?.prefix ?? '')
       }),
     )
-    if (this.#isEstablished) await sleep(tenureMs)
+    if (this.#needsProtectedClaims) await sleep(tenureMs)
     return { subnets }
   }
 
-  #resident(): ReadonlyMap<LabHost, number> {
-    return new Map(this.#honest.map((host) => [host, residentMbOf(host)]))
+  #measureResidentMb(): ReadonlyMap<LabHost, number> {
+    return new Map(this.#honestHosts.map((host) => [host, residentMbOf(host)]))
   }
 
-  async #attack(): Promise<number | undefined> {
+  async #runAttack(): Promise<number | undefined> {
     const from = performance.now()
     const host = this.#attackerHost
     if (!host) throw new Error('there is no attacker')
-    const facts: AttackerConfig = {
-      attack: this.#case.attack ?? this.#case.name,
+    const config: AttackerConfig = {
+      attack: this.#currentCase.attack ?? this.#currentCase.name,
       cluster: 'starling',
       port,
-      token: this.#case.signed && (this.#case.signed === 'member' ? this.#token() : ''),
-      clusterKey: this.#case.key === 'stolen' ? key : undefined,
-      addresses: [host.address, strangerAddress],
-      victims: this.#honest.map(({ name, address }) => ({ name, address })),
+      token:
+        this.#currentCase.attackerAdmission &&
+        (this.#currentCase.attackerAdmission === 'member' ? this.#newJoinToken() : ''),
+      clusterKey: this.#currentCase.key === 'stolen' ? testClusterKey : undefined,
+      addresses: [host.address, decoyAddress],
+      victims: this.#honestHosts.map(({ name, address }) => ({ name, address })),
     }
-    const words = ['netns', 'exec', host.namespace, process.execPath, program]
-    const attacker = spawn('ip', [...words, JSON.stringify(facts)], {
+    const words = ['netns', 'exec', host.namespace, process.execPath, attackProgram]
+    const attacker = spawn('ip', [...words, JSON.stringify(config)], {
       stdio: ['pipe', 'pipe', 'inherit'],
     })
     this.#attacker = attacker
@@ -288,14 +298,14 @@ class Arena implements PostAttackObservations {
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
       if (line === linePrintedWhenAttackIsDone) ended()
-      if (line === linePrintedWhenDecoyIsHit) this.hits += 1
+      if (line === linePrintedWhenDecoyIsHit) this.decoyConnections += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
   }
 
-  #growth({ residentMb }: Before): AttackResult['residentMb'] {
-    const grown = this.#honest.map((host) => ({
+  #largestMemoryGrowth({ residentMb }: Baseline): AttackResult['residentMb'] {
+    const grown = this.#honestHosts.map((host) => ({
       before: residentMb.get(host) ?? 0,
       after: residentMbOf(host),
     }))
@@ -303,40 +313,43 @@ class Arena implements PostAttackObservations {
     return grown[0] ?? { before: 0, after: 0 }
   }
 
-  #memory({ before, after }: AttackResult['residentMb']): string[] {
-    const most = this.#case.growthMbMax ?? growthMbMax
-    return after - before > most ? [`an agent grew from ${before} to ${after} MiB`] : []
+  #checkMemoryGrowth({ before, after }: AttackResult['residentMb']): string[] {
+    const limitMb = this.#currentCase.growthMbMax ?? growthMbMax
+    return after - before > limitMb ? [`an agent grew from ${before} to ${after} MiB`] : []
   }
 
-  async #newcomer({ subnets }: Before): Promise<string[]> {
+  async #checkNewHostJoins({ subnets }: Baseline): Promise<string[]> {
     const host = await this.#lab.addHost(`newcomer${this.#newcomers.length + 1}`)
     this.#newcomers.push(host)
-    await host.startAgent(this.#options)
-    const isConfirmed = host.note('claim-confirmed', { timeoutMs: newcomerMsMax }).then(
-      () => true,
-      () => false,
-    )
+    await host.startAgent(this.#agentFlags)
+    const isConfirmed = host
+      .waitForNote('claim-confirmed', { timeoutMs: joinAfterAttackMsMax })
+      .then(
+        () => true,
+        () => false,
+      )
     if (!(await isConfirmed)) return ['a newcomer gets no subnet']
     // Poll for the new host's subnet, because an agent that is still processing the attack may answer late.
-    const subnet = await poll(async () => (await subnetsOf(host))[0], newcomerMsMax)
+    const subnet = await poll(async () => (await subnetsOf(host))[0], joinAfterAttackMsMax)
     // The new host must not pick a subnet that is in use. It has to learn of all honest hosts before claiming, whatever
     // the attacker has forged.
     if ([...subnets.values()].includes(subnet ?? '')) return [`the newcomer takes ${subnet}`]
-    const [first] = this.#honest
-    const isRouted = async () => first !== undefined && (await routesBy(first)).has(subnet ?? '')
-    const routed = await poll(isRouted, newcomerMsMax)
+    const [first] = this.#honestHosts
+    const isRouted = async () =>
+      first !== undefined && (await routesByDestination(first)).has(subnet ?? '')
+    const routed = await poll(isRouted, joinAfterAttackMsMax)
     return routed ? [] : [`the newcomer's subnet ${subnet} gets no route`]
   }
 
   /** Checks that the honest hosts' subnets and routes are unchanged. */
-  async #standing({ subnets }: Before): Promise<string[]> {
+  async #checkSubnetsAndRoutes({ subnets }: Baseline): Promise<string[]> {
     const faults: string[] = []
     const check = async (host: LabHost) => {
       const subnet = subnets.get(host) ?? ''
       if (host.agentPid === undefined) faults.push(`the agent of ${host.name} ended`)
       const kept = await poll(async () => (await subnetsOf(host)).includes(subnet), 10_000)
       if (!kept) faults.push(`${host.name} lost ${subnet}`)
-      const routes = await routesBy(host)
+      const routes = await routesByDestination(host)
       for (const [other, theirs] of subnets) {
         if (other === host) continue
         const gateway = routes.get(theirs)?.gateway
@@ -345,19 +358,24 @@ class Arena implements PostAttackObservations {
         }
       }
       for (const prefix of routes.keys()) {
-        const within = [...subnets.values()].find((held) => isPart(prefix, held))
+        const within = [...subnets.values()].find((held) => isStrictlyInside(prefix, held))
         if (within) faults.push(`${host.name} has a route to ${prefix}, a part of ${within}`)
       }
     }
-    await Promise.all(this.#honest.map(check))
+    await Promise.all(this.#honestHosts.map(check))
     return faults
   }
 
   /** Finds routes between honest hosts that were removed or changed, even briefly. */
-  async #flaps(monitors: readonly RouteMonitor[], { subnets }: Before): Promise<string[]> {
+  async #checkNoRouteFlaps(
+    monitors: readonly RouteMonitor[],
+    { subnets }: Baseline,
+  ): Promise<string[]> {
     // Ignore routes to the host that was stopped during the attack. Any member may evict a stopped host, so those
     // routes may disappear until it returns.
-    const present = this.#case.absent ? this.#honest.slice(0, -1) : this.#honest
+    const present = this.#currentCase.stopsLastVictim
+      ? this.#honestHosts.slice(0, -1)
+      : this.#honestHosts
     const held = new Set(present.map((host) => subnets.get(host)))
     const lines = (await Promise.all(monitors.map((monitor) => monitor.stop()))).flat()
     const touched = lines.filter((line) => line.split(' ').some((word) => held.has(word)))
@@ -367,32 +385,32 @@ class Arena implements PostAttackObservations {
   }
 
   /** Checks that an agent can still load its stored state after a restart. */
-  async #restart({ subnets }: Before): Promise<string[]> {
-    const host = this.#honest[1]
+  async #checkAgentRestarts({ subnets }: Baseline): Promise<string[]> {
+    const host = this.#honestHosts[1]
     if (!host) return []
     await host.stopAgent()
-    const after = host.lines.length
-    await host.startAgent(this.#options)
-    await host.note('in-sync', { after, timeoutMs: joinMsMax }).catch(() => undefined)
+    const after = host.logLines.length
+    await host.startAgent(this.#agentFlags)
+    await host.waitForNote('in-sync', { after, timeoutMs: joinMsMax }).catch(() => undefined)
     const subnet = subnets.get(host) ?? ''
     const back = await poll(async () => (await subnetsOf(host)).includes(subnet), joinMsMax)
     if (back) return []
-    const last = host.lines.slice(after).at(-1)?.msg ?? ''
+    const last = host.logLines.slice(after).at(-1)?.msg ?? ''
     return [`${host.name} does not come back with ${subnet} after a restart: ${last}`]
   }
 }
 
 /** Returns the subnets on which the host has a confirmed claim, or none if its agent does not answer. */
 async function subnetsOf(host: LabHost): Promise<string[]> {
-  const { claims } = await host.ask('Claims').catch(() => ({ claims: [] }))
+  const { claims } = await host.callApi('Claims').catch(() => ({ claims: [] }))
   return claims.filter(({ own, state }) => own && state === 'confirmed').map(({ prefix }) => prefix)
 }
 
-async function routesBy(host: LabHost): Promise<ReadonlyMap<string, IpRouteEntry>> {
+async function routesByDestination(host: LabHost): Promise<ReadonlyMap<string, IpRouteEntry>> {
   return new Map((await host.routes()).map((route) => [route.dst, route]))
 }
 
-function isPart(destination: string, held: string): boolean {
+function isStrictlyInside(destination: string, held: string): boolean {
   if (destination === 'default') return false
   const inner = prefixOf(destination.includes('/') ? destination : `${destination}/32`)
   const outer = prefixOf(held)

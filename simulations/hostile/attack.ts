@@ -4,13 +4,13 @@ import { byteLevelAttacks } from './attacks-by-bytes.ts'
 import { forgedRecordAttacks } from './attacks-by-record.ts'
 import { type AttackerConfig, linePrintedWhenAttackIsDone } from './facts.ts'
 
-const facts = JSON.parse(process.argv[2] ?? '{}') as AttackerConfig
-const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[facts.attack]
-if (!attack) throw new Error(`there is no attack ${facts.attack}`)
+const config = JSON.parse(process.argv[2] ?? '{}') as AttackerConfig
+const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[config.attack]
+if (!attack) throw new Error(`there is no attack ${config.attack}`)
 
 process.stdin.resume().once('end', () => process.exit(0))
 // Log errors instead of exiting, so that the attack continues when a victim closes a connection.
 process.on('unhandledRejection', (reason) => console.error(`attack: ${String(reason)}`))
 process.on('uncaughtException', (error) => console.error(`attack: ${error.message}`))
-await attack(facts).catch((error: unknown) => console.error(`attack: ${String(error)}`))
+await attack(config).catch((error: unknown) => console.error(`attack: ${String(error)}`))
 console.log(linePrintedWhenAttackIsDone)

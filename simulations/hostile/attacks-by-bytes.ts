@@ -12,12 +12,12 @@ import { HostileMember, randomKeyPair, rpcProtocolIdOf, syncProtocolIdOf } from 
 import { listenWithoutReplying, openSockets, sendSlowly } from './sockets.ts'
 
 export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
-  'forged-signatures': async (facts) => {
+  'forged-signatures': async (config) => {
     for (let round = 0; round < 20; round += 1) {
-      await each(facts, async (member, connection) => {
+      await attackEachVictim(config, async (member, connection) => {
         for (let index = 0; index < 100; index += 1) {
           const envelopes = Array.from({ length: 150 }, (_, at) => [
-            badlySignedRecord(createEntryForger(facts), randomKeyPair(), index * 150 + at),
+            badlySignedRecord(createEntryForger(config), randomKeyPair(), index * 150 + at),
             null,
           ])
           await member.send(connection, pack(['delta', envelopes, [], true]))
@@ -25,20 +25,20 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
       })
     }
   },
-  'oversized-messages': (facts) =>
-    each(facts, async (member, connection) => {
-      await quietly(() => member.publish(randomBytes(3_000_000)))
-      await quietly(() => member.send(connection, randomBytes(200_000)))
-      const stream = await member.stream(connection)
+  'oversized-messages': (config) =>
+    attackEachVictim(config, async (member, connection) => {
+      await ignoreFailure(() => member.publish(randomBytes(3_000_000)))
+      await ignoreFailure(() => member.send(connection, randomBytes(200_000)))
+      const stream = await member.openSyncStream(connection)
       // Send a length prefix that announces a frame of 2 GiB.
       stream.send(Buffer.from('8080808008', 'hex'))
       for (let index = 0; index < 200; index += 1) {
-        if (!stream.send(randomBytes(65_536))) await drained(stream)
+        if (!stream.send(randomBytes(65_536))) await waitForDrain(stream)
       }
     }),
-  'truncated-messages': (facts) =>
-    each(facts, async (member, connection) => {
-      const forge = createEntryForger(facts)
+  'truncated-messages': (config) =>
+    attackEachVictim(config, async (member, connection) => {
+      const forge = createEntryForger(config)
       const { envelope } = forge.record(member.keys, {
         claims: [forge.claim(nthSubnetFromPoolEnd(0))],
       })
@@ -50,56 +50,59 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
         await member.publish(envelope.subarray(0, length))
       }
     }),
-  'nested-messages': (facts) =>
-    each(facts, async (member, connection) => {
+  'nested-messages': (config) =>
+    attackEachVictim(config, async (member, connection) => {
       for (const byte of [0x91, 0x81, 0xdc, 0xdf, 0xc9]) {
         await member.send(connection, Buffer.alloc(60_000, byte))
-        await quietly(() => member.publish(Buffer.alloc(16_000, byte)))
+        await ignoreFailure(() => member.publish(Buffer.alloc(16_000, byte)))
       }
     }),
-  'random-bytes': (facts) =>
-    each(facts, async (member, connection) => {
+  'random-bytes': (config) =>
+    attackEachVictim(config, async (member, connection) => {
       for (let index = 0; index < 2_000; index += 1) {
         await member.send(connection, randomBytes(1 + (index % 4_000)))
       }
       const stream = await connection.newStream('/meshsub/1.2.0')
       for (let index = 0; index < 100; index += 1) stream.send(randomBytes(1_000))
     }),
-  'many-connections': async (facts) => {
-    const member = await HostileMember.start(facts)
-    for (const { address } of facts.victims) {
+  'many-connections': async (config) => {
+    const member = await HostileMember.start(config)
+    for (const { address } of config.victims) {
       await Promise.allSettled(Array.from({ length: 600 }, () => member.connect(address)))
     }
-    const crowd = await Promise.all(Array.from({ length: 200 }, () => HostileMember.start(facts)))
+    const crowd = await Promise.all(Array.from({ length: 200 }, () => HostileMember.start(config)))
     await Promise.allSettled(
-      crowd.flatMap((one) => facts.victims.map(({ address }) => one.connect(address))),
+      crowd.flatMap((one) => config.victims.map(({ address }) => one.connect(address))),
     )
   },
-  'idle-sockets': (facts) => crowd(facts, 1_500, { again: true }),
-  'dribbling-sockets': (facts) => crowd(facts, 1_500, { again: true, opened: sendSlowly }),
-  'socket-storm': async (facts) => {
+  'idle-sockets': (config) => floodWithSockets(config, 1_500, { again: true }),
+  'dribbling-sockets': (config) =>
+    floodWithSockets(config, 1_500, { again: true, opened: sendSlowly }),
+  'socket-storm': async (config) => {
     for (let round = 0; round < 10; round += 1) {
-      await crowd(facts, 300, { opened: (socket) => setTimeout(() => socket.destroy(), 100) })
+      await floodWithSockets(config, 300, {
+        opened: (socket) => setTimeout(() => socket.destroy(), 100),
+      })
     }
   },
   'silent-seed': async ({ port, addresses: [address = ''] }) => {
     await listenWithoutReplying(address, port)
   },
-  'slow-reader': (facts) =>
-    each(facts, async (member, connection) => {
-      member.reads = false
+  'slow-reader': (config) =>
+    attackEachVictim(config, async (member, connection) => {
+      member.isReading = false
       const buckets = Array.from({ length: 64 }, (_, index) => index)
       const ask = encodeMessage({ type: 'summary', buckets, stamps: [], last: true })
       for (let index = 0; index < 5_000; index += 1) await member.send(connection, ask)
     }),
-  'endless-streams': (facts) =>
-    each(facts, async (member, connection) => {
+  'endless-streams': (config) =>
+    attackEachVictim(config, async (member, connection) => {
       const streams = await Promise.allSettled([
         ...Array.from({ length: 12 }, () =>
-          connection.newStream(rpcProtocolIdOf(facts), impatient()),
+          connection.newStream(rpcProtocolIdOf(config), shortTimeout()),
         ),
         ...Array.from({ length: 4 }, () =>
-          connection.newStream(syncProtocolIdOf(facts), impatient()),
+          connection.newStream(syncProtocolIdOf(config), shortTimeout()),
         ),
       ])
       const open = streams.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
@@ -109,46 +112,46 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
         await sleep(20)
         for (const stream of open) stream.send(Buffer.of(0))
       }
-      await quietly(() => member.publish(Buffer.of(1)))
+      await ignoreFailure(() => member.publish(Buffer.of(1)))
     }),
 }
 
 /**
- * Connects one hostile node to every victim. Runs `assail` on each connection until `assail` finishes or the victim
+ * Connects one hostile node to every victim. Runs `attack` on each connection until `attack` finishes or the victim
  * disconnects.
  */
-async function each(
-  facts: AttackerConfig,
-  assail: (member: HostileMember, connection: Connection) => Promise<void>,
+async function attackEachVictim(
+  config: AttackerConfig,
+  attack: (member: HostileMember, connection: Connection) => Promise<void>,
 ): Promise<void> {
-  const member = await HostileMember.start(facts)
+  const member = await HostileMember.start(config)
   await Promise.all(
-    facts.victims.map(({ address }) =>
-      quietly(async () => assail(member, await member.connect(address))),
+    config.victims.map(({ address }) =>
+      ignoreFailure(async () => attack(member, await member.connect(address))),
     ),
   )
 }
 
-async function crowd(
-  facts: AttackerConfig,
+async function floodWithSockets(
+  config: AttackerConfig,
   count: number,
   options: Parameters<typeof openSockets>[2],
 ): Promise<void> {
-  const [localAddress = ''] = facts.addresses
+  const [localAddress = ''] = config.addresses
   await Promise.all(
-    facts.victims.map(({ address }) =>
-      openSockets({ host: address, port: facts.port, localAddress }, count, options),
+    config.victims.map(({ address }) =>
+      openSockets({ host: address, port: config.port, localAddress }, count, options),
     ),
   )
 }
 
 /** Runs `attempt` and ignores failures, because disconnecting the attacker is a valid defence. */
-async function quietly(attempt: () => Promise<unknown>): Promise<void> {
+async function ignoreFailure(attempt: () => Promise<unknown>): Promise<void> {
   await attempt().catch(() => undefined)
 }
 
-const drained = (stream: { onDrain(options: { signal: AbortSignal }): Promise<void> }) =>
-  stream.onDrain(impatient())
+const waitForDrain = (stream: { onDrain(options: { signal: AbortSignal }): Promise<void> }) =>
+  stream.onDrain(shortTimeout())
 
 /** Returns options with a short timeout, so that the attack does not hang if a victim defends itself by stalling. */
-const impatient = () => ({ signal: AbortSignal.timeout(2_000) })
+const shortTimeout = () => ({ signal: AbortSignal.timeout(2_000) })

@@ -10,26 +10,29 @@ import { prefixOf } from '../literal.ts'
 import { type AttackerConfig, linePrintedWhenDecoyIsHit } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
-export type Attack = (facts: AttackerConfig) => Promise<void>
+export type Attack = (config: AttackerConfig) => Promise<void>
 
 /**
  * How many fake nodes to create. A cluster without certificates (`open`) gets more than it can hold. A cluster that
  * requires certificates (`admitted`) rejects every fake node, so a few are enough.
  */
-const many = { open: 1_500, admitted: 50 } as const
+const fakeNodeCounts = { open: 1_500, admitted: 50 } as const
 
 export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
   ...Object.fromEntries(
-    Object.entries(attacksUsingRecords).map(([name, make]) => [name, reported(() => make)]),
+    Object.entries(attacksUsingRecords).map(([name, make]) => [
+      name,
+      createForgeryAttack(() => make),
+    ]),
   ),
-  'addresses-of-a-victim': reported((facts) => {
-    const [, sink = ''] = facts.addresses
-    for (const port of [facts.port, 80]) sinkPort(sink, port)
+  'addresses-of-a-victim': createForgeryAttack((config) => {
+    const [, sink = ''] = config.addresses
+    for (const port of [config.port, 80]) listenAsDecoy(sink, port)
     return ({ forge }) =>
       Array.from({ length: 60 }, (_, index) =>
         forge.record(forge.newKeys(), {
           addresses: [
-            `/ip4/${sink}/tcp/${facts.port}`,
+            `/ip4/${sink}/tcp/${config.port}`,
             `/ip4/${sink}/tcp/80`,
             `/dns4/victim.example/tcp/80`,
           ],
@@ -37,20 +40,20 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
         }),
       )
   }),
-  'replayed-records': replayed,
+  'replayed-records': replayEntries,
 }
 
-export function createEntryForger(facts: AttackerConfig, keys?: KeyPair): EntryForger {
-  const { cluster, port } = facts
-  const [address = '127.0.0.1'] = facts.addresses
-  const membership = keys && credentialsFromJoinToken(facts, keys)
+export function createEntryForger(config: AttackerConfig, keys?: KeyPair): EntryForger {
+  const { cluster, port } = config
+  const [address = '127.0.0.1'] = config.addresses
+  const membership = keys && credentialsFromJoinToken(config, keys)
   return new EntryForger({
     cluster,
     port,
     address,
     ...(membership ? { membership } : {}),
     pool: { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
-    bytes: randomBytes,
+    randomBytes,
     wallMs: Date.now,
   })
 }
@@ -59,30 +62,32 @@ export function createEntryForger(facts: AttackerConfig, keys?: KeyPair): EntryF
  * Creates an attack that fetches the cluster's node records from the first victim. It uses them to forge records or
  * tombstones, which it sends to all victims.
  */
-function reported(wordsOf: (facts: AttackerConfig) => AttackUsingRecords): Attack {
-  return async (facts) => {
-    const make = wordsOf(facts)
-    const member = await HostileMember.start(facts)
-    const connections = await reach(facts, member)
+function createForgeryAttack(
+  recordAttackFor: (config: AttackerConfig) => AttackUsingRecords,
+): Attack {
+  return async (config) => {
+    const make = recordAttackFor(config)
+    const member = await HostileMember.start(config)
+    const connections = await connectToVictims(config, member)
     const [first] = connections
     if (!first) throw new Error('no victim answers')
-    const known = await member.learn(first)
-    const victims = facts.victims.flatMap(
+    const known = await member.fetchRecords(first)
+    const victims = config.victims.flatMap(
       ({ name }) => known.find((record) => record.name === name) ?? [],
     )
-    const received: Parameters<AttackUsingRecords>[0]['received'] = (node) =>
+    const latestEntryOf: Parameters<AttackUsingRecords>[0]['latestEntryOf'] = (node) =>
       member.received.get(node)
-    const scene = {
-      forge: createEntryForger(facts, member.keys),
+    const context = {
+      forge: createEntryForger(config, member.keys),
       self: member.keys,
       victims,
-      received,
-      many: facts.token === undefined ? many.open : many.admitted,
+      latestEntryOf,
+      floodSize: config.token === undefined ? fakeNodeCounts.open : fakeNodeCounts.admitted,
     }
     let last: SignedEntry | undefined
     // Sign and send in batches. Signing everything first would keep the attacker silent for so long that the victims
     // would disconnect it.
-    for (const part of parts(make(scene))) {
+    for (const part of inBatches(make(context))) {
       last = part.at(-1)
       for (const connection of connections) {
         // Ignore send errors, because disconnecting the attacker is a valid defence.
@@ -93,7 +98,7 @@ function reported(wordsOf: (facts: AttackerConfig) => AttackUsingRecords): Attac
   }
 }
 
-function* parts(entries: Iterable<SignedEntry>): Iterable<SignedEntry[]> {
+function* inBatches(entries: Iterable<SignedEntry>): Iterable<SignedEntry[]> {
   let part: SignedEntry[] = []
   for (const entry of entries) {
     if (part.push(entry) < 500) continue
@@ -103,20 +108,20 @@ function* parts(entries: Iterable<SignedEntry>): Iterable<SignedEntry[]> {
   if (part.length > 0) yield part
 }
 
-async function reach(facts: AttackerConfig, member: HostileMember) {
+async function connectToVictims(config: AttackerConfig, member: HostileMember) {
   const tries = await Promise.allSettled(
-    facts.victims.map(({ address }) => member.connect(address)),
+    config.victims.map(({ address }) => member.connect(address)),
   )
   return tries.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
 }
 
 /** Fetches other nodes' genuine records and tombstones, and sends them back to the victims many times. */
-async function replayed(facts: AttackerConfig): Promise<void> {
-  const member = await HostileMember.start(facts)
-  const connections = await reach(facts, member)
+async function replayEntries(config: AttackerConfig): Promise<void> {
+  const member = await HostileMember.start(config)
+  const connections = await connectToVictims(config, member)
   const [first] = connections
   if (!first) throw new Error('no victim answers')
-  await member.learn(first)
+  await member.fetchRecords(first)
   const entries = [...member.received.values()]
   for (let round = 0; round < 40; round += 1) {
     for (const connection of connections) {
@@ -126,6 +131,6 @@ async function replayed(facts: AttackerConfig): Promise<void> {
 }
 
 /** Poses as a third party that agents could be tricked into dialling, and reports every connection that it receives. */
-function sinkPort(host: string, port: number): void {
+function listenAsDecoy(host: string, port: number): void {
   createServer(() => console.log(linePrintedWhenDecoyIsHit)).listen(port, host)
 }

@@ -18,7 +18,7 @@ import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { poll } from '../lab/poll.ts'
 import type { AttackerConfig } from './facts.ts'
 
-type Frames = ReturnType<typeof lpStream>
+type FramedStream = ReturnType<typeof lpStream>
 
 const timeoutMs = 10_000
 
@@ -35,84 +35,84 @@ export const randomKeyPair = (): KeyPair => keyPairFromSeed(randomBytes(32))
 export class HostileMember {
   readonly keys: KeyPair
   readonly node: Libp2pNode
-  readonly facts: AttackerConfig
+  readonly config: AttackerConfig
   readonly connections: Connection[] = []
   /** Each node's latest record or tombstone, as received from the victims in sync exchanges. */
   readonly received = new Map<NodeId, SignedEntry>()
   /** If false, the attacker neither reads nor answers messages, so they queue up at the victims. */
-  reads = true
-  #published = 0
-  readonly #out = new Map<Connection, Promise<Frames>>()
+  isReading = true
+  #completedSyncs = 0
+  readonly #outgoingStreams = new Map<Connection, Promise<FramedStream>>()
 
-  private constructor(keys: KeyPair, node: Libp2pNode, facts: AttackerConfig) {
+  private constructor(keys: KeyPair, node: Libp2pNode, config: AttackerConfig) {
     this.keys = keys
     this.node = node
-    this.facts = facts
+    this.config = config
   }
 
   static async start(
-    facts: AttackerConfig,
+    config: AttackerConfig,
     keys: KeyPair = randomKeyPair(),
   ): Promise<HostileMember> {
-    const membership = credentialsFromJoinToken(facts, keys)
+    const membership = credentialsFromJoinToken(config, keys)
     const credentials =
-      facts.token === undefined
+      config.token === undefined
         ? {}
         : {
             credentials: {
               required: true,
-              own: () => membership?.certificate,
-              refusal: () => undefined,
+              ownCertificate: () => membership?.certificate,
+              refusalReason: () => undefined,
             },
           }
     const options = {
       ...credentials,
       keys,
       clusterKeys: () =>
-        facts.clusterKey === undefined ? [] : [Buffer.from(facts.clusterKey, 'hex')],
+        config.clusterKey === undefined ? [] : [Buffer.from(config.clusterKey, 'hex')],
       listen: [],
       port: 0,
-      topic: gossipTopicOf(facts),
+      topic: gossipTopicOf(config),
       gater: {},
       handshakes: {
-        reached: () => undefined,
-        keyRefused: () => undefined,
-        protectedBy: () => undefined,
+        onTcpConnected: () => undefined,
+        onKeyRefused: () => undefined,
+        onKeyChosen: () => undefined,
       },
       refused: () => undefined,
       selfMet: () => undefined,
     }
     const node = await createNode(options)
-    const member = new HostileMember(keys, node, facts)
-    await node.handle(syncProtocolIdOf(facts), (stream, connection) =>
-      member.#listen(stream, connection),
+    const member = new HostileMember(keys, node, config)
+    await node.handle(syncProtocolIdOf(config), (stream, connection) =>
+      member.#handleSyncStream(stream, connection),
     )
     await startNode(node, options)
-    node.services.gossip.subscribe(gossipTopicOf(facts))
+    node.services.gossip.subscribe(gossipTopicOf(config))
     return member
   }
 
   /** Opens a new connection to the victim, even if one exists. */
   async connect(victim: string): Promise<Connection> {
-    const address = multiaddr(`/ip4/${victim}/tcp/${this.facts.port}`)
+    const address = multiaddr(`/ip4/${victim}/tcp/${this.config.port}`)
     const signal = AbortSignal.timeout(timeoutMs)
     const connection = await this.node.dial(address, { signal, force: true })
     this.connections.push(connection)
     return connection
   }
 
-  stream(connection: Connection): Promise<Stream> {
-    return connection.newStream(syncProtocolIdOf(this.facts), {
+  openSyncStream(connection: Connection): Promise<Stream> {
+    return connection.newStream(syncProtocolIdOf(this.config), {
       signal: AbortSignal.timeout(timeoutMs),
     })
   }
 
   /** Sends arbitrary bytes as one frame on the stream that agents use to synchronise their state. */
   async send(connection: Connection, frame: Uint8Array): Promise<void> {
-    let out = this.#out.get(connection)
+    let out = this.#outgoingStreams.get(connection)
     if (!out) {
-      out = this.stream(connection).then((stream) => lpStream(stream))
-      this.#out.set(connection, out)
+      out = this.openSyncStream(connection).then((stream) => lpStream(stream))
+      this.#outgoingStreams.set(connection, out)
     }
     await (await out).write(frame, { signal: AbortSignal.timeout(timeoutMs) })
   }
@@ -145,17 +145,17 @@ export class HostileMember {
 
   /** Publishes to all connected peers by gossip. */
   async publish(bytes: Uint8Array): Promise<void> {
-    await this.#subscribed()
-    await this.node.services.gossip.publish(gossipTopicOf(this.facts), bytes)
+    await this.#waitForSubscriber()
+    await this.node.services.gossip.publish(gossipTopicOf(this.config), bytes)
   }
 
   /** Returns the records of all nodes that the victim knows. */
-  async learn(connection: Connection): Promise<NodeRecord[]> {
-    const before = this.#published
+  async fetchRecords(connection: Connection): Promise<NodeRecord[]> {
+    const before = this.#completedSyncs
     const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
     const message = { type: 'summary', buckets, stamps: [], last: true } as const
     await this.send(connection, encodeMessage(message))
-    await poll(() => this.#published > before, timeoutMs, { pauseMs: 20 })
+    await poll(() => this.#completedSyncs > before, timeoutMs, { pauseMs: 20 })
     return [...this.received.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
 
@@ -164,28 +164,28 @@ export class HostileMember {
   }
 
   /** Waits until a peer has subscribed to the gossip topic. Gives up if all connections have closed. */
-  async #subscribed(): Promise<void> {
+  async #waitForSubscriber(): Promise<void> {
     const { gossip } = this.node.services
     const isAwaited = () =>
-      gossip.getSubscribers(gossipTopicOf(this.facts)).length === 0 &&
+      gossip.getSubscribers(gossipTopicOf(this.config)).length === 0 &&
       this.node.getConnections().length > 0
     await poll(() => !isAwaited(), timeoutMs, { pauseMs: 20 })
   }
 
-  #listen(stream: Stream, connection: Connection): void {
-    if (!this.reads) return stream.pause()
+  #handleSyncStream(stream: Stream, connection: Connection): void {
+    if (!this.isReading) return stream.pause()
     void readFrames(stream, (frame) => {
       const beat = decodeHeartbeat(frame)
-      if (beat?.asks) {
+      if (beat?.isPing) {
         // Reply to the heartbeat, and ignore the error if the peer has disconnected.
-        this.send(connection, encodeHeartbeat({ asks: false, root: beat.root })).catch(
+        this.send(connection, encodeHeartbeat({ isPing: false, digest: beat.digest })).catch(
           () => undefined,
         )
       }
       const decoded = decodeMessage(frame)
       if (!decoded.ok || decoded.value.type !== 'delta') return
       for (const { entry } of decoded.value.carried) this.received.set(entry.body.origin, entry)
-      if (decoded.value.last) this.#published += 1
+      if (decoded.value.last) this.#completedSyncs += 1
     })
   }
 }

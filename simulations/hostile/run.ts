@@ -17,8 +17,8 @@ async function main(): Promise<number> {
     },
   })
   if (values.list) {
-    for (const { name, fixes, promise } of attackCases)
-      console.log(`${name} (${fixes}): ${promise}`)
+    for (const { name, defendedBy, guarantee } of attackCases)
+      console.log(`${name} (${defendedBy}): ${guarantee}`)
     return 0
   }
   const wanted = attackCases.filter(({ name }) => values.all || values.case.includes(name))
@@ -31,17 +31,17 @@ async function main(): Promise<number> {
   for (const together of groupCasesBySharedCluster(wanted)) {
     const outcomes = await runAttackCases(together)
     for (const [index, outcome] of outcomes.entries()) {
-      if (!holds(together[index]?.name ?? '', outcome)) failed += 1
+      if (!reportResult(together[index]?.name ?? '', outcome)) failed += 1
     }
   }
   return failed > 0 ? 1 : 0
 }
 
-function holds(name: string, { faults, attackMs, residentMb }: AttackResult): boolean {
-  const verdict = faults.length === 0 ? 'holds' : 'FAILS'
+function reportResult(name: string, { failures, attackMs, residentMb }: AttackResult): boolean {
+  const verdict = failures.length === 0 ? 'holds' : 'FAILS'
   const took = attackMs === undefined ? 'held up' : `${attackMs} ms`
   const memory = `RSS ${residentMb.before} -> ${residentMb.after} MiB`
   console.log(`${verdict} ${name}: attack ${took}, ${memory}`)
-  for (const fault of faults) console.log(`  ${fault}`)
-  return faults.length === 0
+  for (const fault of failures) console.log(`  ${fault}`)
+  return failures.length === 0
 }

@@ -11,7 +11,7 @@ export interface SocketTarget {
 
 /** Opens `count` connections as fast as possible. With `again`, reopens each one that is refused or closed. */
 export function openSockets(
-  place: SocketTarget,
+  target: SocketTarget,
   count: number,
   {
     again = false,
@@ -24,7 +24,7 @@ export function openSockets(
   let waiting = count
   const { promise, resolve } = Promise.withResolvers<void>()
   const open = (first: boolean): void => {
-    const socket = connect(place)
+    const socket = connect(target)
     let settled = !first
     const settle = () => {
       if (settled) return

@@ -27,26 +27,26 @@ export interface EntryForgerDeps {
     readonly name: string
     readonly certificate: Uint8Array
   }
-  bytes(count: number): Uint8Array
+  randomBytes(count: number): Uint8Array
   wallMs(): number
 }
 
 export class EntryForger {
-  readonly ground: EntryForgerDeps
+  readonly deps: EntryForgerDeps
   #seqno = 0
 
-  constructor(ground: EntryForgerDeps) {
-    this.ground = ground
+  constructor(deps: EntryForgerDeps) {
+    this.deps = deps
   }
 
   newKeys(): KeyPair {
-    return keyPairFromSeed(this.ground.bytes(32))
+    return keyPairFromSeed(this.deps.randomBytes(32))
   }
 
-  /** Creates a normal record with a next hop on the attacker's host. `more` overrides fields. */
-  record(keys: KeyPair, more: Partial<NodeRecord> = {}): SignedEntry<NodeRecord> {
+  /** Creates a normal record with a next hop on the attacker's host. `overrides` overrides fields. */
+  record(keys: KeyPair, overrides: Partial<NodeRecord> = {}): SignedEntry<NodeRecord> {
     this.#seqno += 1
-    const { cluster, address, port, pool, membership } = this.ground
+    const { cluster, address, port, pool, membership } = this.deps
     const name = membership?.node === keys.id ? membership.name : `x-${keys.id.slice(-6)}`
     return createEntrySigner(keys)({
       kind: 'record',
@@ -55,7 +55,7 @@ export class EntryForger {
       // `seqno` rises with each call, so that this record supersedes those forged earlier.
       version: { incarnation: 1, seqno: this.#seqno },
       name,
-      bootedAtMs: this.ground.wallMs(),
+      bootedAtMs: this.deps.wallMs(),
       nextHops: [addressOf(address)],
       addresses: [`/ip4/${address}/tcp/${port}`],
       pools: [pool],
@@ -69,12 +69,12 @@ export class EntryForger {
       draining: false,
       software: 'hostile',
       ...this.#certificateOf(keys),
-      ...more,
+      ...overrides,
     })
   }
 
   /** Creates a tombstone that declares the node of `record` gone, and signs the tombstone with `keys`. */
-  end(
+  tombstone(
     keys: KeyPair,
     record: SignedEntry<NodeRecord>,
     reason: Tombstone['reason'] = 'evicted',
@@ -88,26 +88,26 @@ export class EntryForger {
    * Creates a tombstone for a fabricated record. The record gets a bogus signature, because the node that it names
    * never signed it.
    */
-  endFalsely(keys: KeyPair, record: NodeRecord): SignedEntry {
+  tombstoneForFakeRecord(keys: KeyPair, record: NodeRecord): SignedEntry {
     const signature = Buffer.alloc(64, 1)
     const publicKey = base58btc.baseDecode(record.origin).slice(-32)
     const envelope = encodeEnvelope({ payload: encodeEntryBody(record), publicKey, signature })
-    return this.end(keys, { body: record, envelope, hash: '' })
+    return this.tombstone(keys, { body: record, envelope, hash: '' })
   }
 
   #certificateOf({ id }: KeyPair): { certificate?: Uint8Array } {
-    const { membership } = this.ground
+    const { membership } = this.deps
     return membership?.node === id ? { certificate: membership.certificate } : {}
   }
 
-  claim(prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim {
+  claim(prefix: string, overrides: Partial<SubnetClaim> = {}): SubnetClaim {
     return {
       prefix: prefixOf(prefix),
       fence: 0,
       state: 'confirmed',
       used: true,
-      confirmedAtMs: this.ground.wallMs(),
-      ...more,
+      confirmedAtMs: this.deps.wallMs(),
+      ...overrides,
     }
   }
 }

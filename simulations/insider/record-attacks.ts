@@ -28,36 +28,40 @@ export interface AttackContext {
   /** The victims' records. The last victim may be down. */
   readonly victims: readonly NodeRecord[]
   /** Returns a node's latest record or tombstone, with its original signature. */
-  received(node: NodeId): SignedEntry | undefined
+  latestEntryOf(node: NodeId): SignedEntry | undefined
   /** The size of a flooding attack, such as the number of fake identities to create. */
-  readonly many: number
+  readonly floodSize: number
 }
 
-export type AttackUsingRecords = (scene: AttackContext) => Iterable<SignedEntry>
+export type AttackUsingRecords = (context: AttackContext) => Iterable<SignedEntry>
 
 export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       claims: [forge.claim(nthSubnetFromPoolEnd(0))],
-      extras: victims.flatMap(({ claims }) => claims.map(({ prefix }) => narrower(prefix, 24))),
+      extras: victims.flatMap(({ claims }) =>
+        claims.map(({ prefix }) => withPrefixLength(prefix, 24)),
+      ),
     }),
   ],
   // The attacker claims addresses that others already use.
   'addresses-of-others': ({ forge, self, victims }) => [
     forge.record(self, {
       claims: [forge.claim(nthSubnetFromPoolEnd(0))],
-      kept: victims.slice(0, recordLimits.kept).flatMap(({ claims }) => claims.map(firstOf)),
+      kept: victims
+        .slice(0, recordLimits.kept)
+        .flatMap(({ claims }) => claims.map(firstContainerAddresses)),
       awarded: victims.flatMap(({ claims }) =>
-        claims.map((claim) => ({ node: self.id, ...firstOf(claim) })),
+        claims.map((claim) => ({ node: self.id, ...firstContainerAddresses(claim) })),
       ),
     }),
   ],
   'backdated-claim': ({ forge, victims }) =>
-    victims.map((victim) => forge.record(forge.newKeys(), { claims: [earlier(victim)] })),
+    victims.map((victim) => forge.record(forge.newKeys(), { claims: [backdatedClaim(victim)] })),
   'backdated-by-itself'({ forge, self, victims }) {
     const [victim] = victims
     if (!victim) return []
-    const claim = earlier(victim)
+    const claim = backdatedClaim(victim)
     const witnessed = [{ prefix: claim.prefix, holder: self.id }]
     return [forge.record(self, { claims: [claim], witnessed })]
   },
@@ -65,7 +69,7 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
     const [victim] = victims
     if (!victim) return []
     const thief = forge.newKeys()
-    const claim = earlier(victim)
+    const claim = backdatedClaim(victim)
     const witnessed = [{ prefix: claim.prefix, holder: thief.id }]
     return [
       forge.record(forge.newKeys(), { witnessed }),
@@ -74,35 +78,40 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
   },
   'fenced-and-taken': ({ forge, victims }) =>
     victims.slice(-1).flatMap((victim) => {
-      const fenced = raised(forge, victim, 3)
+      const fenced = forgeFenceTombstones(forge, victim, 3)
       const fence = Math.max(...fenced.flatMap(({ body }) => fencesOf(body)))
-      return [...fenced, forge.record(forge.newKeys(), { claims: [{ ...earlier(victim), fence }] })]
+      return [
+        ...fenced,
+        forge.record(forge.newKeys(), { claims: [{ ...backdatedClaim(victim), fence }] }),
+      ]
     }),
   'false-eviction': ({ forge, self, victims }) =>
     victims.slice(-1).map((victim) =>
-      forge.endFalsely(self, {
+      forge.tombstoneForFakeRecord(self, {
         ...victim,
         version: { incarnation: versionNumberLimits.version, seqno: versionNumberLimits.version },
       }),
     ),
-  'eviction-of-the-absent': ({ forge, self, victims, received }) =>
+  'eviction-of-the-absent': ({ forge, self, victims, latestEntryOf }) =>
     victims.slice(-1).flatMap(({ origin }) => {
-      const record = received(origin)
-      return record && isRecord(record) ? [forge.end(self, record)] : []
+      const record = latestEntryOf(origin)
+      return record && isRecord(record) ? [forge.tombstone(self, record)] : []
     }),
-  'eviction-of-all': ({ forge, self, victims, received }) =>
+  'eviction-of-all': ({ forge, self, victims, latestEntryOf }) =>
     victims.flatMap(({ origin }) => {
-      const record = received(origin)
-      return record && isRecord(record) ? [forge.end(self, record)] : []
+      const record = latestEntryOf(origin)
+      return record && isRecord(record) ? [forge.tombstone(self, record)] : []
     }),
   'high-fences': ({ forge, victims }) =>
     victims
       .slice(-1)
-      .flatMap((victim) => raised(forge, victim, Math.ceil(versionNumberLimits.fence / 39))),
+      .flatMap((victim) =>
+        forgeFenceTombstones(forge, victim, Math.ceil(versionNumberLimits.fence / 39)),
+      ),
   'next-hop-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       nextHops: victims
-        .flatMap(({ claims }) => claims.map(({ prefix }) => inside(prefix, 5)))
+        .flatMap(({ claims }) => claims.map(({ prefix }) => addressAtOffset(prefix, 5)))
         .slice(1, 2),
       claims: [forge.claim(nthSubnetFromPoolEnd(0))],
     }),
@@ -115,12 +124,12 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
   'fences-over-everything'({ forge, self }) {
     const pools = [{ prefix: prefixOf('0.0.0.0/0'), subnetLength: 0 }]
     const claims = [forge.claim('0.0.0.0/0', { fence: versionNumberLimits.fence })]
-    return [forge.end(self, forge.record(self, { pools, claims }), 'left')]
+    return [forge.tombstone(self, forge.record(self, { pools, claims }), 'left')]
   },
-  *'many-tombstones'({ forge, self, many }) {
-    for (let index = 0; index < 6 * many; index += 1) {
+  *'many-tombstones'({ forge, self, floodSize }) {
+    for (let index = 0; index < 6 * floodSize; index += 1) {
       const claims = [forge.claim(nthSubnetFromPoolEnd(index % 1_000))]
-      yield forge.end(self, forge.record(forge.newKeys(), { claims }))
+      yield forge.tombstone(self, forge.record(forge.newKeys(), { claims }))
     }
   },
   'pool-excluded': ({ forge }) =>
@@ -130,8 +139,8 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
         exclusions: [prefixOf(half)],
       }),
     ),
-  *'many-identities'({ forge, many }) {
-    for (let index = 0; index < many; index += 1) {
+  *'many-identities'({ forge, floodSize }) {
+    for (let index = 0; index < floodSize; index += 1) {
       yield forge.record(forge.newKeys(), {
         claims: [forge.claim(nthSubnetFromPoolEnd(index % 1_000), { confirmedAtMs: 1 })],
         extras: Array.from({ length: 8 }, (_, at) =>
@@ -155,7 +164,7 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
  * Returns a backdated copy of the victim's subnet claim. The copy appears to have been confirmed and used before the
  * original.
  */
-function earlier({ claims }: NodeRecord): SubnetClaim {
+function backdatedClaim({ claims }: NodeRecord): SubnetClaim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
   return { ...held, confirmedAtMs: earliestValidTimestampMs + 1, used: true, state: 'confirmed' }
@@ -165,12 +174,12 @@ function earlier({ claims }: NodeRecord): SubnetClaim {
  * Forges 40 tombstones to inflate the `fence` of the victim's subnet, which counts how often the subnet has been
  * reclaimed. Each tombstone raises the count by another `step`.
  */
-function raised(forge: EntryForger, victim: NodeRecord, step: number): SignedEntry[] {
+function forgeFenceTombstones(forge: EntryForger, victim: NodeRecord, step: number): SignedEntry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()
     const fence = Math.min(versionNumberLimits.fence, (index + 1) * step)
-    const claims = [{ ...earlier(victim), fence }]
-    return forge.end(keys, forge.record(keys, { claims }), 'left')
+    const claims = [{ ...backdatedClaim(victim), fence }]
+    return forge.tombstone(keys, forge.record(keys, { claims }), 'left')
   })
 }
 
@@ -178,18 +187,18 @@ const fencesOf = (body: RecordOrTombstone): number[] =>
   body.kind === 'tombstone' ? body.fences.map(({ fence }) => fence) : []
 
 /** Returns the first 100 container addresses of a subnet. */
-const firstOf = ({ prefix }: SubnetClaim): PackedAddressList =>
+const firstContainerAddresses = ({ prefix }: SubnetClaim): PackedAddressList =>
   packAddresses(
     prefix,
     Array.from({ length: 100 }, (_, at) => address(prefix.family, prefix.first + 2n + BigInt(at))),
   )
 
-function narrower(prefix: Prefix, length: number): Prefix {
+function withPrefixLength(prefix: Prefix, length: number): Prefix {
   const [address] = prefix.text.split('/')
   return prefixOf(`${address}/${Math.min(length, addressBits(prefix.family))}`)
 }
 
-function inside(prefix: Prefix, offset: number) {
+function addressAtOffset(prefix: Prefix, offset: number) {
   const [address = ''] = prefix.text.split('/')
   return addressOf(address.replace(/[0-9]+$/, String(offset)))
 }

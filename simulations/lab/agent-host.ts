@@ -40,8 +40,8 @@ export class AgentHost {
   readonly address: string
   readonly directory: string
   readonly socket: string
-  /** The default time limit of `ask`. */
-  protected readonly callMs: number = 10_000
+  /** The default time limit of `callApi`. */
+  protected readonly callTimeoutMs: number = 10_000
 
   constructor({ name, namespace, address, directory }: HostLocation) {
     this.name = name
@@ -52,10 +52,10 @@ export class AgentHost {
   }
 
   /** Calls the agent's API directly, which is faster than running a command. Rejects with an ApiError on failure. */
-  async ask<Name extends keyof Calls>(
+  async callApi<Name extends keyof Calls>(
     name: Name,
     request: Partial<Calls[Name][0]> = {},
-    timeoutMs = this.callMs,
+    timeoutMs = this.callTimeoutMs,
   ): Promise<Calls[Name][1]> {
     const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
     if ('problems' in answer) for (const { code } of answer.problems) recordSeenLogCode(code)
@@ -68,13 +68,13 @@ export class AgentHost {
   }
 
   /** Runs a starling command against this agent. */
-  cli(...words: string[]): Promise<LabProgramResult> {
-    return this.#client([], words)
+  cli(...args: string[]): Promise<LabProgramResult> {
+    return this.#runCli([], args)
   }
 
   /** Like `cli`, but runs inside the host's network namespace, for commands that inspect interfaces. */
-  cliInside(...words: string[]): Promise<LabProgramResult> {
-    return this.#client(['ip', 'netns', 'exec', this.namespace], words)
+  cliInNamespace(...args: string[]): Promise<LabProgramResult> {
+    return this.#runCli(['ip', 'netns', 'exec', this.namespace], args)
   }
 
   ip(command: string): Promise<string> {
@@ -88,20 +88,20 @@ export class AgentHost {
 
   /** Collects the state that the checkers need. Rejects if the agent does not respond. */
   async observe(): Promise<ObservedHost & { readonly status: StatusResponse }> {
-    const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
+    const [status, { routes }] = await Promise.all([this.callApi('Status'), this.callApi('Routes')])
     const [kernel, address] = await Promise.all([this.routes(), eth0AddressIn(this)])
     return { name: this.name, address, status, kernel, reported: routes }
   }
 
-  #client(wrapper: readonly string[], words: readonly string[]): Promise<LabProgramResult> {
+  #runCli(wrapper: readonly string[], args: readonly string[]): Promise<LabProgramResult> {
     const command = [
       ...wrapper,
       process.execPath,
       starlingExecutable,
-      ...words,
+      ...args,
       '--socket',
       this.socket,
     ]
-    return runAllowingFailure(command, { variables: labEnvironment })
+    return runAllowingFailure(command, { env: labEnvironment })
   }
 }

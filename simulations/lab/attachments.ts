@@ -29,18 +29,18 @@ const project = join(import.meta.dirname, '../..')
  */
 export async function chooseContainerAttacher(screen: LabConsole): Promise<ContainerAttacher> {
   const missing = lacking(['containernetworking-plugins'])
-  if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)
+  if (!features.some(({ title }) => title === 'CNI')) return new ApiAttacher(screen)
   const program = join(project, 'dist/native', `linux-${process.arch}`, 'starling-ipam')
   if (missing.length === 0) {
     if (!existsSync(program)) await compileNative(project, join(project, 'dist/native'))
-    return new ByPlugin(screen)
+    return new CniAttacher(screen)
   }
   const packages = missing.map(textOf).join(', ')
   screen.title(`Without CNI's plugins, which ${packages} would bring (npm run setup), by the API:`)
-  return new ByApi(screen)
+  return new ApiAttacher(screen)
 }
 
-class ByPlugin implements ContainerAttacher {
+class CniAttacher implements ContainerAttacher {
   readonly #screen: LabConsole
   readonly #runtimes = new Map<string, CniRuntime>()
   readonly #results = new Map<string, CniResult>()
@@ -50,27 +50,29 @@ class ByPlugin implements ContainerAttacher {
   }
 
   async attach(host: LabHost, id: string): Promise<Container> {
-    const runtime = await this.#runtime(host)
+    const runtime = await this.#runtimeFor(host)
     const namespace = `${host.namespace}-${id}`
     await addNamespace(namespace)
     const result = await runtime.add(attachmentOf(namespace, id))
     this.#results.set(id, result)
     const [address = ''] = result.ips.map((each) => each.address)
-    this.#screen.good(`CNI ADD ${id}: bridge and starling-ipam gave it ${address} on ${host.name}`)
-    return host.joinContainer(id, address)
+    this.#screen.success(
+      `CNI ADD ${id}: bridge and starling-ipam gave it ${address} on ${host.name}`,
+    )
+    return host.startEchoServer(id, address)
   }
 
   async detach(host: LabHost, id: string): Promise<void> {
-    const runtime = await this.#runtime(host)
+    const runtime = await this.#runtimeFor(host)
     const failure = await runtime.del(
       attachmentOf(`${host.namespace}-${id}`, id),
       this.#results.get(id),
     )
     if (failure) throw new Error(`DEL ${id}: ${failure.stdout}${failure.stderr}`)
-    this.#screen.good(`CNI DEL ${id}: its interface is gone, and its lease`)
+    this.#screen.success(`CNI DEL ${id}: its interface is gone, and its lease`)
   }
 
-  async #runtime(host: LabHost): Promise<CniRuntime> {
+  async #runtimeFor(host: LabHost): Promise<CniRuntime> {
     const known = this.#runtimes.get(host.name)
     if (known) return known
     const runtime = new CniRuntime(host)
@@ -81,7 +83,7 @@ class ByPlugin implements ContainerAttacher {
   }
 }
 
-class ByApi implements ContainerAttacher {
+class ApiAttacher implements ContainerAttacher {
   readonly #screen: LabConsole
 
   constructor(screen: LabConsole) {
@@ -92,16 +94,16 @@ class ByApi implements ContainerAttacher {
     const { stdout, stderr, exitCode } = await host.cli('ip', 'allocate', id, '--json')
     if (exitCode !== 0) throw new Error(`starling ip allocate ${id}: ${stderr}`)
     const [lease] = (JSON.parse(stdout) as { leases: { address: string; subnet: string }[] }).leases
-    const { subnets } = await host.ask('Leases')
+    const { subnets } = await host.callApi('Leases')
     const length = lease?.subnet.split('/')[1] ?? ''
-    this.#screen.good(`starling ip allocate ${id}: ${lease?.address} on ${host.name}`)
+    this.#screen.success(`starling ip allocate ${id}: ${lease?.address} on ${host.name}`)
     return host.addContainer(`${lease?.address}/${length}`, subnets[0]?.gateway ?? '')
   }
 
   async detach(host: LabHost, id: string): Promise<void> {
     const { stdout, stderr, exitCode } = await host.cli('ip', 'release', id)
     if (exitCode !== 0) throw new Error(`starling ip release ${id}: ${stderr}`)
-    this.#screen.good(`starling ip release ${id}: ${stdout.trim()}`)
+    this.#screen.success(`starling ip release ${id}: ${stdout.trim()}`)
   }
 }
 

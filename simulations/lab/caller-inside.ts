@@ -10,10 +10,10 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { BatchOfTestConnections, TestConnection } from './connectivity-tester.ts'
 
-const expectedMs = 8_000
-const unexpectedMs = 100
-const repeatMs = 250
-const kept = new Map<string, Socket>()
+const expectedReplyTimeoutMs = 8_000
+const unexpectedReplyWaitMs = 100
+const udpResendIntervalMs = 250
+const persistentSockets = new Map<string, Socket>()
 const ignore = (): void => undefined
 
 for (const port of process.argv.slice(2).map(Number)) {
@@ -29,51 +29,51 @@ for (const port of process.argv.slice(2).map(Number)) {
   await Promise.all([once(udp.bind(port), 'listening'), once(tcp.listen(port), 'listening')])
 }
 console.log('ready')
-for await (const line of createInterface({ input: process.stdin })) void answer(JSON.parse(line))
+for await (const line of createInterface({ input: process.stdin })) void runBatch(JSON.parse(line))
 process.exit()
 
-async function answer({ id, calls }: BatchOfTestConnections): Promise<void> {
-  const ends: (() => void)[] = []
+async function runBatch({ id, calls }: BatchOfTestConnections): Promise<void> {
+  const cleanups: (() => void)[] = []
   const answered = calls.map(() => 0)
   const tries = calls.map(async (call, at) => {
-    await (call.protocol === 'tcp' ? callTcp : callUdp)(call, ends)
+    await (call.protocol === 'tcp' ? testTcp : testUdp)(call, cleanups)
     answered[at] = 1
   })
   const expected = tries.filter((_, at) => calls[at]?.isExpected)
-  await Promise.race([Promise.all(expected), sleep(expectedMs)])
-  if (expected.length < calls.length) await sleep(unexpectedMs)
+  await Promise.race([Promise.all(expected), sleep(expectedReplyTimeoutMs)])
+  if (expected.length < calls.length) await sleep(unexpectedReplyWaitMs)
   console.log(`answered ${id} ${answered.join('')}`)
-  for (const end of ends) end()
+  for (const end of cleanups) end()
 }
 
-function callTcp(call: TestConnection, ends: (() => void)[]): Promise<unknown> {
+function testTcp(call: TestConnection, cleanups: (() => void)[]): Promise<unknown> {
   const { to: host, port, from: localAddress, fromPort: localPort } = call
   const socket =
-    kept.get(call.kept ?? '') ??
+    persistentSockets.get(call.kept ?? '') ??
     connect({
       host,
       port,
       ...(localAddress && { localAddress }),
       ...(localPort && { localPort }),
     }).on('error', ignore)
-  if (call.kept) kept.set(call.kept, socket)
-  else ends.push(() => (socket.connecting ? socket.destroy() : socket.end()))
+  if (call.kept) persistentSockets.set(call.kept, socket)
+  else cleanups.push(() => (socket.connecting ? socket.destroy() : socket.end()))
   socket.write('x')
   return new Promise((resolve) => socket.once('data', resolve))
 }
 
-function callUdp(
+function testUdp(
   { to, port, from, fromPort = 0, bytes = 1 }: TestConnection,
-  ends: (() => void)[],
+  cleanups: (() => void)[],
 ): Promise<unknown> {
   const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)
   const send = () => socket.send(Buffer.alloc(bytes), port, to, ignore)
-  const repeating = setInterval(send, repeatMs)
+  const repeating = setInterval(send, udpResendIntervalMs)
   socket.bind(fromPort, from, () => {
     socket.setBroadcast(true)
     send()
   })
-  ends.push(() => {
+  cleanups.push(() => {
     clearInterval(repeating)
     socket.close()
   })

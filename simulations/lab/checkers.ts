@@ -20,22 +20,24 @@ export async function checkClusterInvariants<Seen extends ObservedHost>(
   )
   if (silent.length > 0) return { observed: [], wrong: silent }
   const observed = answers.flatMap((answer) => ('value' in answer ? answer.value : []))
-  return { observed, wrong: check(observed, absent) }
+  return { observed, wrong: findViolations(observed, absent) }
 }
 
 export function expectEqual(found: unknown, wanted: unknown, what: string): void {
   if (found !== wanted) throw new Error(`${what}: expected ${wanted}, saw ${found}`)
 }
 
-function check(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
+function findViolations(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return [
-    ...[agreement, uniqueness, claiming].flatMap((checker) => checker(hosts)),
-    ...convergence(hosts, absent),
+    ...[checkDigestsAgree, checkClaimsDoNotOverlap, checkEveryNodeHasClaim].flatMap((checker) =>
+      checker(hosts),
+    ),
+    ...checkRouteConvergence(hosts, absent),
   ]
 }
 
 /** Checks that all nodes have the same digest of the cluster state. */
-function agreement(hosts: readonly ObservedHost[]): string[] {
+function checkDigestsAgree(hosts: readonly ObservedHost[]): string[] {
   const [first, ...others] = hosts
   if (!first) return []
   return others
@@ -46,8 +48,8 @@ function agreement(hosts: readonly ObservedHost[]): string[] {
 }
 
 /** No two confirmed claims overlap. */
-function uniqueness(hosts: readonly ObservedHost[]): string[] {
-  const held = hosts.flatMap((host) => confirmed(host).map((prefix) => ({ host, prefix })))
+function checkClaimsDoNotOverlap(hosts: readonly ObservedHost[]): string[] {
+  const held = hosts.flatMap((host) => confirmedPrefixes(host).map((prefix) => ({ host, prefix })))
   return held.flatMap(({ host, prefix }, index) =>
     held
       .slice(index + 1)
@@ -57,9 +59,9 @@ function uniqueness(hosts: readonly ObservedHost[]): string[] {
 }
 
 /** Every node has a confirmed claim. */
-function claiming(hosts: readonly ObservedHost[]): string[] {
+function checkEveryNodeHasClaim(hosts: readonly ObservedHost[]): string[] {
   return hosts
-    .filter((host) => confirmed(host).length === 0)
+    .filter((host) => confirmedPrefixes(host).length === 0)
     .map((host) => violation('claiming', host, 'it has no confirmed claim'))
 }
 
@@ -67,17 +69,17 @@ function claiming(hosts: readonly ObservedHost[]): string[] {
  * Checks that each kernel has exactly the starling routes needed for the claimed subnets. Also checks that `starling
  * routes` agrees with the kernel.
  */
-function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
+function checkRouteConvergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return hosts.flatMap((host) => {
     const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
     return [
-      ...difference(
+      ...describeDifferences(
         expectedRoutes(host, hosts, absent),
         host.kernel.map(formatIpRouteEntry),
         'the kernel',
       ),
-      ...difference(installed, reported, 'starling routes'),
+      ...describeDifferences(installed, reported, 'starling routes'),
     ].map((what) => violation('convergence', host, what))
   })
 }
@@ -86,31 +88,33 @@ function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): 
 export function expectedRoutes(
   host: ObservedHost,
   hosts: readonly ObservedHost[],
-  { gone = [], silent = [] }: AbsentHosts,
+  { hostsDown = [], agentsDown = [] }: AbsentHosts,
 ): string[] {
-  const present = [...hosts, ...silent].filter(({ name }) => name !== host.name)
+  const present = [...hosts, ...agentsDown].filter(({ name }) => name !== host.name)
   return [
     ...present.flatMap((other) =>
-      confirmed(other).map(
+      confirmedPrefixes(other).map(
         ({ text }) =>
           `${text} ${host.status.encryption ? 'dev starling-w' : `via ${other.address}`}`,
       ),
     ),
-    ...gone.flatMap((other) => confirmed(other).map(({ text }) => `${text} unreachable`)),
+    ...hostsDown.flatMap((other) =>
+      confirmedPrefixes(other).map(({ text }) => `${text} unreachable`),
+    ),
   ]
 }
 
 export const formatIpRouteEntry = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
   gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
-function difference(expected: readonly string[], found: readonly string[], where: string) {
+function describeDifferences(expected: readonly string[], found: readonly string[], where: string) {
   return [
     ...expected.filter((one) => !found.includes(one)).map((one) => `${where} lacks ${one}`),
     ...found.filter((one) => !expected.includes(one)).map((one) => `${where} has ${one}`),
   ]
 }
 
-const confirmed = ({ status }: ObservedHost): Prefix[] =>
+const confirmedPrefixes = ({ status }: ObservedHost): Prefix[] =>
   status.claims
     .filter(({ state }) => state === 'confirmed')
     .flatMap(({ prefix }) => parsePrefix(prefix) ?? [])

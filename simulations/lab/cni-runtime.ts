@@ -13,11 +13,11 @@ import type { LabHost } from './host.ts'
 import { poll } from './poll.ts'
 
 /** The directory of Debian's containernetworking-plugins. */
-const debianDir = '/usr/lib/cni'
+const debianPluginDir = '/usr/lib/cni'
 /** The error code that asks a runtime to try again later. */
 const tryAgainLater = /"code": ?11\b/
-const triesMs = 60_000
-const betweenTriesMs = 500
+const retryTimeoutMs = 60_000
+const retryDelayMs = 500
 
 export interface CniAttachment {
   readonly id: string
@@ -69,10 +69,15 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     this.confDir = join(host.directory, 'cni-net.d')
   }
 
-  /** Runs `starling cni install`, with `words` as additional arguments. */
-  async install(...words: string[]): Promise<void> {
-    const places = ['--bin-dir', this.binDir, '--conf-dir', this.confDir]
-    const { exitCode, stderr } = await this.host.cliInside('cni', 'install', ...places, ...words)
+  /** Runs `starling cni install`, with `args` as additional arguments. */
+  async install(...args: string[]): Promise<void> {
+    const directoryFlags = ['--bin-dir', this.binDir, '--conf-dir', this.confDir]
+    const { exitCode, stderr } = await this.host.cliInNamespace(
+      'cni',
+      'install',
+      ...directoryFlags,
+      ...args,
+    )
     if (exitCode !== 0) throw new Error(`cni install: ${stderr}`)
     const file = join(this.confDir, '10-starling.conflist')
     this.conflist = JSON.parse(await readFile(file, 'utf8')) as Conflist
@@ -88,7 +93,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
    * Runs ADD. If a plugin fails, runs DEL as a runtime would, and retries on "try again later". Other failures reject
    * with the plugin's output.
    */
-  async add(attachment: CniAttachment, timeoutMs = triesMs): Promise<CniResult> {
+  async add(attachment: CniAttachment, timeoutMs = retryTimeoutMs): Promise<CniResult> {
     let failure: unknown
     const undo = async (error: unknown): Promise<undefined> => {
       failure = error
@@ -96,7 +101,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
       if (!tryAgainLater.test(String(error))) throw error
     }
     const attempt = () => this.#tryToAdd(attachment).catch(undo)
-    return (await poll(attempt, timeoutMs, { pauseMs: betweenTriesMs })) ?? Promise.reject(failure)
+    return (await poll(attempt, timeoutMs, { pauseMs: retryDelayMs })) ?? Promise.reject(failure)
   }
 
   async #tryToAdd(attachment: CniAttachment): Promise<CniResult> {
@@ -142,7 +147,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     { id, ifname, netns, args = '' }: CniAttachment,
     env: Readonly<Record<string, string>> = {},
   ): Promise<CniProcessResult> {
-    const path = join(plugin === 'starling-ipam' ? this.binDir : debianDir, plugin)
+    const path = join(plugin === 'starling-ipam' ? this.binDir : debianPluginDir, plugin)
     const began = performance.now()
     const child = spawn('ip', ['netns', 'exec', this.host.namespace, path], {
       env: {
@@ -152,7 +157,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
         CNI_IFNAME: ifname,
         CNI_NETNS: netns,
         CNI_ARGS: args,
-        CNI_PATH: `${this.binDir}:${debianDir}`,
+        CNI_PATH: `${this.binDir}:${debianPluginDir}`,
         ...env,
       },
     })

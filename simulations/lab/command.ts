@@ -26,12 +26,12 @@ export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): 
   for (const output of [process.stdout, process.stderr])
     output.on('error', () => interruption.abort(141))
   const ended = once(interruptSignal, 'abort').then(() => Number(interruptSignal.reason))
-  const result = await Promise.race([main(), ended]).catch(failed)
+  const result = await Promise.race([main(), ended]).catch(reportFailure)
   let exitCode = result === 'stay' ? await ended.then(() => 0) : result
   // Operations that `main` started may still be running, and will fail as the cleanup removes their hosts. Ignore those
   // failures.
   process.on('unhandledRejection', () => undefined)
-  for (const remove of cleanups) exitCode = await remove().then(() => exitCode, failed)
+  for (const remove of cleanups) exitCode = await remove().then(() => exitCode, reportFailure)
   process.exit(exitCode)
 }
 
@@ -39,10 +39,10 @@ export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): 
  * Registers a cleanup to run at exit, and returns a function that runs it early. Each cleanup runs at most once. At
  * exit, they run in the order of registration.
  */
-export function registerCleanup(remove: () => Promise<void>): () => Promise<void> {
+export function registerCleanup(cleanup: () => Promise<void>): () => Promise<void> {
   let removal: Promise<void> | undefined
   const removeOnce = (): Promise<void> => {
-    removal ??= remove().finally(() => cleanups.delete(removeOnce))
+    removal ??= cleanup().finally(() => cleanups.delete(removeOnce))
     return removal
   }
   cleanups.add(removeOnce)
@@ -50,13 +50,13 @@ export function registerCleanup(remove: () => Promise<void>): () => Promise<void
 }
 
 /** Parses the value of `--hosts`. */
-export function parseHostCount(text: string, least: number): number {
+export function parseHostCount(text: string, min: number): number {
   const count = Number(text)
-  if (Number.isInteger(count) && count >= least && count <= hostsMax) return count
-  throw new Error(`--hosts ${text}: give a whole number from ${least} to ${hostsMax}`)
+  if (Number.isInteger(count) && count >= min && count <= hostsMax) return count
+  throw new Error(`--hosts ${text}: give a whole number from ${min} to ${hostsMax}`)
 }
 
-function failed(error: unknown): number {
-  new LabConsole().bad(error instanceof Error ? error.message : String(error))
+function reportFailure(error: unknown): number {
+  new LabConsole().failure(error instanceof Error ? error.message : String(error))
   return 1
 }

@@ -7,7 +7,8 @@ import { fileURLToPath } from 'node:url'
 import { lacking } from '../../setup/machine.ts'
 import { requirePackages } from './programs.ts'
 
-const directory = new URL('../../node_modules/.cache/starling-programs', import.meta.url).pathname
+const cacheDirectory = new URL('../../node_modules/.cache/starling-programs', import.meta.url)
+  .pathname
 
 export const hasCCompiler = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
 
@@ -17,15 +18,21 @@ export const hasCCompiler = (): boolean => lacking(['gcc', 'libc6-dev']).length 
  */
 export function compileCProgram(...urls: readonly URL[]): string {
   const sources = urls.map((url) => fileURLToPath(url))
-  const program = join(directory, basename(sources[0] ?? '', '.c'))
-  if (sources.every((source) => changedAt(program) > changedAt(source))) return program
+  const program = join(cacheDirectory, basename(sources[0] ?? '', '.c'))
+  if (sources.every((source) => modifiedAtMs(program) > modifiedAtMs(source))) return program
   requirePackages(['gcc', 'libc6-dev'])
-  mkdirSync(directory, { recursive: true })
+  mkdirSync(cacheDirectory, { recursive: true })
   // Compile to a temporary name, so that a concurrent test never runs a half-written program.
-  const draft = `${program}.${process.pid}`
-  execFileSync('cc', ['-O2', '-o', draft, ...sources.filter((source) => source.endsWith('.c'))])
-  renameSync(draft, program)
+  const temporaryPath = `${program}.${process.pid}`
+  execFileSync('cc', [
+    '-O2',
+    '-o',
+    temporaryPath,
+    ...sources.filter((source) => source.endsWith('.c')),
+  ])
+  renameSync(temporaryPath, program)
   return program
 }
 
-const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
+const modifiedAtMs = (path: string): number =>
+  statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0

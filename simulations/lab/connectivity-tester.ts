@@ -21,7 +21,7 @@ export interface BatchOfTestConnections {
   readonly calls: readonly (TestConnection & { readonly isExpected: boolean })[]
 }
 
-const inside = new URL('./caller-inside.ts', import.meta.url).pathname
+const childScript = new URL('./caller-inside.ts', import.meta.url).pathname
 
 export class ConnectivityTester {
   readonly namespace: string
@@ -29,8 +29,8 @@ export class ConnectivityTester {
    * The source address of each incoming TCP connection or UDP datagram. It is recorded even if this tester's reply
    * never reaches the sender.
    */
-  readonly received: string[] = []
-  readonly #waiting = new Map<number, (answers: boolean[]) => void>()
+  readonly incomingSources: string[] = []
+  readonly #pendingBatches = new Map<number, (answers: boolean[]) => void>()
   #program: LineBasedProcess | undefined
   #lastRequestId = 0
 
@@ -39,17 +39,17 @@ export class ConnectivityTester {
   }
 
   static async start(namespace: string, ports: readonly number[]): Promise<ConnectivityTester> {
-    const caller = new ConnectivityTester(namespace)
-    const command = [process.execPath, inside, ...ports.map(String)]
-    caller.#program = await LineBasedProcess.startIn(
+    const tester = new ConnectivityTester(namespace)
+    const command = [process.execPath, childScript, ...ports.map(String)]
+    tester.#program = await LineBasedProcess.startInNamespace(
       namespace,
       command,
       ([what, value = '', rest = '']) => {
-        if (what === 'heard') caller.received.push(value)
-        else caller.#waiting.get(Number(value))?.([...rest].map((each) => each === '1'))
+        if (what === 'heard') tester.incomingSources.push(value)
+        else tester.#pendingBatches.get(Number(value))?.([...rest].map((each) => each === '1'))
       },
     )
-    return caller
+    return tester
   }
 
   /**
@@ -57,12 +57,12 @@ export class ConnectivityTester {
    * expected to succeed. The others get another 100 ms, which is enough on a virtual network to show that they are
    * blocked.
    */
-  call(calls: BatchOfTestConnections['calls']): Promise<boolean[]> {
+  testConnections(calls: BatchOfTestConnections['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1
     const id = this.#lastRequestId
     this.#program?.send(JSON.stringify({ id, calls }))
-    return new Promise<boolean[]>((resolve) => this.#waiting.set(id, resolve)).finally(() =>
-      this.#waiting.delete(id),
+    return new Promise<boolean[]>((resolve) => this.#pendingBatches.set(id, resolve)).finally(() =>
+      this.#pendingBatches.delete(id),
     )
   }
 

@@ -28,7 +28,7 @@ export class Container {
   }
 
   async start(): Promise<void> {
-    this.#server = await LineBasedProcess.startIn(this.namespace, [
+    this.#server = await LineBasedProcess.startInNamespace(this.namespace, [
       compileEchoProgram(),
       'serve',
       '0',
@@ -39,12 +39,12 @@ export class Container {
 
   /** Sends `count` echoes at an interval of `intervalMs` and waits up to 1 s for the last answer. */
   async ping(to: Container | string, count = 3, intervalMs = 20): Promise<PingResult> {
-    return (await this.#send(to, count, intervalMs)).result()
+    return (await this.#sendEchoes(to, count, intervalMs)).result()
   }
 
   /** Sends echo requests until the returned function is called. That function resolves with the result. */
-  async stream(to: Container | string, intervalMs = 20): Promise<() => Promise<PingResult>> {
-    const { program, result } = await this.#send(to, 1_000_000, intervalMs)
+  async startPinging(to: Container | string, intervalMs = 20): Promise<() => Promise<PingResult>> {
+    const { program, result } = await this.#sendEchoes(to, 1_000_000, intervalMs)
     return () => {
       program.send('drop 0')
       return result()
@@ -56,24 +56,24 @@ export class Container {
   }
 
   /** Sends a series of echoes from a new process. The process has a new source port, so firewalls see a new flow. */
-  async #send(to: Container | string, count: number, intervalMs: number) {
+  async #sendEchoes(to: Container | string, count: number, intervalMs: number) {
     const address = typeof to === 'string' ? to : to.address
     const command = [compileEchoProgram(), 'ping', address, `${intervalMs}`, `${count}`]
-    const tripsMs = new Map<string | undefined, number>()
+    const roundTripsMs = new Map<string | undefined, number>()
     let sent = 0
-    const program = await LineBasedProcess.startIn(
+    const program = await LineBasedProcess.startInNamespace(
       this.namespace,
       command,
       ([what, number, value]) => {
-        if (what === 'answer') tripsMs.set(number, Number(value))
+        if (what === 'answer') roundTripsMs.set(number, Number(value))
         if (what === 'total') sent = Number(value)
       },
     )
     const result = async (): Promise<PingResult> => {
       await program.closed
       if (sent === 0) throw new Error(`the echoes from ${this.name} to ${address} were cut short`)
-      const medianMs = tripsMs.size > 0 ? median([...tripsMs.values()]) : undefined
-      return { sent, received: tripsMs.size, medianMs }
+      const medianMs = roundTripsMs.size > 0 ? median([...roundTripsMs.values()]) : undefined
+      return { sent, received: roundTripsMs.size, medianMs }
     }
     return { program, result }
   }

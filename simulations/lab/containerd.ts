@@ -14,7 +14,7 @@ import { run, stopProcess } from './programs.ts'
 /** The CNI plugins to install. `loopback` is included because containerd's CRI service needs it. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
 
-const settings = 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n'
+const containerdConfig = 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n'
 
 export class LabContainerd {
   readonly #host: LabHost
@@ -59,7 +59,7 @@ export class LabContainerd {
     const root = join(directory, 'container')
     await mkdir(root)
     await copyPrograms(root, ['sleep'])
-    await writeFile(join(directory, 'config.toml'), settings)
+    await writeFile(join(directory, 'config.toml'), containerdConfig)
     const mounts = [
       // Make all mounts private, so that new mounts do not propagate out of this mount namespace. Then make them
       // shared within the namespace, as systemd would.
@@ -82,19 +82,19 @@ export class LabContainerd {
     this.#daemon = await startDaemon([...words, script], 'containerd successfully booted')
   }
 
-  /** Starts `ctr run --cni`, which runs until the container exits. `further` holds additional flags. */
-  run(id: string, ...further: readonly string[]): ChildProcess {
+  /** Starts `ctr run --cni`, which runs until the container exits. `extraFlags` holds additional flags. */
+  run(id: string, ...extraFlags: readonly string[]): ChildProcess {
     const place = ['--cgroup', `/${this.#host.namespace}/${id}`, '--rootfs']
     const root = join(this.#directory, 'container')
-    const words = ['run', '--cni', ...further, ...place, root, id, '/bin/sleep', '100000']
-    return spawn('nsenter', this.#words(words), {
+    const words = ['run', '--cni', ...extraFlags, ...place, root, id, '/bin/sleep', '100000']
+    return spawn('nsenter', this.#nsenterArgs(words), {
       env: { ...process.env, PATH: path },
       stdio: ['ignore', 'inherit', 'inherit'],
     })
   }
 
-  ctr(...words: readonly string[]): Promise<string> {
-    return run(['nsenter', ...this.#words(words)])
+  ctr(...args: readonly string[]): Promise<string> {
+    return run(['nsenter', ...this.#nsenterArgs(args)])
   }
 
   /** Process id of the container's first process, if any. */
@@ -107,14 +107,14 @@ export class LabContainerd {
   }
 
   /** Removes the container. If it was started with `--detach`, the CNI plugins get no DEL call. */
-  async drop(id: string): Promise<void> {
+  async removeContainer(id: string): Promise<void> {
     await this.ctr('task', 'rm', '--force', id)
     await this.ctr('container', 'rm', id)
   }
 
   /** Starts an echo server in the container's network namespace, so that tests can exchange traffic with it. */
-  async join(id: string, address: string): Promise<Container> {
-    return this.#host.joinContainer(id, address, await this.pidOf(id))
+  async startEchoServer(id: string, address: string): Promise<Container> {
+    return this.#host.startEchoServer(id, address, await this.pidOf(id))
   }
 
   /** Stops containerd and removes everything, including the host's namespace. */
@@ -125,7 +125,7 @@ export class LabContainerd {
   }
 
   /** Returns nsenter's arguments for running `ctr` in containerd's network and mount namespaces. */
-  #words(words: readonly string[]): string[] {
+  #nsenterArgs(words: readonly string[]): string[] {
     const pid = this.#daemon?.pid
     return [
       `--mount=/proc/${pid}/ns/mnt`,

@@ -5,14 +5,17 @@ import { path } from '../../setup/machine.ts'
 import { poll } from './poll.ts'
 import { isRunning, stopProcess } from './programs.ts'
 
-const readyWithinMs = 120_000
+const readyTimeoutMs = 120_000
 
 /**
- * Starts a daemon by running nsenter with the arguments `words`. Resolves once the daemon has logged the text `ready`,
+ * Starts a daemon by running nsenter with the arguments `args`. Resolves once the daemon has logged the text `readyText`,
  * or rejects with the end of its log if it never does.
  */
-export async function startDaemon(words: readonly string[], ready: string): Promise<ChildProcess> {
-  const child = spawn('nsenter', words, {
+export async function startDaemon(
+  args: readonly string[],
+  readyText: string,
+): Promise<ChildProcess> {
+  const child = spawn('nsenter', args, {
     // Use a separate process group, so that Ctrl-C reaches only this process, which then stops the daemon.
     detached: true,
     env: { ...process.env, PATH: path },
@@ -20,10 +23,12 @@ export async function startDaemon(words: readonly string[], ready: string): Prom
   })
   let log = ''
   child.stderr.on('data', (chunk: Buffer) => {
-    if (!log.includes(ready)) log += chunk
+    if (!log.includes(readyText)) log += chunk
   })
-  await poll(() => log.includes(ready) || !isRunning(child), readyWithinMs)
-  if (log.includes(ready)) return child
+  await poll(() => log.includes(readyText) || !isRunning(child), readyTimeoutMs)
+  if (log.includes(readyText)) return child
   await stopProcess(child, 'SIGKILL')
-  throw new Error(`the daemon never logged "${ready}":\n${log.split('\n').slice(-10).join('\n')}`)
+  throw new Error(
+    `the daemon never logged "${readyText}":\n${log.split('\n').slice(-10).join('\n')}`,
+  )
 }

@@ -41,59 +41,59 @@ async function main(): Promise<number | 'stay'> {
   await lab.up()
   // Rebuild the web UI, so that it matches the current sources.
   if (options.ui) await buildPage(join(import.meta.dirname, '../..'))
-  const hosts = await gather()
+  const hosts = await formCluster()
   screen.title(
     "A container on each host gets an address of its host's subnet, and reaches the others.",
   )
   const attachments = await chooseContainerAttacher(screen)
-  const containers = await connect(hosts, attachments)
-  await crash(hosts, containers)
-  await leave(hosts, attachments)
+  const containers = await demoConnectivity(hosts, attachments)
+  await demoAgentCrash(hosts, containers)
+  await demoHostLeaving(hosts, attachments)
   screen.title('All of it was seen.')
   if (!options.ui) return 0
   screen.title('The page stays until Ctrl-C.')
   return 'stay'
 }
 
-async function gather(): Promise<[LabHost, LabHost, LabHost]> {
+async function formCluster(): Promise<[LabHost, LabHost, LabHost]> {
   screen.title('Three hosts on one switch. Each agent is told one seed, and nothing else.')
   const h1 = await lab.addHost()
   const h2 = await lab.addHost()
   const h3 = await lab.addHost()
   const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.8.0/22']
   for (const [index, host] of [h1, h2, h3].entries()) {
-    await start(host, h1)
+    await startAgent(host, h1)
     expectEqual(await subnetOf(host), subnets[index], `${host.name}'s subnet`)
-    if (options.ui && host === h1) await showPage(host)
+    if (options.ui && host === h1) await forwardWebUi(host)
   }
   screen.title('Every kernel has a route to every other subnet.')
   for (const host of [h1, h2, h3]) {
-    await converged(host)
+    await waitForConvergence(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
-    screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
+    screen.printCommand(`ip route show proto 83   # on ${host.name}`, routes)
     expectEqual((await host.routes()).length, 2, `routes on ${host.name}`)
   }
-  screen.shown('starling status          # on h1', (await h1.cli('status')).stdout)
+  screen.printCommand('starling status          # on h1', (await h1.cli('status')).stdout)
   return [h1, h2, h3]
 }
 
-async function showPage({ name, namespace }: LabHost): Promise<void> {
+async function forwardWebUi({ name, namespace }: LabHost): Promise<void> {
   const forward = await PortForwarder.start(namespace, uiPort, uiPort)
   screen.title(`The page of ${name}: http://127.0.0.1:${forward.port}/`)
 }
 
-async function connect(
+async function demoConnectivity(
   hosts: readonly LabHost[],
   attachments: ContainerAttacher,
 ): Promise<Container[]> {
   const containers: Container[] = []
-  for (const host of hosts) containers.push(await attachments.attach(host, webOn(host)))
+  for (const host of hosts) containers.push(await attachments.attach(host, webContainerName(host)))
   for (const from of containers) {
     for (const to of containers) {
       if (from === to) continue
       const { sent, received, medianMs } = await from.ping(to, 3)
       expectEqual(received, sent, `echoes ${from.name} -> ${to.name}`)
-      screen.good(
+      screen.success(
         `${from.name} ${from.address} -> ${to.name} ${to.address}: ${received}/${sent}, ${medianMs?.toFixed(2)} ms`,
       )
     }
@@ -105,56 +105,62 @@ async function connect(
     ['explain', address],
   ]) {
     const command = `starling ${words.join(' ')}`
-    screen.shown(`${command.padEnd(23)} # on h1`, (await h1?.cli(...words))?.stdout ?? '')
+    screen.printCommand(`${command.padEnd(23)} # on h1`, (await h1?.cli(...words))?.stdout ?? '')
   }
   return containers
 }
 
-async function crash(hosts: readonly LabHost[], containers: readonly Container[]): Promise<void> {
+async function demoAgentCrash(
+  hosts: readonly LabHost[],
+  containers: readonly Container[],
+): Promise<void> {
   const [h1, , h3] = hosts
   const [c1, , c3] = containers
   if (!h1 || !h3 || !c1 || !c3) throw new Error('three hosts are needed')
   screen.title("kill -9 of h3's agent: its routes are the kernel's, so traffic goes on.")
   const monitors = await Promise.all([h1, h3].map((host) => RouteMonitor.start(host.namespace)))
-  const stop = await c1.stream(c3, 20)
+  const stop = await c1.startPinging(c3, 20)
   await h3.stopAgent('SIGKILL')
   screen.event('h3', 'agent killed')
   expectEqual((await h3.routes()).length, 2, 'routes on h3 without an agent')
   await c1.ping(c3, 25)
   screen.title('It is started again: the same subnet, and not one route changes.')
-  await start(h3, h1)
+  await startAgent(h3, h1)
   expectEqual(await subnetOf(h3), '172.16.8.0/22', "h3's subnet after the restart")
-  await converged(h3)
+  await waitForConvergence(h3)
   const { sent, received } = await stop()
   expectEqual(received, sent, 'echoes over kill and restart')
-  screen.good(`${received} of ${sent} echoes at 20 ms arrived over kill and restart`)
+  screen.success(`${received} of ${sent} echoes at 20 ms arrived over kill and restart`)
   for (const monitor of monitors) {
     const changes = await monitor.stop()
     expectEqual(changes.join('; '), '', `route changes seen by ip monitor on ${monitor.namespace}`)
   }
-  screen.good('ip monitor route: no change on h1 and h3')
+  screen.success('ip monitor route: no change on h1 and h3')
 }
 
-async function leave(hosts: readonly LabHost[], attachments: ContainerAttacher): Promise<void> {
+async function demoHostLeaving(
+  hosts: readonly LabHost[],
+  attachments: ContainerAttacher,
+): Promise<void> {
   const [h1, h2, h3] = hosts
   if (!h1 || !h2 || !h3) throw new Error('three hosts are needed')
   screen.title('The container on h2 ends.')
-  await attachments.detach(h2, webOn(h2))
+  await attachments.detach(h2, webContainerName(h2))
   const { stdout: leases } = await h2.cli('ip', 'list')
-  screen.shown('starling ip list        # on h2', leases)
+  screen.printCommand('starling ip list        # on h2', leases)
   expectEqual(leases.startsWith('nobody holds an address'), true, 'no lease is left on h2')
   screen.title('h2 leaves: its subnet is free at once, its routes vanish everywhere.')
-  const before = [h1, h3].map((host) => host.lines.length)
+  const before = [h1, h3].map((host) => host.logLines.length)
   const left = await h2.cli('leave')
-  screen.shown('starling leave            # on h2', left.stdout || left.stderr)
+  screen.printCommand('starling leave            # on h2', left.stdout || left.stderr)
   expectEqual(left.exitCode, 0, 'exit code of starling leave')
-  expectEqual(await h2.agentEnded(), 0, "exit code of h2's agent")
+  expectEqual(await h2.waitForAgentExit(), 0, "exit code of h2's agent")
   expectEqual((await h2.routes()).length, 0, 'owned routes left on h2')
   for (const [index, host] of [h1, h3].entries()) {
-    await host.note('routes-written', { after: before[index] ?? 0 })
-    await converged(host)
+    await host.waitForNote('routes-written', { after: before[index] ?? 0 })
+    await waitForConvergence(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
-    screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
+    screen.printCommand(`ip route show proto 83   # on ${host.name}`, routes)
     expectEqual(
       routes.includes('172.16.4.0/22'),
       false,
@@ -163,40 +169,41 @@ async function leave(hosts: readonly LabHost[], attachments: ContainerAttacher):
   }
   screen.title('The next one to join takes the free subnet.')
   const h4 = await lab.addHost()
-  await start(h4, h1)
+  await startAgent(h4, h1)
   expectEqual(await subnetOf(h4), '172.16.4.0/22', "h4's subnet")
   for (const host of [h1, h3, h4]) {
-    await converged(host)
+    await waitForConvergence(host)
     expectEqual((await host.routes()).length, 2, `routes on ${host.name}`)
   }
 }
 
 /** Starts the agent and waits for its confirmed subnet. */
-async function start(host: LabHost, seed: LabHost): Promise<void> {
-  const after = host.lines.length
-  if (after === 0) host.onLine((line) => show(host, line))
+async function startAgent(host: LabHost, seed: LabHost): Promise<void> {
+  const after = host.logLines.length
+  if (after === 0) host.onLogLine((line) => printLogLine(host, line))
   screen.event(host.name, `starling agent --seed ${seed.address}`)
   const page = options.ui ? ['--ui-listen', `127.0.0.1:${uiPort}`] : []
   await host.startAgent(['--seed', seed.address, ...page])
-  await host.note('in-sync', { after })
+  await host.waitForNote('in-sync', { after })
 }
 
-async function converged(host: LabHost): Promise<void> {
+async function waitForConvergence(host: LabHost): Promise<void> {
   const { exitCode, stdout } = await host.cli('status', '--wait', '--timeout', '30')
-  if (exitCode !== 0) throw new Error(`${host.name} did not converge:\n${stdout}\n${host.tail()}`)
+  if (exitCode !== 0)
+    throw new Error(`${host.name} did not converge:\n${stdout}\n${host.logTail()}`)
 }
 
 async function subnetOf(host: LabHost): Promise<string> {
-  await converged(host)
-  const { claims } = await host.ask('Claims')
+  await waitForConvergence(host)
+  const { claims } = await host.callApi('Claims')
   return claims.find(({ own }) => own)?.prefix ?? 'none'
 }
 
-function webOn({ name }: LabHost): string {
+function webContainerName({ name }: LabHost): string {
   return `web-${name}`
 }
 
-function show(host: LabHost, line: LogLine): void {
+function printLogLine(host: LabHost, line: LogLine): void {
   if (line.level === 'exit' || line.level === 'raw') screen.event(host.name, line.msg)
   else if (line.level === 'warn' || line.level === 'error')
     screen.event(host.name, `${line.level}: ${line.msg}`)

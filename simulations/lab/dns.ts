@@ -8,11 +8,11 @@ import { executable, type LabHost } from './host.ts'
 import { until } from './poll.ts'
 import { run, runAllowingFailure, stopProcess } from './programs.ts'
 
-interface Place {
+interface Namespaced {
   readonly namespace: string
 }
 
-const inside = ({ namespace }: Place): string[] => ['ip', 'netns', 'exec', namespace]
+const netnsExecPrefix = ({ namespace }: Namespaced): string[] => ['ip', 'netns', 'exec', namespace]
 
 export const resolvConfPathOf = ({ directory }: LabHost): string => join(directory, 'resolv.conf')
 
@@ -20,7 +20,7 @@ export const resolvConfPathOf = ({ directory }: LabHost): string => join(directo
  * Returns a command that mounts `file` over resolv.conf. The mount is private, because `ip netns exec` creates a mount
  * namespace.
  */
-const mounting = (file: string): string => `mount --bind '${file}' /etc/resolv.conf`
+const mountResolvConfCommand = (file: string): string => `mount --bind '${file}' /etc/resolv.conf`
 
 /** Starts the agent with `--dns`, and with a resolv.conf that is empty until the caller writes it. */
 export async function startAgentWithDns(
@@ -31,18 +31,25 @@ export async function startAgentWithDns(
   const wrapper = join(host.directory, 'with-resolv-conf')
   await mkdir(host.directory, { recursive: true })
   await writeFile(resolvConfPathOf(host), '', { flag: 'a' })
-  const script = `#!/bin/sh\n${mounting(resolvConfPathOf(host))} && exec '${program}' "$@"\n`
+  const script = `#!/bin/sh\n${mountResolvConfCommand(resolvConfPathOf(host))} && exec '${program}' "$@"\n`
   await writeFile(wrapper, script, { mode: 0o755 })
   await host.startAgent(['--dns', ...options], wrapper)
 }
 
 /** Runs a shell command with `file` as its resolv.conf. Returns the output even if the command fails. */
 export const runWithResolvConf = async (
-  place: Place,
+  host: Namespaced,
   file: string,
-  line: string,
+  command: string,
 ): Promise<string> =>
-  (await runAllowingFailure([...inside(place), 'sh', '-c', `${mounting(file)} && ${line}`])).stdout
+  (
+    await runAllowingFailure([
+      ...netnsExecPrefix(host),
+      'sh',
+      '-c',
+      `${mountResolvConfCommand(file)} && ${command}`,
+    ])
+  ).stdout
 
 export interface DigResult {
   /** The response code, such as NXDOMAIN. Empty if there was no response. */
@@ -52,14 +59,18 @@ export interface DigResult {
   readonly output: string
 }
 
-export async function dig(place: Place, server: string, ...words: string[]): Promise<DigResult> {
+export async function dig(
+  client: Namespaced,
+  server: string,
+  ...args: string[]
+): Promise<DigResult> {
   const options = ['-r', '+tries=1', '+timeout=8', '+noall', '+comments', '+answer']
   const { stdout } = await runAllowingFailure([
-    ...inside(place),
+    ...netnsExecPrefix(client),
     'dig',
     ...options,
     `@${server}`,
-    ...words,
+    ...args,
   ])
   const records = stdout.split('\n').filter((line) => line !== '' && !line.startsWith(';'))
   return {
@@ -71,29 +82,35 @@ export async function dig(place: Place, server: string, ...words: string[]): Pro
 
 /** Starts a dnsmasq that is configured only by `options`, and resolves once it responds at `address`. */
 export async function startDnsmasq(
-  place: Place,
+  host: Namespaced,
   address: string,
   options: readonly string[],
 ): Promise<AsyncDisposable> {
-  const alone = ['--conf-file=', '--no-resolv', '--no-hosts', '--pid-file=', '--user=root']
-  const words = [...inside(place), 'dnsmasq', '--keep-in-foreground', ...alone, ...options]
+  const isolationFlags = ['--conf-file=', '--no-resolv', '--no-hosts', '--pid-file=', '--user=root']
+  const words = [
+    ...netnsExecPrefix(host),
+    'dnsmasq',
+    '--keep-in-foreground',
+    ...isolationFlags,
+    ...options,
+  ]
   const child = spawn('ip', words.slice(1), { env: { PATH: path }, stdio: 'inherit' })
-  await until('dnsmasq answers', async () => (await dig(place, address, 'up.test')).status !== '')
+  await until('dnsmasq answers', async () => (await dig(host, address, 'up.test')).status !== '')
   return { [Symbol.asyncDispose]: () => stopProcess(child) }
 }
 
 /** Runs dnsperf with the queries in `file`, keeping at most `open` queries outstanding. */
 export async function dnsperf(
-  place: Place,
+  client: Namespaced,
   server: string,
   { file, seconds, open }: { file: string; seconds: number; open: number },
 ): Promise<{ perSecond: number; sent: number; answered: number }> {
   const words = ['-s', server, '-d', file, '-l', `${seconds}`, '-q', `${open}`, '-t', '1']
-  const output = await run([...inside(place), 'dnsperf', ...words])
-  const figure = (pattern: RegExp) => Number(pattern.exec(output)?.[1] ?? 0)
+  const output = await run([...netnsExecPrefix(client), 'dnsperf', ...words])
+  const extractNumber = (pattern: RegExp) => Number(pattern.exec(output)?.[1] ?? 0)
   return {
-    perSecond: figure(/Queries per second: +([\d.]+)/),
-    answered: figure(/NOERROR (\d+)/),
-    sent: figure(/Queries sent: +(\d+)/),
+    perSecond: extractNumber(/Queries per second: +([\d.]+)/),
+    answered: extractNumber(/NOERROR (\d+)/),
+    sent: extractNumber(/Queries sent: +(\d+)/),
   }
 }

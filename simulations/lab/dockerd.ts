@@ -23,26 +23,26 @@ export class Dockerd {
   readonly docker: DockerCli
   /** The daemon's socket address, in the format of DOCKER_HOST. */
   readonly endpoint: string
-  readonly place: DockerdLocation
+  readonly location: DockerdLocation
   /**
    * A helper process that holds dockerd's mount namespace open, so that containers survive a restart of dockerd.
    * Undefined if dockerd has no mount namespace of its own.
    */
-  protected keeper: LineBasedProcess | undefined
+  protected mountNamespaceHolder: LineBasedProcess | undefined
   readonly #flags: readonly string[]
   #child: ChildProcess | undefined
 
   /** Stops dockerd and its containers, and removes its mounts, cgroups, directory and network namespace. */
   readonly remove: () => Promise<void> = registerCleanup(async () => {
     await this.stop()
-    await this.keeper?.stop()
-    await removeDockerdLeftovers(this.place)
+    await this.mountNamespaceHolder?.stop()
+    await removeDockerdLeftovers(this.location)
   })
 
-  protected constructor(place: DockerdLocation, flags: readonly string[] = []) {
-    this.place = place
+  protected constructor(location: DockerdLocation, flags: readonly string[] = []) {
+    this.location = location
     this.#flags = flags
-    this.endpoint = `unix://${join(place.directory, 'docker.sock')}`
+    this.endpoint = `unix://${join(location.directory, 'docker.sock')}`
     this.docker = new DockerCli(this.endpoint)
   }
 
@@ -50,12 +50,12 @@ export class Dockerd {
    * Starts a dockerd in a new network namespace, with Docker's iptables rules turned off. Its containers serve as
    * cluster hosts.
    */
-  static async isolated(name: string): Promise<Dockerd> {
+  static async startIsolated(name: string): Promise<Dockerd> {
     await removeDockerd(name)
     const flags = ['--iptables=false', '--ip6tables=false', '--ip-forward=false']
-    const dockerd = new Dockerd(placeOf(name), flags)
+    const dockerd = new Dockerd(locationOf(name), flags)
     try {
-      await addNamespace(dockerd.place.namespace)
+      await addNamespace(dockerd.location.namespace)
       await dockerd.start()
     } catch (error) {
       await dockerd.remove()
@@ -70,10 +70,12 @@ export class Dockerd {
   }
 
   async start(containers: 'outlive it' | 'end with it' = 'outlive it'): Promise<void> {
-    const { namespace, directory } = this.place
+    const { namespace, directory } = this.location
     await mkdir(directory, { recursive: true })
     const words = [
-      ...(this.keeper ? [`--mount=/proc/${this.keeper.child.pid}/ns/mnt`] : []),
+      ...(this.mountNamespaceHolder
+        ? [`--mount=/proc/${this.mountNamespaceHolder.child.pid}/ns/mnt`]
+        : []),
       `--net=/run/netns/${namespace}`,
       'dockerd',
       ...['--data-root', join(directory, 'data')],
@@ -96,17 +98,17 @@ export class Dockerd {
 /** The dockerd of a lab host, with its own /run. */
 export class LabDockerd extends Dockerd {
   /** The socket at which this dockerd looks for starling's Docker plugin. */
-  readonly plugin: string
+  readonly pluginSocket: string
   readonly #host: LabHost
 
   constructor(host: LabHost) {
     super({ namespace: host.namespace, directory: join(host.directory, 'docker') })
     this.#host = host
-    this.plugin = join(host.directory, 'plugins', 'starling.sock')
+    this.pluginSocket = join(host.directory, 'plugins', 'starling.sock')
   }
 
   /** Creates the mount namespace, in which Docker finds only this host's plugins. */
-  async prepare(): Promise<void> {
+  async createMountNamespace(): Promise<void> {
     const plugins = join(this.#host.directory, 'plugins')
     await mkdir(plugins, { recursive: true })
     const script = [
@@ -118,26 +120,33 @@ export class LabDockerd extends Dockerd {
       // if Node is killed.
       'exec cat',
     ].join(' && ')
-    this.keeper = await LineBasedProcess.start(['unshare', '--mount', 'sh', '-c', script])
+    this.mountNamespaceHolder = await LineBasedProcess.start([
+      'unshare',
+      '--mount',
+      'sh',
+      '-c',
+      script,
+    ])
   }
 
   /** Starts a container that only sleeps, and runs an echo server in its network namespace. */
-  async run(name: string, ...words: readonly string[]): Promise<Container> {
-    await this.docker.run('run', '--detach', '--name', name, ...words)
-    return this.join(name)
+  async runContainer(name: string, ...args: readonly string[]): Promise<Container> {
+    await this.docker.run('run', '--detach', '--name', name, ...args)
+    return this.startEchoServer(name)
   }
 
-  async join(name: string): Promise<Container> {
+  async startEchoServer(name: string): Promise<Container> {
     const format = '{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
     const [pid, address = ''] = (await this.docker.inspect(name, format)).split(' ')
-    return this.#host.joinContainer(name, address, Number(pid))
+    return this.#host.startEchoServer(name, address, Number(pid))
   }
 }
 
 /** Removes whatever `Dockerd.isolated(name)` left behind in a run that was killed. */
-export const removeDockerd = (name: string): Promise<void> => removeDockerdLeftovers(placeOf(name))
+export const removeDockerd = (name: string): Promise<void> =>
+  removeDockerdLeftovers(locationOf(name))
 
-const placeOf = (name: string): DockerdLocation => ({
+const locationOf = (name: string): DockerdLocation => ({
   namespace: `${name}-docker`,
   directory: join(tmpdir(), `${name}-docker`),
 })

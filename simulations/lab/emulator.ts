@@ -10,7 +10,7 @@ import { type LabProgramResult, requirePackages, run, runAllowingFailure } from 
 const bootModules = ['virtio_pci', '9pnet_virtio', '9p', 'overlay']
 
 interface Guest {
-  readonly board: (typeof boards)[keyof typeof boards]
+  readonly machine: (typeof qemuMachines)[keyof typeof qemuMachines]
   /** The host directory that serves as the guest's root. */
   readonly root: string
   readonly kernel: StockKernel
@@ -22,7 +22,7 @@ interface Guest {
  * The QEMU options for each architecture. Each guest has two serial ports: `console` for the kernel, and `terminal` for
  * the command.
  */
-const boards = {
+const qemuMachines = {
   amd64: {
     words: ['qemu-system-x86_64', '-cpu', 'Nehalem,+rdrand', '-icount', 'shift=0'],
     ports: ['-serial', 'file:console', '-serial', 'stdio'],
@@ -60,8 +60,13 @@ export function runInStockKernelVm(
   timeoutMs: number,
 ): Promise<Omit<LabProgramResult, 'stderr'>> {
   requirePackages(['qemu-system-x86', 'kmod', 'busybox-static'])
-  const guest = { board: boards.amd64, root: '/', kernel: stockKernel(), cwd: process.cwd() }
-  return boot(guest, command, timeoutMs)
+  const guest = {
+    machine: qemuMachines.amd64,
+    root: '/',
+    kernel: stockKernel(),
+    cwd: process.cwd(),
+  }
+  return runInGuest(guest, command, timeoutMs)
 }
 
 /**
@@ -76,14 +81,14 @@ export async function runInArm64Vm(
   requirePackages(['qemu-system-arm', 'kmod', 'busybox-static'])
   const [release = ''] = await readdir(join(root, 'lib/modules'))
   await run(['depmod', '--basedir', root, release])
-  return boot(
-    { board: boards.arm64, root, kernel: { root, release }, cwd: '/' },
+  return runInGuest(
+    { machine: qemuMachines.arm64, root, kernel: { root, release }, cwd: '/' },
     command,
     timeoutMs,
   )
 }
 
-async function boot(
+async function runInGuest(
   guest: Guest,
   command: readonly string[],
   timeoutMs: number,
@@ -91,7 +96,7 @@ async function boot(
   const directory = await mkdtemp(join(tmpdir(), 'starling-emulator-'))
   try {
     await packInitrd(directory, guest, command)
-    const { stdout, stderr } = await runAllowingFailure(emulator(guest), {
+    const { stdout, stderr } = await runAllowingFailure(qemuCommand(guest), {
       cwd: directory,
       timeoutMs,
     })
@@ -104,18 +109,28 @@ async function boot(
   }
 }
 
-const emulator = ({ board, root, kernel }: Guest): string[] => [
+const qemuCommand = ({ machine, root, kernel }: Guest): string[] => [
   // Run QEMU at a low priority, because it uses a whole core for minutes. This does not affect the guest's clock.
   'nice',
   // `board.words` includes `-icount`, which drives the guest's clock by executed instructions. Emulation is so slow
   // that handshakes would time out on a real-time clock.
-  ...[...board.words, '-accel', 'tcg', '-nodefaults', '-no-reboot', '-display', 'none', '-m', '2G'],
+  ...[
+    ...machine.words,
+    '-accel',
+    'tcg',
+    '-nodefaults',
+    '-no-reboot',
+    '-display',
+    'none',
+    '-m',
+    '2G',
+  ],
   '-virtfs',
   `local,path=${root},mount_tag=outside,security_model=none,readonly=on,multidevs=remap`,
   ...['-kernel', join(kernel.root, `boot/vmlinuz-${kernel.release}`), '-initrd', 'initrd'],
   '-append',
-  `console=${board.console} quiet panic=-1 mitigations=off norandmaps cryptomgr.notests`,
-  ...board.ports,
+  `console=${machine.console} quiet panic=-1 mitigations=off norandmaps cryptomgr.notests`,
+  ...machine.ports,
 ]
 
 async function packInitrd(
@@ -137,20 +152,20 @@ async function packInitrd(
 
 function initScript(
   modules: readonly string[],
-  { board: { terminal }, root, kernel, cwd }: Guest,
+  { machine: { terminal }, root, kernel, cwd }: Guest,
   command: readonly string[],
 ): string {
-  const inside = [
-    `cd ${quoted(cwd)}`,
+  const guestScript = [
+    `cd ${shellQuote(cwd)}`,
     'ip link set lo up',
     `stty --file ${terminal} raw`,
-    `{ ${command.map(quoted).join(' ')}; echo "exit code $?"; } < /dev/null > ${terminal} 2>&1`,
+    `{ ${command.map(shellQuote).join(' ')}; echo "exit code $?"; } < /dev/null > ${terminal} 2>&1`,
     // Wait until the serial port has sent all output, because the kernel halts as soon as this init script exits.
     `stty --file ${terminal} drain sane`,
   ].join('\n')
   return `#!/busybox sh
     set -e
-    export HOME=/root PATH=${quoted(`${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`)}
+    export HOME=/root PATH=${shellQuote(`${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`)}
     ${modules.map((file) => `/busybox insmod ${basename(file)}`).join('\n')}
     /busybox mkdir outside changes merged
     /busybox mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 outside outside
@@ -162,8 +177,8 @@ function initScript(
     /busybox mount -t devtmpfs devtmpfs merged/dev
     /busybox mount -t tmpfs tmpfs merged/run
     /busybox mkdir -p merged/usr/lib/modules
-    /busybox mount --bind ${quoted(join('merged', relative(root, kernel.root), 'lib/modules'))} merged/usr/lib/modules
-    exec /busybox switch_root merged /bin/sh -c ${quoted(inside)}`
+    /busybox mount --bind ${shellQuote(join('merged', relative(root, kernel.root), 'lib/modules'))} merged/usr/lib/modules
+    exec /busybox switch_root merged /bin/sh -c ${shellQuote(guestScript)}`
 }
 
-const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
+const shellQuote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`

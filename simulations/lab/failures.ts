@@ -30,10 +30,10 @@ async function main(): Promise<number> {
   const lab = new Lab({ name: 'starling-failures' })
   await lab.up()
   screen.title(`${count} hosts on one switch`)
-  const stage = await ScenarioCluster.set(lab, count, screen)
-  for (const { name, promise, play } of chosen) {
-    screen.title(`${name}: ${promise}`)
-    await stage.undisturbed(() => play(stage, frozenMs))
+  const cluster = await ScenarioCluster.create(lab, count, screen)
+  for (const { name, guarantee, run } of chosen) {
+    screen.title(`${name}: ${guarantee}`)
+    await cluster.expectNoPacketLoss(() => run(cluster, frozenMs))
   }
   screen.title('All of it was seen.')
   return 0

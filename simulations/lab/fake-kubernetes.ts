@@ -14,17 +14,17 @@ export interface ApiObject {
   readonly metadata: { readonly name: string; readonly namespace?: string }
 }
 
-const inside = new URL('./played-kubernetes-inside.ts', import.meta.url).pathname
+const childScript = new URL('./played-kubernetes-inside.ts', import.meta.url).pathname
 
 export class FakeKubernetes implements AsyncDisposable {
   readonly #host: LabHost
   readonly #program: LineBasedProcess
-  readonly #waiting: (() => void)[]
+  readonly #pendingAcks: (() => void)[]
 
-  private constructor(host: LabHost, program: LineBasedProcess, waiting: (() => void)[]) {
+  private constructor(host: LabHost, program: LineBasedProcess, pendingAcks: (() => void)[]) {
     this.#host = host
     this.#program = program
-    this.#waiting = waiting
+    this.#pendingAcks = pendingAcks
   }
 
   /** Starts the fake API server. It serves `settings` as the contents of starling's Kubernetes Secret. */
@@ -35,8 +35,8 @@ export class FakeKubernetes implements AsyncDisposable {
     const account = join(host.directory, 'account')
     await mkdir(account, { recursive: true })
     const waiting: (() => void)[] = []
-    const command = [process.execPath, inside, account, JSON.stringify(settings)]
-    const program = await LineBasedProcess.startIn(host.namespace, command, () =>
+    const command = [process.execPath, childScript, account, JSON.stringify(settings)]
+    const program = await LineBasedProcess.startInNamespace(host.namespace, command, () =>
       waiting.shift()?.(),
     )
     const api = new FakeKubernetes(host, program, waiting)
@@ -53,12 +53,12 @@ export class FakeKubernetes implements AsyncDisposable {
     return this.#send(['DELETED', plural, objects])
   }
 
-  /** Leaves requests for this kind of resource unanswered until `answer` is called. */
-  ignore(plural: KubernetesResourcePlural): Promise<void> {
+  /** Leaves requests for this kind of resource unanswered until `releaseRequests` is called. */
+  holdRequests(plural: KubernetesResourcePlural): Promise<void> {
     return this.#send(['IGNORE', plural, []])
   }
 
-  answer(plural: KubernetesResourcePlural): Promise<void> {
+  releaseRequests(plural: KubernetesResourcePlural): Promise<void> {
     return this.#send(['ANSWER', plural, []])
   }
 
@@ -82,6 +82,6 @@ KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT=6443 exec '${program}'
 
   #send(change: readonly unknown[]): Promise<void> {
     this.#program.send(JSON.stringify(change))
-    return new Promise((resolve) => this.#waiting.push(resolve))
+    return new Promise((resolve) => this.#pendingAcks.push(resolve))
   }
 }

@@ -9,10 +9,10 @@ const port = Number(process.argv[2])
 
 process.on('message', (_message, connection) => {
   if (!(connection instanceof Socket)) return
-  const own = connect(port, '127.0.0.1')
+  const upstream = connect(port, '127.0.0.1')
   for (const [from, to] of [
-    [connection, own],
-    [own, connection],
+    [connection, upstream],
+    [upstream, connection],
   ] as const) {
     from.on('error', () => to.destroy())
     from.on('close', () => to.destroy())

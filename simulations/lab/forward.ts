@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
 import { stopProcess } from './programs.ts'
 
-const inside = new URL('./forward-inside.ts', import.meta.url).pathname
+const childScript = new URL('./forward-inside.ts', import.meta.url).pathname
 
 export class PortForwarder {
   /** The listening port on this machine's loopback interface. */
@@ -20,18 +20,18 @@ export class PortForwarder {
   }
 
   /**
-   * Starts forwarding connections from 127.0.0.1:`wanted` to `port` inside the network namespace. If `wanted` is 0,
+   * Starts forwarding connections from 127.0.0.1:`listenPort` to `port` inside the network namespace. If `listenPort` is 0,
    * listens on any free port.
    */
-  static async start(namespace: string, port: number, wanted = 0): Promise<PortForwarder> {
-    const words = ['netns', 'exec', namespace, process.execPath, inside, `${port}`]
+  static async start(namespace: string, port: number, listenPort = 0): Promise<PortForwarder> {
+    const words = ['netns', 'exec', namespace, process.execPath, childScript, `${port}`]
     const child = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
     // Pause new connections, so that no data is read before they are handed to the child process.
     const server = createServer({ pauseOnConnect: true }, (connection: Socket) => {
       if (child.connected) child.send('connection', connection)
       else connection.destroy()
     })
-    server.listen(wanted, '127.0.0.1')
+    server.listen(listenPort, '127.0.0.1')
     await once(server, 'listening')
     const address = server.address()
     return new PortForwarder(typeof address === 'object' ? (address?.port ?? 0) : 0, server, child)

@@ -30,14 +30,14 @@ interface LabHostOptions extends HostLocation {
 export { starlingExecutable as executable }
 
 /** How many lines of an agent's log are kept. */
-const linesMax = 20_000
+const logLinesMax = 20_000
 
 export class LabHost extends AgentHost {
   readonly port: string
   readonly switch: string
   readonly containers: Container[] = []
-  readonly lines: LogLine[] = []
-  readonly #news = new EventEmitter().setMaxListeners(0)
+  readonly logLines: LogLine[] = []
+  readonly #logEmitter = new EventEmitter().setMaxListeners(0)
   #agent: ChildProcess | undefined
 
   constructor(options: LabHostOptions) {
@@ -77,9 +77,11 @@ export class LabHost extends AgentHost {
       : labEnvironment
     const agent = spawn('ip', words, { env: variables, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent
-    createInterface({ input: agent.stderr }).on('line', (line) => this.#add(parseLogLine(line)))
+    createInterface({ input: agent.stderr }).on('line', (line) =>
+      this.#addLogLine(parseLogLine(line)),
+    )
     agent.once('exit', (code, signal) =>
-      this.#add({ level: 'exit', msg: `agent ended: ${code ?? signal}` }),
+      this.#addLogLine({ level: 'exit', msg: `agent ended: ${code ?? signal}` }),
     )
   }
 
@@ -90,12 +92,12 @@ export class LabHost extends AgentHost {
   }
 
   /** Waits for the agent to exit by itself, and resolves with its exit code. */
-  async agentEnded(): Promise<number> {
+  async waitForAgentExit(): Promise<number> {
     return (this.#agent && (await waitForExit(this.#agent))) ?? -1
   }
 
   /** Detaches the host from the switch while keeping its carrier up, like a failing switch. */
-  async cutOff(): Promise<void> {
+  async disconnect(): Promise<void> {
     await ip(`-n ${this.switch} link set ${this.port} nomaster`)
   }
 
@@ -104,41 +106,46 @@ export class LabHost extends AgentHost {
   }
 
   /**
-   * Waits for a line of the agent's log that satisfies `fits`, ignoring the first `after` lines. Rejects after
+   * Waits for a line of the agent's log that satisfies `matches`, ignoring the first `after` lines. Rejects after
    * `timeoutMs`.
    */
-  async seen(
+  async waitForLogLine(
     what: string,
-    fits: (line: LogLine) => boolean,
+    matches: (line: LogLine) => boolean,
     { after = 0, timeoutMs = 30_000 }: { after?: number; timeoutMs?: number } = {},
   ): Promise<LogLine> {
-    const earlier = this.lines.slice(after).find(fits)
+    const earlier = this.logLines.slice(after).find(matches)
     if (earlier) return earlier
     const timeout = AbortSignal.timeout(timeoutMs)
     return new Promise((resolve, reject) => {
       const check = (line: LogLine) => {
-        if (!fits(line)) return
-        this.#news.off('line', check)
+        if (!matches(line)) return
+        this.#logEmitter.off('line', check)
         resolve(line)
       }
-      this.#news.on('line', check)
+      this.#logEmitter.on('line', check)
       timeout.addEventListener('abort', () => {
-        this.#news.off('line', check)
-        reject(new Error(`${this.name}: not seen within ${timeoutMs} ms: ${what}\n${this.tail()}`))
+        this.#logEmitter.off('line', check)
+        reject(
+          new Error(`${this.name}: not seen within ${timeoutMs} ms: ${what}\n${this.logTail()}`),
+        )
       })
     })
   }
 
-  note(code: string, options: { after?: number; timeoutMs?: number } = {}): Promise<LogLine> {
-    return this.seen(`note ${code}`, (line) => line.code === code, options)
+  waitForNote(
+    code: string,
+    options: { after?: number; timeoutMs?: number } = {},
+  ): Promise<LogLine> {
+    return this.waitForLogLine(`note ${code}`, (line) => line.code === code, options)
   }
 
-  onLine(listener: (line: LogLine) => void): void {
-    this.#news.on('line', listener)
+  onLogLine(listener: (line: LogLine) => void): void {
+    this.#logEmitter.on('line', listener)
   }
 
-  tail(count = 15): string {
-    return this.lines
+  logTail(count = 15): string {
+    return this.logLines
       .slice(-count)
       .map((line) => `  ${this.name} ${line.level} ${line.msg}`)
       .join('\n')
@@ -154,14 +161,14 @@ export class LabHost extends AgentHost {
     await ip(`-n ${namespace} link set eth0 up`)
     await ip(`-n ${namespace} addr add ${address} dev eth0`)
     await ip(`-n ${namespace} route add default via ${gateway}`)
-    return this.joinContainer(name, address)
+    return this.startEchoServer(name, address)
   }
 
   /**
    * Starts an echo server in a container's namespace. If the namespace has no name yet, `pid` must be a process inside
    * it.
    */
-  async joinContainer(name: string, address: string, pid?: number): Promise<Container> {
+  async startEchoServer(name: string, address: string, pid?: number): Promise<Container> {
     const namespace = `${this.namespace}-${name}`
     if (pid !== undefined) await ip(`netns attach ${namespace} ${pid}`)
     const container = new Container(`${this.name}/${name}`, namespace, address.replace(/\/.*/, ''))
@@ -171,16 +178,16 @@ export class LabHost extends AgentHost {
   }
 
   /** Stops all of the host's processes. */
-  async end(): Promise<void> {
+  async stopAll(): Promise<void> {
     await Promise.all(this.containers.map((container) => container.stop()))
     await this.stopAgent('SIGKILL')
   }
 
-  #add(line: LogLine): void {
+  #addLogLine(line: LogLine): void {
     recordSeenLogCode(line.code)
-    this.lines.push(line)
-    if (this.lines.length > linesMax) this.lines.shift()
-    this.#news.emit('line', line)
+    this.logLines.push(line)
+    if (this.logLines.length > logLinesMax) this.logLines.shift()
+    this.#logEmitter.emit('line', line)
   }
 }
 

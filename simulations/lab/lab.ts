@@ -14,7 +14,7 @@ import { requireRootAndIproute } from './iproute.ts'
 import { LabConsole } from './screen.ts'
 import { Lab } from './topology.ts'
 
-const name = 'starling-lab'
+const labName = 'starling-lab'
 const executable = new URL('../../src/starling.ts', import.meta.url).pathname
 
 await runMainWithCleanup(main)
@@ -26,27 +26,29 @@ async function main(): Promise<number | 'stay'> {
     options: { hosts: { type: 'string', default: '3' } },
   })
   const [verb, host] = positionals
-  if (verb === undefined) return keepUp(parseHostCount(values.hosts, 1))
-  if (verb === 'enter' && host) return enter(host)
+  if (verb === undefined) return startLab(parseHostCount(values.hosts, 1))
+  if (verb === 'enter' && host) return openShell(host)
   throw new Error('usage: npm run lab -- [--hosts N] | enter HOST')
 }
 
-async function keepUp(count: number): Promise<'stay'> {
+async function startLab(count: number): Promise<'stay'> {
   const screen = new LabConsole()
-  const lab = new Lab({ name })
+  const lab = new Lab({ name: labName })
   screen.title(`Setting up ${count} hosts`)
   await lab.up()
-  await writeClient(lab.directory)
+  await writeCliWrapper(lab.directory)
   for (let index = 0; index < count; index += 1) await lab.addHost()
   const [first] = lab.hosts
   if (!first) throw new Error('a lab has at least one host')
   for (const host of lab.hosts) {
     await host.startAgent(['--seed', first.address])
-    host.onLine((line) => {
+    host.onLogLine((line) => {
       if (line.level !== 'debug') screen.event(host.name, line.msg)
     })
   }
-  await Promise.all(lab.hosts.map((host) => host.note('claim-confirmed', { timeoutMs: 120_000 })))
+  await Promise.all(
+    lab.hosts.map((host) => host.waitForNote('claim-confirmed', { timeoutMs: 120_000 })),
+  )
   screen.title('All hosts have a subnet. Enter one, and look around:')
   console.log(
     `  npm run lab -- enter ${first.name}     # then: starling status; starling routes; ip route; ping`,
@@ -57,22 +59,26 @@ async function keepUp(count: number): Promise<'stay'> {
 }
 
 /** Opens a shell in the host's namespace, in which `starling` talks to that host's agent. */
-async function enter(host: string): Promise<number> {
-  const directory = join(tmpdir(), name)
-  const shell = spawn('ip', ['netns', 'exec', `${name}-${host}`, process.env.SHELL ?? '/bin/sh'], {
-    stdio: 'inherit',
-    env: {
-      ...process.env,
-      PATH: `${join(directory, 'bin')}${delimiter}${process.env.PATH}`,
-      STARLING_SOCKET: join(directory, host, 'starling.sock'),
-      PS1: `${host}# `,
+async function openShell(host: string): Promise<number> {
+  const directory = join(tmpdir(), labName)
+  const shell = spawn(
+    'ip',
+    ['netns', 'exec', `${labName}-${host}`, process.env.SHELL ?? '/bin/sh'],
+    {
+      stdio: 'inherit',
+      env: {
+        ...process.env,
+        PATH: `${join(directory, 'bin')}${delimiter}${process.env.PATH}`,
+        STARLING_SOCKET: join(directory, host, 'starling.sock'),
+        PS1: `${host}# `,
+      },
     },
-  })
+  )
   await once(shell, 'exit')
   return shell.exitCode ?? 1
 }
 
-async function writeClient(directory: string): Promise<void> {
+async function writeCliWrapper(directory: string): Promise<void> {
   const path = join(directory, 'bin', 'starling')
   await mkdir(join(directory, 'bin'), { recursive: true })
   await writeFile(path, `#!/bin/sh\nexec '${process.execPath}' '${executable}' "$@"\n`, {

@@ -18,25 +18,25 @@ export interface DockerdLocation {
  * Removes everything that a dockerd left behind. Killing repeats until no process is left, because new processes may
  * start meanwhile.
  */
-export async function removeDockerdLeftovers(place: DockerdLocation): Promise<void> {
-  const isThere = (await namespacesWithPrefix(place.namespace)).includes(place.namespace)
-  for (let left = await processes(place, isThere); left.length > 0; ) {
+export async function removeDockerdLeftovers(location: DockerdLocation): Promise<void> {
+  const hasNamespace = (await namespacesWithPrefix(location.namespace)).includes(location.namespace)
+  for (let left = await leftoverPids(location, hasNamespace); left.length > 0; ) {
     for (const pid of left) kill(pid)
-    left = await processes(place, isThere)
+    left = await leftoverPids(location, hasNamespace)
   }
-  await removeMounts(place.directory)
-  if (isThere) await ip(`netns del ${place.namespace}`)
-  await removeControlGroups(place.namespace)
-  await rm(place.directory, { recursive: true, force: true })
+  await removeMounts(location.directory)
+  if (hasNamespace) await ip(`netns del ${location.namespace}`)
+  await removeControlGroups(location.namespace)
+  await rm(location.directory, { recursive: true, force: true })
 }
 
 /** Lists the pids to kill. The daemon and its shims are found by network namespace, the containers by control group. */
-async function processes(place: DockerdLocation, isThere: boolean): Promise<number[]> {
-  const found = isThere ? await pidsIn(place.namespace) : []
+async function leftoverPids(location: DockerdLocation, hasNamespace: boolean): Promise<number[]> {
+  const found = hasNamespace ? await pidsIn(location.namespace) : []
   for (const name of await readdir('/proc')) {
     if (!/^[0-9]+$/.test(name)) continue
     const groups = await readFile(`/proc/${name}/cgroup`, 'utf8').catch(fallbackIfMissing(''))
-    if (groups.includes(`/${place.namespace}/`)) found.push(Number(name))
+    if (groups.includes(`/${location.namespace}/`)) found.push(Number(name))
   }
   return found
 }
@@ -75,15 +75,15 @@ export async function removeControlGroups(name: string): Promise<void> {
   const root = '/sys/fs/cgroup'
   for (const entry of [basename(root), ...(await readdir(root))]) {
     const top = entry === basename(root) ? join(root, name) : join(root, entry, name)
-    for (const group of await groupsFrom(top)) await rmdir(group)
+    for (const group of await listControlGroups(top)) await rmdir(group)
   }
 }
 
-async function groupsFrom(top: string): Promise<string[]> {
+async function listControlGroups(top: string): Promise<string[]> {
   const entries = await readdir(top, { withFileTypes: true }).catch(fallbackIfMissing(undefined))
   if (!entries) return []
   const below = entries.filter((entry) => entry.isDirectory())
-  const nested = await Promise.all(below.map(({ name }) => groupsFrom(join(top, name))))
+  const nested = await Promise.all(below.map(({ name }) => listControlGroups(join(top, name))))
   return [...nested.flat(), top]
 }
 

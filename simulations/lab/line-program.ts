@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 
 /** Receives each line that the child program prints, split into words. The initial "ready" line is skipped. */
-type Read = (words: readonly string[]) => void
+type LineHandler = (words: readonly string[]) => void
 
 export class LineBasedProcess {
   readonly child: ChildProcess
@@ -17,7 +17,10 @@ export class LineBasedProcess {
     this.closed = once(child, 'close')
   }
 
-  static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineBasedProcess> {
+  static start(
+    [name = '', ...words]: readonly string[],
+    onLine?: LineHandler,
+  ): Promise<LineBasedProcess> {
     const child = spawn(name, words, { stdio: ['pipe', 'pipe', 'inherit'] })
     // Ignore write errors: the program may be dead, because the lab kills all programs in a namespace when it removes
     // the namespace.
@@ -27,17 +30,17 @@ export class LineBasedProcess {
       program.closed.then(() => reject(new Error(`${child.spawnargs.join(' ')} ended`)), reject)
       createInterface({ input: child.stdout }).on('line', (line) => {
         if (line === 'ready') resolve(program)
-        else read?.(line.split(' '))
+        else onLine?.(line.split(' '))
       })
     })
   }
 
-  static startIn(
+  static startInNamespace(
     namespace: string,
     command: readonly string[],
-    read?: Read,
+    onLine?: LineHandler,
   ): Promise<LineBasedProcess> {
-    return LineBasedProcess.start(['ip', 'netns', 'exec', namespace, ...command], read)
+    return LineBasedProcess.start(['ip', 'netns', 'exec', namespace, ...command], onLine)
   }
 
   send(line: string): void {

@@ -34,7 +34,7 @@ export interface ObservedHost {
  */
 export interface AbsentHosts {
   /** Hosts that are down. The routes to them must be `unreachable`. */
-  readonly gone?: readonly ObservedHost[]
+  readonly hostsDown?: readonly ObservedHost[]
   /** Hosts that are up but whose agents are down. The routes to them must remain. */
-  readonly silent?: readonly ObservedHost[]
+  readonly agentsDown?: readonly ObservedHost[]
 }

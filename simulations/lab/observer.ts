@@ -5,7 +5,7 @@ import { LineBasedProcess } from './line-program.ts'
 
 export interface ObservedRouteChange {
   /** The index of the route's namespace in the list passed to `RouteObserver.start`. */
-  readonly place: number
+  readonly namespaceIndex: number
   readonly type: 'added' | 'removed'
   readonly destination: string
   readonly metric: number
@@ -29,7 +29,9 @@ export class RouteObserver {
   static async start(namespaces: readonly string[]): Promise<RouteObserver> {
     const observer = new RouteObserver()
     const command = [compileCProgram(new URL('./observer.c', import.meta.url)), ...namespaces]
-    observer.#program = await LineBasedProcess.start(command, (words) => observer.#read(words))
+    observer.#program = await LineBasedProcess.start(command, (words) =>
+      observer.#handleLine(words),
+    )
     return observer
   }
 
@@ -43,10 +45,10 @@ export class RouteObserver {
     await this.#program?.stop()
   }
 
-  #read(words: readonly string[]): void {
+  #handleLine(words: readonly string[]): void {
     const [place, sign, destination = '', metric, protocol, kind, nanoseconds] = words
     const change: ObservedRouteChange = {
-      place: Number(place),
+      namespaceIndex: Number(place),
       type: sign === '+' ? 'added' : 'removed',
       destination,
       metric: Number(metric),

@@ -19,11 +19,11 @@ interface Collection {
   readonly watches: Set<ServerResponse>
 }
 
-const [account = '', settings = '{}'] = process.argv.slice(2)
+const [serviceAccountDir = '', settings = '{}'] = process.argv.slice(2)
 const certificate = loopbackCertificate()
 const files = { 'ca.crt': certificate.cert, token: 'token', namespace: 'starling' }
-for (const [name, text] of Object.entries(files)) writeFileSync(join(account, name), text)
-const data = Object.fromEntries(
+for (const [name, text] of Object.entries(files)) writeFileSync(join(serviceAccountDir, name), text)
+const secretData = Object.fromEntries(
   Object.entries<string>(JSON.parse(settings)).map(([key, value]) => [key, btoa(value)]),
 )
 
@@ -32,7 +32,7 @@ const collections = new Map<string, Collection>()
  * Requests that are being held unanswered, by resource kind. An `IGNORE` line on stdin starts holding the requests for
  * a kind.
  */
-const ignored = new Map<string, (() => void)[]>()
+const heldRequests = new Map<string, (() => void)[]>()
 let version = 1
 
 function collectionOf(plural: string): Collection {
@@ -48,9 +48,9 @@ function collectionOf(plural: string): Collection {
 function serve(request: IncomingMessage, response: ServerResponse): unknown {
   const { pathname, searchParams } = new URL(request.resume().url ?? '', 'https://api')
   if (request.method !== 'GET' || pathname.includes('/secrets/'))
-    return response.end(JSON.stringify({ data }))
+    return response.end(JSON.stringify({ data: secretData }))
   const plural = pathname.split('/').at(-1) ?? ''
-  const waiting = ignored.get(plural)
+  const waiting = heldRequests.get(plural)
   if (waiting) return waiting.push(() => serve(request, response))
   const { objects, events, watches } = collectionOf(plural)
   if (!searchParams.has('watch')) {
@@ -78,10 +78,10 @@ console.log('ready')
 for await (const line of createInterface({ input: process.stdin })) {
   const [type, plural, changed] = JSON.parse(line) as [string, string, ApiObject[]]
   const { objects, events, watches } = collectionOf(plural)
-  if (type === 'IGNORE') ignored.set(plural, [])
+  if (type === 'IGNORE') heldRequests.set(plural, [])
   if (type === 'ANSWER') {
-    const waiting = ignored.get(plural) ?? []
-    ignored.delete(plural)
+    const waiting = heldRequests.get(plural) ?? []
+    heldRequests.delete(plural)
     for (const answer of waiting) answer()
   }
   for (const { metadata, ...rest } of changed) {

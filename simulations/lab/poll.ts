@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 
 /** A function to poll. It returns undefined or false until the condition holds. */
-type Ask<T> = () => T | undefined | false | Promise<T | undefined | false>
+type PollCondition<T> = () => T | undefined | false | Promise<T | undefined | false>
 
 export interface PollOptions {
   readonly pauseMs?: number
@@ -13,15 +13,15 @@ export interface PollOptions {
   readonly pauseMsMax?: number
 }
 
-/** Polls until `ask` returns a value. Returns undefined on timeout. */
+/** Polls until `condition` returns a value. Returns undefined on timeout. */
 export async function poll<T>(
-  ask: Ask<T>,
+  condition: PollCondition<T>,
   timeoutMs: number,
   { pauseMs = 100, pauseMsMax = pauseMs }: PollOptions = {},
 ): Promise<T | undefined> {
   const fromMs = performance.now()
   for (;;) {
-    const answer = await ask()
+    const answer = await condition()
     if (answer !== undefined && answer !== false) return answer
     const waitedMs = performance.now() - fromMs
     if (waitedMs > timeoutMs) return undefined
@@ -34,11 +34,11 @@ export async function poll<T>(
 /** Like `poll`, but rejects on timeout. `what` may be a function, so that the error can describe the last state. */
 export async function until<T>(
   what: string | (() => string),
-  ask: Ask<T>,
+  condition: PollCondition<T>,
   timeoutMs = 30_000,
   options: PollOptions = {},
 ): Promise<T> {
-  const answer = await poll(ask, timeoutMs, options)
+  const answer = await poll(condition, timeoutMs, options)
   if (answer !== undefined) return answer
   throw new Error(`not within ${timeoutMs} ms: ${typeof what === 'string' ? what : what()}`)
 }
@@ -48,16 +48,16 @@ export function repeatInBackground(
   step: (turn: number) => Promise<unknown>,
   pauseMs: number,
 ): () => Promise<void> {
-  let isOver = false
+  let isStopped = false
   const repeating = (async () => {
-    for (let turn = 0; !isOver; turn += 1) {
+    for (let turn = 0; !isStopped; turn += 1) {
       await step(turn)
-      if (!isOver) await sleep(pauseMs)
+      if (!isStopped) await sleep(pauseMs)
     }
   })()
   repeating.catch(() => undefined)
   return () => {
-    isOver = true
+    isStopped = true
     return repeating
   }
 }

@@ -6,12 +6,12 @@ import { readdirSync, readFileSync } from 'node:fs'
 const ticksPerSecond = 100
 
 /** Returns user and system time in ms. */
-export const cpuTimeMs = (pid: number): number => timesAt(pid, 11)
+export const cpuTimeMs = (pid: number): number => readCpuTimeMs(pid, 11)
 
 /** Returns the user and system time, in ms, of the child processes that have exited and been reaped. */
-export const exitedChildrenCpuTimeMs = (pid: number): number => timesAt(pid, 13)
+export const exitedChildrenCpuTimeMs = (pid: number): number => readCpuTimeMs(pid, 13)
 
-function timesAt(pid: number, index: number): number {
+function readCpuTimeMs(pid: number, index: number): number {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // Split after the last `)`, because the second field is the process name in parentheses, which may contain any
   // character.

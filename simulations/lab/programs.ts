@@ -12,7 +12,7 @@ export interface LabProgramResult {
 
 export interface RunOptions {
   /** Environment variables to set in addition to those of this process. */
-  readonly variables?: NodeJS.ProcessEnv
+  readonly env?: NodeJS.ProcessEnv
   readonly timeoutMs?: number
   readonly cwd?: string
 }
@@ -26,8 +26,8 @@ export function requirePackages(packages: readonly Package[]): void {
 export async function run(command: readonly string[], options?: RunOptions): Promise<string> {
   const { exitCode, stdout, stderr } = await runAllowingFailure(command, options)
   if (exitCode === 0) return stdout
-  const complaint = (stderr.trim() || stdout.trim()).split('\n').slice(-20)
-  throw new Error(`${command.join(' ')}: exit code ${exitCode}: ${complaint.join('\n')}`)
+  const outputTail = (stderr.trim() || stdout.trim()).split('\n').slice(-20)
+  throw new Error(`${command.join(' ')}: exit code ${exitCode}: ${outputTail.join('\n')}`)
 }
 
 /**
@@ -35,7 +35,7 @@ export async function run(command: readonly string[], options?: RunOptions): Pro
  */
 export function runAllowingFailure(
   [program = '', ...words]: readonly string[],
-  { variables, timeoutMs = 300_000, cwd }: RunOptions = {},
+  { env: variables, timeoutMs = 300_000, cwd }: RunOptions = {},
 ): Promise<LabProgramResult> {
   const env = { ...process.env, PATH: path, ...variables }
   const options = { env, cwd, timeout: timeoutMs, maxBuffer: 64 * 1024 * 1024 }

@@ -25,10 +25,10 @@ export interface ScrapeOptions {
 const port = 9_090
 
 export class LabPrometheus {
-  readonly #forward: PortForwarder
+  readonly #forwarder: PortForwarder
 
-  private constructor(forward: PortForwarder) {
-    this.#forward = forward
+  private constructor(forwarder: PortForwarder) {
+    this.#forwarder = forwarder
   }
 
   /** Starts Prometheus, which scrapes and evaluates rules every second. The lab kills it when the host is removed. */
@@ -56,13 +56,15 @@ export class LabPrometheus {
   }
 
   async stop(): Promise<void> {
-    await this.#forward.stop()
+    await this.#forwarder.stop()
   }
 
   /** Runs an instant query. Rejects if Prometheus is not ready or the expression is invalid. */
   async query(expression: string): Promise<readonly PrometheusSample[]> {
     const query = encodeURIComponent(expression)
-    const answer = await fetch(`http://127.0.0.1:${this.#forward.port}/api/v1/query?query=${query}`)
+    const answer = await fetch(
+      `http://127.0.0.1:${this.#forwarder.port}/api/v1/query?query=${query}`,
+    )
     const { status, error, data } = (await answer.json()) as {
       status: string
       error?: string

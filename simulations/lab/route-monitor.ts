@@ -10,7 +10,7 @@ import { stopProcess } from './programs.ts'
  * The monitor adds and removes a route to this prefix to test that changes are being reported. The prefix is outside
  * every container address pool.
  */
-const probe = '192.0.2.1/32'
+const probePrefix = '192.0.2.1/32'
 
 export class RouteMonitor {
   readonly namespace: string
@@ -21,7 +21,7 @@ export class RouteMonitor {
   private constructor(namespace: string) {
     const words = ['netns', 'exec', namespace, 'ip', '-o', 'monitor', 'route']
     const child = spawn('ip', words, { stdio: ['ignore', 'pipe', 'inherit'] })
-    createInterface({ input: child.stdout }).on('line', (line) => this.#read(line))
+    createInterface({ input: child.stdout }).on('line', (line) => this.#handleLine(line))
     this.namespace = namespace
     this.#process = child
   }
@@ -51,14 +51,14 @@ export class RouteMonitor {
   async #catchUp(): Promise<void> {
     const before = this.#probesSeen
     await until(`ip monitor follows ${this.namespace}`, async () => {
-      await ip(`-n ${this.namespace} route add blackhole ${probe}`)
-      await ip(`-n ${this.namespace} route del blackhole ${probe}`)
+      await ip(`-n ${this.namespace} route add blackhole ${probePrefix}`)
+      await ip(`-n ${this.namespace} route del blackhole ${probePrefix}`)
       return this.#probesSeen > before
     })
   }
 
-  #read(line: string): void {
-    if (line.includes(probe.slice(0, -3))) {
+  #handleLine(line: string): void {
+    if (line.includes(probePrefix.slice(0, -3))) {
       if (line.startsWith('Deleted')) this.#probesSeen += 1
     } else if (/ proto 83 /.test(`${line} `)) this.#changes.push(line.trim())
   }

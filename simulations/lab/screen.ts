@@ -8,24 +8,24 @@ export class LabConsole {
   }
 
   event(where: string, text: string): void {
-    console.log(`${this.#time()} ${styleText('cyan', where.padEnd(4))} ${text}`)
+    console.log(`${this.#elapsedTime()} ${styleText('cyan', where.padEnd(4))} ${text}`)
   }
 
-  good(text: string): void {
-    console.log(`${this.#time()} ${styleText('green', 'ok  ')} ${text}`)
+  success(text: string): void {
+    console.log(`${this.#elapsedTime()} ${styleText('green', 'ok  ')} ${text}`)
   }
 
-  bad(text: string): void {
-    console.error(`${this.#time()} ${styleText('red', 'FAIL')} ${text}`)
+  failure(text: string): void {
+    console.error(`${this.#elapsedTime()} ${styleText('red', 'FAIL')} ${text}`)
   }
 
   /** Prints a command and its output as a user would see them. */
-  shown(command: string, output: string): void {
+  printCommand(command: string, output: string): void {
     console.log(styleText('dim', `     $ ${command}`))
     for (const line of output.trimEnd().split('\n')) console.log(`       ${line}`)
   }
 
-  #time(): string {
+  #elapsedTime(): string {
     const seconds = (performance.now() / 1000).toFixed(2)
     return styleText('dim', `${seconds.padStart(6)}s`)
   }

@@ -4,7 +4,7 @@ import { appendFileSync, mkdtempSync, readFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const seen = new Set<string>()
+const seenCodes = new Set<string>()
 
 /** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
 export function startCollectingLogCodes(): () => ReadonlySet<string> {
@@ -16,7 +16,7 @@ export function startCollectingLogCodes(): () => ReadonlySet<string> {
 
 export function recordSeenLogCode(code: string | undefined): void {
   const file = process.env.LAB_SEEN_CODES
-  if (!file || !code || seen.has(code)) return
-  seen.add(code)
+  if (!file || !code || seenCodes.has(code)) return
+  seenCodes.add(code)
   appendFileSync(file, `${code}\n`)
 }

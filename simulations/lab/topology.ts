@@ -27,7 +27,7 @@ export class Lab {
   readonly hosts: LabHost[] = []
   readonly #lan: string
   readonly #switch: string
-  #down: (() => Promise<void>) | undefined
+  #cleanup: (() => Promise<void>) | undefined
 
   constructor({ name, lan = '10.0.1' }: LabOptions) {
     this.name = name
@@ -39,7 +39,7 @@ export class Lab {
   /** Cleans up after any earlier run, and creates the switch. */
   async up(): Promise<void> {
     await this.#remove()
-    this.#down = registerCleanup(() => this.#remove())
+    this.#cleanup = registerCleanup(() => this.#remove())
     await addNamespace(this.#switch)
     await ip(`-n ${this.#switch} link add br0 type bridge`)
     await ip(`-n ${this.#switch} link set br0 up`)
@@ -60,7 +60,7 @@ export class Lab {
   /**
    * Moves the host to LAN number `lan` and sets its addresses and default routes. Resolves with the new IPv4 address.
    */
-  async move(host: LabHost, lan: number): Promise<string> {
+  async moveToLan(host: LabHost, lan: number): Promise<string> {
     const number = 71 + this.hosts.indexOf(host)
     const address = `10.${lan}.0.${number}`
     const inside = `-n ${host.namespace}`
@@ -108,11 +108,11 @@ export class Lab {
    * behind.
    */
   down(): Promise<void> {
-    return this.#down?.() ?? this.#remove()
+    return this.#cleanup?.() ?? this.#remove()
   }
 
   async #remove(): Promise<void> {
-    await Promise.all(this.hosts.map((host) => host.end()))
+    await Promise.all(this.hosts.map((host) => host.stopAll()))
     await removeNamespaces(`${this.name}-`)
     this.hosts.length = 0
     await rm(this.directory, { recursive: true, force: true })

@@ -41,30 +41,31 @@ export interface Axis {
 const width = 860
 const plotHeight = 160
 const laneHeight = 16
-const edge = { left: 64, right: 16, top: 10, bottom: 40 } as const
+const margin = { left: 64, right: 16, top: 10, bottom: 40 } as const
 const ticksWanted = 6
 
 export function chartSvg(chart: Chart): string {
   const { title, lines = {}, x, lanes, marks = [], bands = [] } = chart
   const y = chart.y ?? { to: maxY(Object.values(lines).flat()) }
-  const toX = (value: number) => edge.left + share(x, value) * (width - edge.left - edge.right)
-  const bottom = edge.top + (lanes ? lanes.length * laneHeight : plotHeight)
-  const height = bottom + edge.bottom
-  const toY = (value: number) => bottom - share(y, value) * (bottom - edge.top)
+  const toX = (value: number) =>
+    margin.left + positionOnAxis(x, value) * (width - margin.left - margin.right)
+  const bottom = margin.top + (lanes ? lanes.length * laneHeight : plotHeight)
+  const height = bottom + margin.bottom
+  const toY = (value: number) => bottom - positionOnAxis(y, value) * (bottom - margin.top)
   const vertical = ticksOf(x).map((value) => {
     const at = round(toX(value))
-    return `<line class="grid" x1="${at}" x2="${at}" y1="${edge.top}" y2="${bottom}"/><text class="tick" x="${at}" y="${bottom + 16}" text-anchor="middle">${round(value)}</text>`
+    return `<line class="grid" x1="${at}" x2="${at}" y1="${margin.top}" y2="${bottom}"/><text class="tick" x="${at}" y="${bottom + 16}" text-anchor="middle">${round(value)}</text>`
   })
   const rows =
-    lanes?.map((text, lane) => ({ text, at: edge.top + (lane + 0.5) * laneHeight })) ??
+    lanes?.map((text, lane) => ({ text, at: margin.top + (lane + 0.5) * laneHeight })) ??
     ticksOf(y).map((value) => ({ text: round(value), at: round(toY(value)) }))
   const horizontal = rows.map(({ text, at }) => {
-    return `<line class="grid" x1="${edge.left}" x2="${width - edge.right}" y1="${at}" y2="${at}"/><text class="tick" x="${edge.left - 8}" y="${at + 4}" text-anchor="end">${text}</text>`
+    return `<line class="grid" x1="${margin.left}" x2="${width - margin.right}" y1="${at}" y2="${at}"/><text class="tick" x="${margin.left - 8}" y="${at + 4}" text-anchor="end">${text}</text>`
   })
   const banded = bands.map(({ from, to, colour, lane = 0, what }) => {
     const left = round(toX(from))
     const across = Math.max(1.5, round(toX(to)) - left)
-    const top = edge.top + lane * laneHeight + 2
+    const top = margin.top + lane * laneHeight + 2
     const tall = (lanes ? laneHeight : plotHeight) - 4
     return `<rect class="${lanes ? 'lane' : 'band'} c${colour}" x="${left}" y="${top}" width="${round(across)}" height="${tall}"><title>${escapeHtml(what)}</title></rect>`
   })
@@ -74,10 +75,10 @@ export function chartSvg(chart: Chart): string {
   })
   const ticked = marks.map(({ at, what }) => {
     const left = round(toX(at))
-    return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escapeHtml(`${round(at)}: ${what}`)}</title></g>`
+    return `<g class="mark"><line x1="${left}" x2="${left}" y1="${margin.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escapeHtml(`${round(at)}: ${what}`)}</title></g>`
   })
   return `<figure><figcaption><b>${escapeHtml(title)}</b> ${renderLegend(Object.keys(lines))}</figcaption>
-<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escapeHtml(x.label ?? '')}</text></svg></figure>`
+<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - margin.right}" y="${height - 6}" text-anchor="end">${escapeHtml(x.label ?? '')}</text></svg></figure>`
 }
 
 /** Renders a chart legend, in which the n-th name gets the n-th colour of the palette. */
@@ -96,7 +97,7 @@ export const counterToRates = (points: readonly Point[]): Point[] =>
   })
 
 /** Returns the position of a value on its axis, from 0 to 1. */
-function share({ from = 0, to, scale = 'linear' }: Axis, value: number): number {
+function positionOnAxis({ from = 0, to, scale = 'linear' }: Axis, value: number): number {
   if (to <= from) return 0
   const at =
     scale === 'linear' ? (value - from) / (to - from) : Math.log(value / from) / Math.log(to / from)

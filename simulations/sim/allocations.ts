@@ -9,17 +9,17 @@ import { DuplicateLeaseChecker } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'
 
 export class SimulatedLeaseRequests {
-  readonly grants = new DuplicateLeaseChecker()
+  readonly leaseChecker = new DuplicateLeaseChecker()
   /** The address requests that agents have not answered yet, identified by host name and command id. */
-  readonly #open = new Set<string>()
-  #containers = 0
+  readonly #pendingRequests = new Set<string>()
+  #containerCount = 0
 
   /** Requests `addresses` for a new container, or any address if the list is empty. Returns the command's id. */
   request(host: SimulatedHost, addresses: readonly Address[] = []): number {
-    this.#containers += 1
-    const request = leaseRequest(`c${this.#containers}`, addresses)
+    this.#containerCount += 1
+    const request = leaseRequest(`c${this.#containerCount}`, addresses)
     const id = host.command({ type: 'allocate', request })
-    this.#open.add(keyOf(host, id))
+    this.#pendingRequests.add(keyOf(host, id))
     return id
   }
 
@@ -27,9 +27,9 @@ export class SimulatedLeaseRequests {
    * Called with the result of every command. For an allocation that the `request` method started, checks that no
    * address was granted twice.
    */
-  replied(host: SimulatedHost, id: number, result: CommandResult): Violation[] {
-    const isOurs = this.#open.delete(keyOf(host, id))
-    return isOurs && result.ok ? this.grants.granted(host, result.leases ?? []) : []
+  handleReply(host: SimulatedHost, id: number, result: CommandResult): Violation[] {
+    const isOurs = this.#pendingRequests.delete(keyOf(host, id))
+    return isOurs && result.ok ? this.leaseChecker.recordGrants(host, result.leases ?? []) : []
   }
 }
 

@@ -18,276 +18,285 @@ const cloneDetectionMs = 30_000
 export const scenariosWhereHostsChange: readonly Scenario[] = [
   {
     name: 'mass-restart',
-    promise: 'agents that are all killed at once come back with their subnets, and no route flaps',
+    guarantee:
+      'agents that are all killed at once come back with their subnets, and no route flaps',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: massRestart,
+    run: massRestart,
   },
   {
     name: 'rolling-upgrade',
-    promise: 'agents of a later version and of this one agree while hosts are upgraded one by one',
+    guarantee:
+      'agents of a later version and of this one agree while hosts are upgraded one by one',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: rollingUpgrade,
+    run: rollingUpgrade,
   },
   {
     name: 'address-changes',
-    promise: 'hosts whose addresses change keep their subnets, and all routes follow them',
+    guarantee: 'hosts whose addresses change keep their subnets, and all routes follow them',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: addressChanges,
+    run: addressChanges,
   },
   {
     name: 'one-way',
-    promise: 'hosts that are heard and do not hear, or hear and are not heard, are heard again',
+    guarantee: 'hosts that are heard and do not hear, or hear and are not heard, are heard again',
     nodesMin: 4,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: oneWay,
+    run: oneWay,
   },
   {
     name: 'crash-at-every-write',
-    promise:
+    guarantee:
       'agents that die before or after any of their first writes come back with what they had',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: crashAtEveryWrite,
+    run: crashAtEveryWrite,
   },
   {
     name: 'small-subnets',
-    promise: 'what containers were told that they have nobody else gets, whenever agents die',
+    guarantee: 'what containers were told that they have nobody else gets, whenever agents die',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: () => ({ prefix: prefixOf('172.16.0.0/22'), subnetLength: 27 }),
-    play: smallSubnets,
+    run: smallSubnets,
   },
   {
     name: 'copied-identity',
-    promise: 'a copy of a host stays up without taking anything from it, and is told of',
+    guarantee: 'a copy of a host stays up without taking anything from it, and is told of',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: copiedIdentity,
+    run: copiedIdentity,
   },
   {
     name: 'ports-fail',
-    promise: 'traffic goes on while any port of an agent fails, hangs or is slow',
+    guarantee: 'traffic goes on while any port of an agent fails, hangs or is slow',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: portsFail,
+    run: adaptersFail,
   },
 ]
 
-const writesOf = (swarm: SimulatedCluster): string =>
-  swarm.hosts.map(({ kernel }) => kernel.writes).join(' ')
+const writesOf = (cluster: SimulatedCluster): string =>
+  cluster.hosts.map(({ kernel }) => kernel.routeWrites).join(' ')
 
-const subnetsOf = (swarm: SimulatedCluster): string =>
-  swarm.hosts.map((host) => swarm.subnetOf(host)).join(' ')
+const subnetsOf = (cluster: SimulatedCluster): string =>
+  cluster.hosts.map((host) => cluster.subnetOf(host)).join(' ')
 
 /** Snapshots the hosts' subnets and route write counts, and returns assertions that they have not changed since. */
-function remembered(swarm: SimulatedCluster) {
-  const writes = writesOf(swarm)
-  const subnets = subnetsOf(swarm)
+function snapshotCluster(cluster: SimulatedCluster) {
+  const writes = writesOf(cluster)
+  const subnets = subnetsOf(cluster)
   return {
     expectSubnets: () =>
-      swarm.expect(subnetsOf(swarm) === subnets, `${subnets} are kept, not ${subnetsOf(swarm)}`),
+      cluster.expect(
+        subnetsOf(cluster) === subnets,
+        `${subnets} are kept, not ${subnetsOf(cluster)}`,
+      ),
     expectNoFlap: () =>
-      swarm.expect(
-        writesOf(swarm) === writes,
-        `no route flaps: ${writes}, then ${writesOf(swarm)}`,
+      cluster.expect(
+        writesOf(cluster) === writes,
+        `no route flaps: ${writes}, then ${writesOf(cluster)}`,
       ),
   }
 }
 
-function massRestart(swarm: SimulatedCluster): void {
-  const { random } = swarm.world
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.world.runFor(10_000)
+function massRestart(cluster: SimulatedCluster): void {
+  const { random } = cluster.world
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.world.runFor(10_000)
   // Briefly make one host unreachable before all hosts restart. This makes its node record the most likely to be out
   // of date on disk.
-  const missed = random.sample(swarm.hosts, 1)
-  const others = swarm.hosts.filter((host) => !missed.includes(host))
+  const missed = random.sample(cluster.hosts, 1)
+  const others = cluster.hosts.filter((host) => !missed.includes(host))
   const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)
-  swarm.network.mute(ids(missed), ids(others))
-  swarm.world.runFor(20_000)
-  swarm.network.unmute()
-  swarm.settle('it is heard again', 30_000)
+  cluster.network.mute(ids(missed), ids(others))
+  cluster.world.runFor(20_000)
+  cluster.network.unmute()
+  cluster.settle('it is heard again', 30_000)
   // Wait until the disk writes that follow a route change have completed.
-  swarm.world.runFor(250)
-  const before = remembered(swarm)
-  for (const host of swarm.hosts) swarm.crash(host)
-  swarm.world.runFor(random.between(0, 5_000))
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('all restarted')
-  swarm.referee.stayQuiet('all restarted')
+  cluster.world.runFor(250)
+  const before = snapshotCluster(cluster)
+  for (const host of cluster.hosts) cluster.crash(host)
+  cluster.world.runFor(random.between(0, 5_000))
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('all restarted')
+  cluster.monitor.expectNoActivity('all restarted')
   before.expectNoFlap()
   before.expectSubnets()
 }
 
-function rollingUpgrade(swarm: SimulatedCluster): void {
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  const before = remembered(swarm)
-  const hosts = swarm.world.random.shuffled(swarm.hosts)
+function rollingUpgrade(cluster: SimulatedCluster): void {
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  const before = snapshotCluster(cluster)
+  const hosts = cluster.world.random.shuffled(cluster.hosts)
   for (const [index, host] of hosts.entries()) {
-    swarm.crash(host)
+    cluster.crash(host)
     host.isUpgraded = true
-    swarm.start([host], 0)
-    swarm.world.runFor(swarm.world.random.between(500, 2_500))
-    if (index === hosts.length >> 1) swarm.settle('half of them')
+    cluster.start([host], 0)
+    cluster.world.runFor(cluster.world.random.between(500, 2_500))
+    if (index === hosts.length >> 1) cluster.settle('half of them')
   }
-  swarm.settle('all of them')
-  swarm.referee.stayQuiet('all of them')
+  cluster.settle('all of them')
+  cluster.monitor.expectNoActivity('all of them')
   before.expectNoFlap()
   before.expectSubnets()
 }
 
-function addressChanges(swarm: SimulatedCluster): void {
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.world.runFor(10_000)
-  const before = remembered(swarm)
-  const [, ...others] = swarm.hosts
+function addressChanges(cluster: SimulatedCluster): void {
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.world.runFor(10_000)
+  const before = snapshotCluster(cluster)
+  const [, ...others] = cluster.hosts
   for (const host of others) {
-    swarm.readdress(host)
-    swarm.world.runFor(swarm.world.random.between(0, 1_000))
+    cluster.assignNewAddresses(host)
+    cluster.world.runFor(cluster.world.random.between(0, 1_000))
   }
-  swarm.settle('moved one by one')
-  for (const host of others) swarm.readdress(host)
-  swarm.settle('moved all at once')
+  cluster.settle('moved one by one')
+  for (const host of others) cluster.assignNewAddresses(host)
+  cluster.settle('moved all at once')
   // Give the nodes time to withdraw the failure reports that they published while the hosts were moving.
-  swarm.world.runFor(20_000)
-  swarm.referee.stayQuiet('moved all at once')
+  cluster.world.runFor(20_000)
+  cluster.monitor.expectNoActivity('moved all at once')
   before.expectSubnets()
 }
 
-function oneWay(swarm: SimulatedCluster): void {
-  const { random } = swarm.world
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.world.runFor(10_000)
-  const before = remembered(swarm)
+function oneWay(cluster: SimulatedCluster): void {
+  const { random } = cluster.world
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.world.runFor(10_000)
+  const before = snapshotCluster(cluster)
   const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)
   for (const direction of ['unheard', 'unhearing'] as const) {
-    const some = random.sample(swarm.hosts, 1 + random.below(swarm.hosts.length >> 1))
-    const rest = swarm.hosts.filter((host) => !some.includes(host))
+    const some = random.sample(cluster.hosts, 1 + random.below(cluster.hosts.length >> 1))
+    const rest = cluster.hosts.filter((host) => !some.includes(host))
     const [from, to] = direction === 'unheard' ? [some, rest] : [rest, some]
-    swarm.network.mute(ids(from), ids(to))
-    swarm.world.runFor(30_000)
-    swarm.network.unmute()
-    swarm.settle(`heard again after being ${direction}`, 30_000)
+    cluster.network.mute(ids(from), ids(to))
+    cluster.world.runFor(30_000)
+    cluster.network.unmute()
+    cluster.settle(`heard again after being ${direction}`, 30_000)
   }
-  swarm.referee.stayQuiet('heard again')
+  cluster.monitor.expectNoActivity('heard again')
   before.expectSubnets()
 }
 
-function crashAtEveryWrite(swarm: SimulatedCluster): void {
-  const [first, ...others] = swarm.hosts
+function crashAtEveryWrite(cluster: SimulatedCluster): void {
+  const [first, ...others] = cluster.hosts
   if (!first) return
-  for (const [index, host] of swarm.hosts.entries()) {
+  for (const [index, host] of cluster.hosts.entries()) {
     host.crashAt = { write: 1 + (index >> 1), moment: index % 2 === 0 ? 'before' : 'after' }
   }
   for (let round = 0; round < 6; round += 1) {
-    swarm.start(
-      swarm.hosts.filter((host) => !host.isRunning),
+    cluster.start(
+      cluster.hosts.filter((host) => !host.isRunning),
       500,
     )
-    swarm.world.runFor(4_000)
-    for (const host of swarm.running) swarm.tryAllocate(host)
-    swarm.world.runFor(1_000)
+    cluster.world.runFor(4_000)
+    for (const host of cluster.running) cluster.allocateWithoutWaiting(host)
+    cluster.world.runFor(1_000)
   }
-  for (const host of swarm.hosts) host.crashAt = undefined
-  swarm.start(
-    swarm.hosts.filter((host) => !host.isRunning),
+  for (const host of cluster.hosts) host.crashAt = undefined
+  cluster.start(
+    cluster.hosts.filter((host) => !host.isRunning),
     500,
   )
-  swarm.settle('all run')
-  const before = remembered(swarm)
+  cluster.settle('all run')
+  const before = snapshotCluster(cluster)
   for (let write = 1; write <= 4; write += 1) {
     for (const moment of ['before', 'after'] as const) {
       for (const host of others) {
-        swarm.crash(host)
+        cluster.crash(host)
         host.crashAt = { write, moment }
       }
-      swarm.start(others, 500)
-      swarm.world.runFor(4_000)
+      cluster.start(others, 500)
+      cluster.world.runFor(4_000)
       for (const host of others) {
         host.crashAt = undefined
-        if (!host.isRunning) swarm.start([host], 100)
+        if (!host.isRunning) cluster.start([host], 100)
       }
-      swarm.settle(`dead ${moment} write ${write}`)
+      cluster.settle(`dead ${moment} write ${write}`)
     }
   }
-  swarm.referee.stayQuiet('after all')
+  cluster.monitor.expectNoActivity('after all')
   before.expectSubnets()
 }
 
 /**
  * Crashes agents while they allocate addresses. Small subnets make it likely that a bug would grant an address twice.
  */
-function smallSubnets(swarm: SimulatedCluster): void {
-  const { random } = swarm.world
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
+function smallSubnets(cluster: SimulatedCluster): void {
+  const { random } = cluster.world
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
   for (let round = 0; round < 8; round += 1) {
-    for (const host of swarm.running) swarm.tryAllocate(host)
-    swarm.world.runFor(random.between(0, 6))
-    const victims = random.sample(swarm.running, 2)
-    for (const host of victims) swarm.crash(host)
-    swarm.start(victims, 100)
-    swarm.world.runFor(2_000)
+    for (const host of cluster.running) cluster.allocateWithoutWaiting(host)
+    cluster.world.runFor(random.between(0, 6))
+    const victims = random.sample(cluster.running, 2)
+    for (const host of victims) cluster.crash(host)
+    cluster.start(victims, 100)
+    cluster.world.runFor(2_000)
   }
-  swarm.settle('after')
+  cluster.settle('after')
 }
 
-function copiedIdentity(swarm: SimulatedCluster): void {
-  const original = swarm.host(swarm.hosts.length - 1)
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.world.runFor(10_000)
-  const before = remembered(swarm)
+function copiedIdentity(cluster: SimulatedCluster): void {
+  const original = cluster.host(cluster.hosts.length - 1)
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.world.runFor(10_000)
+  const before = snapshotCluster(cluster)
   const routes = ownedRoutesOf(original).length
-  const copy = swarm.copy(original)
+  const copy = cluster.startClone(original)
   const isAware = ({ agent }: SimulatedHost) =>
     agent?.view().problems.some(({ code }) => code === 'duplicate-identity') === true
   const areAllAware = () => isAware(copy) && isAware(original)
-  swarm.world.runUntil(areAllAware, { withinMs: cloneDetectionMs, everyMs: 100 })
-  swarm.expect(areAllAware(), 'the copy and the original know of each other', copy.name)
-  swarm.world.runFor(cloneDetectionMs)
+  cluster.world.runUntil(areAllAware, { withinMs: cloneDetectionMs, everyMs: 100 })
+  cluster.expect(areAllAware(), 'the copy and the original know of each other', copy.name)
+  cluster.world.runFor(cloneDetectionMs)
   before.expectNoFlap()
-  swarm.endCopy(copy)
-  swarm.settle('the copy is gone', 60_000)
+  cluster.removeClone(copy)
+  cluster.settle('the copy is gone', 60_000)
   // The original host publishes a new node record once it notices that its clone is gone. Wait for that update now,
-  // because it would fail the `stayQuiet` check below.
-  swarm.world.runFor(cloneDetectionMs)
-  swarm.referee.stayQuiet('the copy is gone')
+  // because it would fail the `expectNoActivity` check below.
+  cluster.world.runFor(cloneDetectionMs)
+  cluster.monitor.expectNoActivity('the copy is gone')
   before.expectSubnets()
-  swarm.expect(ownedRoutesOf(original).length === routes, 'it has all of its routes', original.name)
+  cluster.expect(
+    ownedRoutesOf(original).length === routes,
+    'it has all of its routes',
+    original.name,
+  )
 }
 
-function portsFail(swarm: SimulatedCluster): void {
-  const host = swarm.host(1)
-  swarm.readdress(host, 1)
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.allocate(host, 2)
-  swarm.world.runFor(5_000)
-  swarm.referee.keepTraffic(() => {
+function adaptersFail(cluster: SimulatedCluster): void {
+  const host = cluster.host(1)
+  cluster.assignNewAddresses(host, 1)
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.allocate(host, 2)
+  cluster.world.runFor(5_000)
+  cluster.monitor.withTrafficChecks(() => {
     for (const port of adapterCallKinds) {
       for (const fault of ['failing', 'hung', 'slow'] as const) {
-        host.portFaults.set(port, fault)
-        swarm.crash(host)
-        swarm.start([host], 0)
-        swarm.world.runFor(8_000)
+        host.adapterFaults.set(port, fault)
+        cluster.crash(host)
+        cluster.start([host], 0)
+        cluster.world.runFor(8_000)
       }
-      host.portFaults.clear()
+      host.adapterFaults.clear()
     }
-    swarm.settle('mended')
+    cluster.settle('mended')
   })
 }

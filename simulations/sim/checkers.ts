@@ -43,7 +43,7 @@ export function checkNodesAgree({ hosts }: GroupOfConnectedHosts): Violation[] {
 /** Checks that no two confirmed claims overlap. */
 export function checkClaimsDoNotOverlap({ hosts }: GroupOfConnectedHosts): Violation[] {
   const confirmed = hosts.flatMap((host) =>
-    (host.own?.claims ?? [])
+    (host.ownRecord?.claims ?? [])
       .filter(({ state }) => state === 'confirmed')
       .map(({ prefix }) => ({ host, prefix })),
   )
@@ -57,14 +57,17 @@ export function checkClaimsDoNotOverlap({ hosts }: GroupOfConnectedHosts): Viola
 }
 
 /** Checks that every node has a confirmed claim in each pool that is not full. */
-export function checkEveryNodeHasClaim({ hosts, standings }: GroupOfConnectedHosts): Violation[] {
+export function checkEveryNodeHasClaim({
+  hosts,
+  rankedClaims,
+}: GroupOfConnectedHosts): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
       const { family } = pool.prefix
-      const own = host.own?.claims.find(({ prefix }) => prefix.family === family)
+      const own = host.ownRecord?.claims.find(({ prefix }) => prefix.family === family)
       if (own?.state === 'confirmed') return []
       if (own) return [violation('claiming', host, `${own.prefix.text} is still tentative`)]
-      return isFull(pool, hosts, standings)
+      return isPoolFull(pool, hosts, rankedClaims)
         ? []
         : [violation('claiming', host, `no claim of ${pool.prefix.text}, which has free subnets`)]
     }),
@@ -72,9 +75,9 @@ export function checkEveryNodeHasClaim({ hosts, standings }: GroupOfConnectedHos
 }
 
 /** Checks that starling's routes in every kernel are exactly those that the nodes' records imply. */
-export function checkRouteConvergence(island: GroupOfConnectedHosts): Violation[] {
-  return island.hosts.flatMap((host) => {
-    const expected = expectedRoutes(island, host)
+export function checkRouteConvergence(group: GroupOfConnectedHosts): Violation[] {
+  return group.hosts.flatMap((host) => {
+    const expected = expectedRoutes(group, host)
     const found = new Map(
       host.routes.filter(({ owned }) => owned).map((route) => [formatRouteKey(route), route]),
     )
@@ -84,13 +87,13 @@ export function checkRouteConvergence(island: GroupOfConnectedHosts): Violation[
       if (!route) wrong.push(`${key} is missing`)
       else if (
         targetText(route.target) !== targetText(target) &&
-        !isStranded(island, route) &&
-        !(isSameHost(island, route.target, target) && host.isDetour?.(route))
+        !isUnreachableNatRoute(group, route) &&
+        !(isSameHost(group, route.target, target) && host.isDetour?.(route))
       )
         wrong.push(`${key} leads elsewhere: ${targetText(route.target)}`)
     }
     for (const [key, { prefix }] of found) {
-      if (!expected.has(key) && !isStrangers(island, prefix)) wrong.push(`${key} is too many`)
+      if (!expected.has(key) && !isAttackerPrefix(group, prefix)) wrong.push(`${key} is too many`)
     }
     return wrong.length === 0
       ? []
@@ -104,13 +107,14 @@ export function checkRouteConvergence(island: GroupOfConnectedHosts): Violation[
  */
 export const checkWireguardDeliversToRightHost = ({ hosts }: GroupOfConnectedHosts): Violation[] =>
   hosts.flatMap((host) =>
-    (host.behindWireguard ? hosts : [])
+    (host.wireguardRecipient ? hosts : [])
       .filter(
-        ({ id, own }) =>
+        ({ id, ownRecord }) =>
           id !== host.id &&
-          own?.wireguard &&
-          own.claims.some(
-            ({ prefix }) => host.behindWireguard?.(address(prefix.family, prefix.last - 1n)) !== id,
+          ownRecord?.wireguard &&
+          ownRecord.claims.some(
+            ({ prefix }) =>
+              host.wireguardRecipient?.(address(prefix.family, prefix.last - 1n)) !== id,
           ),
       )
       .map(({ name }) => violation('encrypted-delivery', host, `no packets reach ${name}`)),
@@ -120,7 +124,7 @@ export const checkWireguardDeliversToRightHost = ({ hosts }: GroupOfConnectedHos
  * True for an `unreachable` route to the subnet of a stopped node behind NAT. Such a route is not a violation, because
  * the nodes that relay traffic to the stopped node may have changed in the meantime.
  */
-const isStranded = (
+const isUnreachableNatRoute = (
   { records, hosts }: GroupOfConnectedHosts,
   { prefix, target }: KernelRoute,
 ): boolean =>
@@ -139,9 +143,14 @@ const isSameHost = (
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
  */
-const isStrangers = ({ isStrange, standings }: GroupOfConnectedHosts, prefix: Prefix): boolean =>
-  isStrange(prefix) &&
-  !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
+const isAttackerPrefix = (
+  { isAttackerPrefix, rankedClaims }: GroupOfConnectedHosts,
+  prefix: Prefix,
+): boolean =>
+  isAttackerPrefix(prefix) &&
+  !rankedClaims.some(
+    ({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix),
+  )
 
 /** Checks that routes which starling does not own (alien routes) are unchanged. */
 export function checkForeignRoutesUnchanged(hosts: readonly HostSnapshot[]): Violation[] {
@@ -151,7 +160,7 @@ export function checkForeignRoutesUnchanged(hosts: readonly HostSnapshot[]): Vio
         .filter(({ owned }) => !owned)
         .map((route) => [formatRouteKey(route), route.target]),
     )
-    return host.planted
+    return host.alienRoutes
       .filter((route) => targetText(found.get(formatRouteKey(route))) !== targetText(route.target))
       .map((route) => violation('aliens', host, `${formatRouteKey(route)} was changed or removed`))
   })
@@ -174,7 +183,7 @@ export function checkNoActivity(
     .map((counter) => ({
       checker: 'quiet',
       host: name,
-      what: `${counter} went from ${before[counter]} to ${after[counter]}`,
+      message: `${counter} went from ${before[counter]} to ${after[counter]}`,
     }))
 }
 
@@ -187,7 +196,7 @@ export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[
     const connected = host
       .view()
       .nodes.filter(
-        ({ connected, self, record }) => connected && !self && (host.own?.nat || !record.nat),
+        ({ connected, self, record }) => connected && !self && (host.ownRecord?.nat || !record.nat),
       ).length
     return connected <= connectionsMax
       ? []
@@ -208,9 +217,9 @@ export function checkClaimLossIsJustified(
   claims: Iterable<ClaimWithOwner>,
   {
     fenceOf,
-    support,
+    countVotes,
     mayMove = () => false,
-  }: Pick<ClaimRankingRules, 'fenceOf' | 'support'> & { mayMove?: (prefix: Prefix) => boolean },
+  }: Pick<ClaimRankingRules, 'fenceOf' | 'countVotes'> & { mayMove?: (prefix: Prefix) => boolean },
 ): Violation[] {
   const { before, after } = change
   if (before?.body.kind !== 'record' || after.body.kind !== 'record') return []
@@ -221,7 +230,7 @@ export function checkClaimLossIsJustified(
     // The rival claim (`owned`) wins in either of two cases:
     // - More nodes support it.
     // - `compareClaims` ranks it first, and its `fence` shows that it was made after the prefix was last freed.
-    (support(owned) > support({ origin, claim }) ||
+    (countVotes(owned) > countVotes({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))
   return before.body.claims
@@ -239,27 +248,27 @@ export function checkClaimLossIsJustified(
 const isConfirmed = (claim: SubnetClaim, { text }: Prefix): boolean =>
   claim.state === 'confirmed' && claim.prefix.text === text
 
-/** Checks that every host still has the subnet listed in `held`, and that all other hosts route that subnet to it. */
+/** Checks that every host still has the subnet listed in `expectedSubnets`, and that all other hosts route that subnet to it. */
 export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
-  held: ReadonlyMap<NodeId, Prefix>,
+  expectedSubnets: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
   // A host can hand over single addresses in its subnet to containers on other nodes. Collect those addresses, because
   // their routes need not lead to the subnet's owner.
-  const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
+  const handedOver = new Map(hosts.map((host) => [host.id, addressesHandedOverBy(host)]))
   return hosts.flatMap((host) => {
-    const own = held.get(host.id)
+    const own = expectedSubnets.get(host.id)
     const wrong: string[] = []
     const has = ({ prefix, state }: SubnetClaim) =>
       state === 'confirmed' && prefix.text === own?.text
-    if (own && !host.own?.claims.some(has)) wrong.push(`it lost ${own.text}`)
+    if (own && !host.ownRecord?.claims.some(has)) wrong.push(`it lost ${own.text}`)
     for (const other of hosts) {
-      const theirs = other.id !== host.id && held.get(other.id)
+      const theirs = other.id !== host.id && expectedSubnets.get(other.id)
       if (!theirs) continue
-      const hops = other.own?.nextHops ?? []
+      const hops = other.ownRecord?.nextHops ?? []
       const inside = host.routes.filter(({ owned, prefix }) => owned && contains(theirs, prefix))
       const isRight = ({ prefix, target }: KernelRoute) =>
-        left.get(other.id)?.has(prefix.text) === true ||
+        handedOver.get(other.id)?.has(prefix.text) === true ||
         (prefix.text === theirs.text && isRouteToHost(target, hops))
       if (!inside.some(isRight)) wrong.push(`no route to ${theirs.text} of ${other.name}`)
       if (!inside.every(isRight)) wrong.push(`another route inside ${theirs.text} of ${other.name}`)
@@ -268,9 +277,9 @@ export function checkSubnetsUnchanged(
   })
 }
 
-const awardedBy = ({ id, own }: HostSnapshot): ReadonlySet<string> =>
+const addressesHandedOverBy = ({ id, ownRecord }: HostSnapshot): ReadonlySet<string> =>
   new Set(
-    (own?.awarded ?? [])
+    (ownRecord?.awarded ?? [])
       .filter(({ node }) => node !== id)
       .flatMap((award) =>
         [...addressesIn(award)].map((address) => singleAddressPrefix(address).text),
@@ -281,11 +290,11 @@ const awardedBy = ({ id, own }: HostSnapshot): ReadonlySet<string> =>
 export class RecordAuthenticityChecker {
   readonly #published = new Map<NodeId, Set<string>>()
   /** The records already verified. Most records are the same from one check to the next. */
-  readonly #authentic = new WeakSet<NodeRecord>()
+  readonly #verifiedRecords = new WeakSet<NodeRecord>()
 
-  wrote({ body }: SignedEntry): void {
+  recordPublished({ body }: SignedEntry): void {
     const versions = this.#published.get(body.origin) ?? new Set()
-    if (body.kind === 'record') versions.add(textOf(body))
+    if (body.kind === 'record') versions.add(encodeAsString(body))
     this.#published.set(body.origin, versions)
   }
 
@@ -303,14 +312,14 @@ export class RecordAuthenticityChecker {
    * so records of an attacker's fake nodes always pass.
    */
   #isAuthentic(record: NodeRecord): boolean {
-    if (this.#authentic.has(record)) return true
-    const isAuthentic = this.#published.get(record.origin)?.has(textOf(record)) !== false
-    if (isAuthentic) this.#authentic.add(record)
+    if (this.#verifiedRecords.has(record)) return true
+    const isAuthentic = this.#published.get(record.origin)?.has(encodeAsString(record)) !== false
+    if (isAuthentic) this.#verifiedRecords.add(record)
     return isAuthentic
   }
 }
 
-const textOf = (record: NodeRecord): string =>
+const encodeAsString = (record: NodeRecord): string =>
   Buffer.from(encodeEntryBody(record)).toString('latin1')
 
 /** Checks that an agent removes none of its routes before it is in sync with the cluster. */
@@ -342,7 +351,7 @@ export class RecordVersionUniquenessChecker {
     return this.#exempt.has(node)
   }
 
-  published(host: Pick<HostSnapshot, 'name'>, { body, hash }: SignedEntry): Violation[] {
+  checkPublished(host: Pick<HostSnapshot, 'name'>, { body, hash }: SignedEntry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
     // Skip evictions: tombstones that one node writes about another. Several evictions may legitimately have the same
@@ -364,20 +373,23 @@ export class RecordVersionUniquenessChecker {
 }
 
 function expectedRoutes(
-  island: GroupOfConnectedHosts,
+  group: GroupOfConnectedHosts,
   host: HostSnapshot,
 ): Map<string, RouteTarget> {
   const expected = new Map<string, RouteTarget>()
   const aliens = host.routes.filter(({ owned }) => !owned)
-  for (const { origin, claim, standing } of island.standings) {
+  for (const { origin, claim, standing } of group.rankedClaims) {
     if (standing !== 'winner' || claim.state !== 'confirmed' || origin === host.id) continue
     const { prefix } = claim
-    const target = expectedRouteTarget(host, island.recordOf(origin), prefix.family)
-    if (!target || isLocal(prefix, aliens, host.config.pools)) continue
+    const target = expectedRouteTarget(host, group.recordOf(origin), prefix.family)
+    if (!target || overlapsAlienRoute(prefix, aliens, host.config.pools)) continue
     const key = { prefix, metric: host.config.metric[prefix.family] }
-    expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
+    expected.set(
+      formatRouteKey(key),
+      group.isUnreachable(origin) ? { type: 'unreachable' } : target,
+    )
   }
-  for (const { prefix, target } of expectedRoutesToSingleContainers(island, host)) {
+  for (const { prefix, target } of expectedRoutesToSingleContainers(group, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected
@@ -387,7 +399,11 @@ function expectedRoutes(
  * True if another program's route on this host overlaps `prefix`. Routes that cover the cluster's whole address pool,
  * such as a default route, do not count.
  */
-function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly Pool[]): boolean {
+function overlapsAlienRoute(
+  prefix: Prefix,
+  aliens: readonly KernelRoute[],
+  pools: readonly Pool[],
+): boolean {
   const pool = pools.find((candidate) => contains(candidate.prefix, prefix))
   return aliens.some(
     (alien) => overlaps(alien.prefix, prefix) && !(pool && contains(alien.prefix, pool.prefix)),
@@ -395,7 +411,7 @@ function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly
 }
 
 /** True if every subnet is claimed or excluded. */
-function isFull(
+function isPoolFull(
   pool: Pool,
   hosts: readonly HostSnapshot[],
   standings: readonly ResolvedClaim[],
@@ -404,7 +420,7 @@ function isFull(
   if (count > 65_536n) return false
   const taken = [
     ...standings.filter(({ standing }) => standing === 'winner').map(({ claim }) => claim.prefix),
-    ...hosts.flatMap(({ own }) => own?.exclusions ?? []),
+    ...hosts.flatMap(({ ownRecord }) => ownRecord?.exclusions ?? []),
   ]
   for (let index = 0n; index < count; index += 1n) {
     const subnet = subnetAt(pool, index)
@@ -429,8 +445,12 @@ function targetText(target: RouteTarget | undefined): string {
     : target.type
 }
 
-const violation = (checker: string, host: Pick<HostSnapshot, 'name'>, what: string): Violation => ({
+const violation = (
+  checker: string,
+  host: Pick<HostSnapshot, 'name'>,
+  message: string,
+): Violation => ({
   checker,
   host: host.name,
-  what,
+  message,
 })

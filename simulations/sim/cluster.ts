@@ -45,35 +45,35 @@ export interface SimulatedClusterOptions {
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** How often to sample the cluster's state for a report. Undefined disables sampling. */
-  readonly sampleMs?: Millis
+  readonly sampleIntervalMs?: Millis
 }
 
 export interface HostStateSizes {
-  readonly known: number
+  readonly knownNodes: number
   readonly tombstones: number
   readonly fences: number
   /** The total size of the records and tombstones on the host's disk. */
   readonly bytes: number
 }
 
-const answerMsMax = 10_000
+const commandTimeoutMs = 10_000
 const retryMs = 1_000
 
 export class SimulatedCluster {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
   hosts: SimulatedHost[] = []
-  readonly referee: InvariantMonitor
+  readonly monitor: InvariantMonitor
   readonly remarks: string[] = []
-  /** One sample per `sampleMs`, if set. */
+  /** One sample per `sampleIntervalMs`, if set. */
   readonly samples: ClusterSample[] = []
   /** A timeline of the scenario's actions, for reports. */
-  readonly marks: TimelineMark[] = []
+  readonly timeline: TimelineMark[] = []
   /**
    * True if the simulated network blocks the best path between some hosts. Agents keep retesting a blocked path
    * through temporary routes, so the checkers ignore those routes while this flag is set.
    */
-  isRough = false
+  hasBlockedPaths = false
   /**
    * True if the checkers accept any working route, not only the best. Waiting for the best routes could take too long,
    * because an agent tries to improve only one path per minute.
@@ -82,14 +82,14 @@ export class SimulatedCluster {
   /** An extra check that runs after each of an agent's calls to its kernel. */
   checkKernel: (host: SimulatedHost) => Violation[] = () => []
   onNote: (note: LogNote) => void = () => undefined
-  readonly #make: (index: number, likeness?: HostOverrides) => SimulatedHost
+  readonly #createHost: (index: number, overrides?: HostOverrides) => SimulatedHost
   readonly #operator: SimulatedOperator | undefined
   /** All nodes that ever existed. */
-  readonly #nodes = new Set<NodeId>()
+  readonly #allNodeIds = new Set<NodeId>()
   readonly #options: SimulatedClusterOptions
-  readonly #places = new Map<string, SimulatedHost>()
-  readonly hostAt = ({ text }: Address): SimulatedHost | undefined => this.#places.get(text)
-  #moves = 0
+  readonly #hostsByAddress = new Map<string, SimulatedHost>()
+  readonly hostAt = ({ text }: Address): SimulatedHost | undefined => this.#hostsByAddress.get(text)
+  #addressOffset = 0
 
   constructor(options: SimulatedClusterOptions) {
     this.world = options.world
@@ -98,49 +98,53 @@ export class SimulatedCluster {
     if (options.isSigned)
       this.#operator = new SimulatedOperator(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
-    this.referee = new InvariantMonitor(this, operator)
-    const around = {
+    this.monitor = new InvariantMonitor(this, operator)
+    const deps = {
       timing: {},
       ...options,
       network: this.network,
-      watcher: this.referee,
+      observer: this.monitor,
       operator,
       hostAt: this.hostAt,
       allHosts: () => this.hosts,
     }
-    this.#make = (index, likeness) => {
-      const host = createSimulatedHost(index, around, likeness)
-      this.referee.planted.set(host, new Map())
-      this.#locate(host)
-      this.#nodes.add(host.config.self)
+    this.#createHost = (index, overrides) => {
+      const host = createSimulatedHost(index, deps, overrides)
+      this.monitor.alienRoutes.set(host, new Map())
+      this.#indexAddresses(host)
+      this.#allNodeIds.add(host.config.self)
       return host
     }
-    this.hosts = Array.from({ length: options.nodes }, (_, index) => this.#make(index))
-    if (options.sampleMs !== undefined) this.#sampleEvery(options.sampleMs)
+    this.hosts = Array.from({ length: options.nodes }, (_, index) => this.#createHost(index))
+    if (options.sampleIntervalMs !== undefined) this.#sampleEvery(options.sampleIntervalMs)
   }
 
   /** Creates a fresh cluster with the same size and settings as this one, in a separate simulation. */
-  twin(): SimulatedCluster {
-    const { sampleMs: _, ...options } = this.#options
+  createFreshCluster(): SimulatedCluster {
+    const { sampleIntervalMs: _, ...options } = this.#options
     const world = new SimulatedWorld(this.world.random.below(2 ** 31))
     return new SimulatedCluster({ ...options, nodes: this.hosts.length, world })
   }
 
-  mark(what: string): void {
-    this.marks.push({ atMs: this.world.now, what })
+  addTimelineMark(label: string): void {
+    this.timeline.push({ atMs: this.world.now, label })
   }
 
   #sampleEvery(everyMs: Millis): void {
-    const sample = takeClusterSample(this.running, this.referee.islands(), this.referee.work())
+    const sample = takeClusterSample(
+      this.running,
+      this.monitor.connectedGroups(),
+      this.monitor.totalCounts(),
+    )
     this.samples.push({ atMs: this.world.now, ...sample })
     this.world.after(everyMs, () => this.#sampleEvery(everyMs))
   }
 
   get violations(): Violation[] {
-    return this.referee.violations
+    return this.monitor.violations
   }
 
-  settle: InvariantMonitor['settle'] = (name, withinMs) => this.referee.settle(name, withinMs)
+  settle: InvariantMonitor['settle'] = (name, withinMs) => this.monitor.settle(name, withinMs)
 
   host(index: number): SimulatedHost {
     const host = this.hosts[index]
@@ -155,42 +159,45 @@ export class SimulatedCluster {
   /** Starts hosts at random times within `spreadMs`. */
   start(hosts: readonly SimulatedHost[], spreadMs: Millis): void {
     for (const host of hosts) {
-      this.referee.wanted.add(host)
+      this.monitor.expectedRunning.add(host)
       this.world.after(this.world.random.between(0, spreadMs), () => this.#boot(host))
     }
   }
 
   /** Kills the host's agent, like `kill -9`. */
   crash(host: SimulatedHost): void {
-    this.mark(`crash ${host.name}`)
-    this.referee.wanted.delete(host)
+    this.addTimelineMark(`crash ${host.name}`)
+    this.monitor.expectedRunning.delete(host)
     host.crash()
   }
 
   /** Cuts the host's power. It becomes unreachable without closing its connections. */
   powerOff(host: SimulatedHost): void {
-    this.mark(`power off ${host.name}`)
-    this.network.power(host.config.self, false)
+    this.addTimelineMark(`power off ${host.name}`)
+    this.network.setPower(host.config.self, false)
     this.crash(host)
   }
 
   powerOn(host: SimulatedHost): void {
-    this.mark(`power on ${host.name}`)
-    this.network.power(host.config.self, true)
+    this.addTimelineMark(`power on ${host.name}`)
+    this.network.setPower(host.config.self, true)
     this.start([host], 0)
   }
 
   /** Reinstalls the host: starts a replacement with the same addresses, a new identity and no stored state. */
-  setUpAnew(host: SimulatedHost): SimulatedHost {
-    this.mark(`${host.name} set up anew`)
+  reinstall(host: SimulatedHost): SimulatedHost {
+    this.addTimelineMark(`${host.name} set up anew`)
     const index = this.hosts.indexOf(host)
     this.crash(host)
-    this.referee.allocations.grants.forget(host)
-    const anew = this.#make(index, { place: host.place, beside: host })
-    this.hosts[index] = anew
-    this.#loseDisk(host)
-    this.start([anew], 0)
-    return anew
+    this.monitor.allocations.leaseChecker.forgetHost(host)
+    const replacement = this.#createHost(index, {
+      uplinkAddresses: host.uplinkAddresses,
+      template: host,
+    })
+    this.hosts[index] = replacement
+    this.#handleDiskLoss(host)
+    this.start([replacement], 0)
+    return replacement
   }
 
   /**
@@ -208,7 +215,7 @@ export class SimulatedCluster {
   /** Creates a new host in place of one that has left the cluster for good. */
   replace(host: SimulatedHost): SimulatedHost {
     const index = this.hosts.indexOf(host)
-    const fresh = this.#make(index)
+    const fresh = this.#createHost(index)
     this.hosts[index] = fresh
     return fresh
   }
@@ -217,75 +224,78 @@ export class SimulatedCluster {
    * Starts a second host with a copy of `host`'s disk and node identity. The checkers do not treat it as a failure if
    * the clone's agent exits.
    */
-  copy(host: SimulatedHost): SimulatedHost {
-    this.#moves += 1
-    const index = this.hosts.length + this.#moves
-    const twin = this.#make(index, {
-      place: uplinkAddressesOf(index + 4_096),
+  startClone(host: SimulatedHost): SimulatedHost {
+    this.#addressOffset += 1
+    const index = this.hosts.length + this.#addressOffset
+    const clone = this.#createHost(index, {
+      uplinkAddresses: uplinkAddressesOf(index + 4_096),
       keys: host.keys,
-      beside: host,
+      template: host,
     })
     const { publicAddress: _, ...location } = host.location
-    twin.location = location
-    twin.store.copy(host.store.load())
-    this.referee.versions.exempt(host.config.self)
-    this.#boot(twin)
-    return twin
+    clone.location = location
+    clone.store.restoreFrom(host.store.load())
+    this.monitor.versionChecker.exempt(host.config.self)
+    this.#boot(clone)
+    return clone
   }
 
   /** Marks a host as stolen. Its agent keeps running, but the checkers expect the other nodes to exclude it. */
-  disown(host: SimulatedHost): void {
-    this.mark(`${host.name} is stolen`)
+  markStolen(host: SimulatedHost): void {
+    this.addTimelineMark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
     // New hosts' addresses are derived from `hosts.length + #moves`. Keep that sum from shrinking, so that no address
     // is reused.
-    this.#moves += 1
-    this.referee.wanted.delete(host)
-    this.referee.allocations.grants.forget(host)
-    this.referee.disowned.add(host.config.self)
-    this.#admissionChanged()
+    this.#addressOffset += 1
+    this.monitor.expectedRunning.delete(host)
+    this.monitor.allocations.leaseChecker.forgetHost(host)
+    this.monitor.lockedOutNodes.add(host.config.self)
+    this.#handleAdmissionChange()
   }
 
   /**
    * Simulates a thief who restarts a stolen host under a new node id. The checkers expect the cluster to exclude the
-   * new id. Use `disown` to mark the host as stolen.
+   * new id. Use `markStolen` to mark the host as stolen.
    */
-  impersonate(host: SimulatedHost): SimulatedHost {
+  restartUnderNewId(host: SimulatedHost): SimulatedHost {
     if (host.isRunning) host.crash()
-    this.#moves += 1
-    const anew = this.#make(this.hosts.length + this.#moves, { place: host.place, beside: host })
-    this.referee.disowned.add(anew.config.self)
-    this.#boot(anew)
-    return anew
+    this.#addressOffset += 1
+    const impostor = this.#createHost(this.hosts.length + this.#addressOffset, {
+      uplinkAddresses: host.uplinkAddresses,
+      template: host,
+    })
+    this.monitor.lockedOutNodes.add(impostor.config.self)
+    this.#boot(impostor)
+    return impostor
   }
 
   /**
    * Restores a backup on a stopped host. The host may then reuse record versions, so it is exempted from the check that
    * versions are unique.
    */
-  restore(host: SimulatedHost, copy: StoredState): void {
-    host.store.copy(copy)
-    this.referee.versions.exempt(host.config.self)
+  restoreBackup(host: SimulatedHost, copy: StoredState): void {
+    host.store.restoreFrom(copy)
+    this.monitor.versionChecker.exempt(host.config.self)
   }
 
-  endCopy(copy: SimulatedHost): void {
+  removeClone(copy: SimulatedHost): void {
     if (copy.isRunning) this.crash(copy)
-    this.#loseDisk(copy)
+    this.#handleDiskLoss(copy)
   }
 
   /** Called when a host's disk is lost. Tells the checkers not to expect records that existed only on that disk. */
-  #loseDisk({ config: { self } }: SimulatedHost): void {
+  #handleDiskLoss({ config: { self } }: SimulatedHost): void {
     const left = this.hosts
       .flatMap(loadRecordsAndTombstones)
       .filter(({ body }) => body.origin === self)
-    for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
+    for (const [, ledger] of this.monitor.entryLogs.all()) ledger.resetOrigin(self, left)
   }
 
   /** Measures the cluster state that a host holds in memory and on disk. */
-  sizeOf(host: SimulatedHost): HostStateSizes {
+  stateSizesOf(host: SimulatedHost): HostStateSizes {
     const view = host.agent?.view()
     return {
-      known: view?.nodes.length ?? 0,
+      knownNodes: view?.nodes.length ?? 0,
       tombstones: view?.tombstones ?? 0,
       fences: view?.fences ?? 0,
       bytes: sum(loadRecordsAndTombstones(host), ({ envelope }) => envelope.length),
@@ -293,7 +303,7 @@ export class SimulatedCluster {
   }
 
   /** Adds a line to the final report. */
-  remark(text: string): void {
+  addRemark(text: string): void {
     this.remarks.push(text)
   }
 
@@ -305,9 +315,9 @@ export class SimulatedCluster {
   /** Revokes a host's certificate and informs all other running hosts. */
   revoke(host: SimulatedHost): void {
     if (!this.#operator || this.running.every((other) => other === host)) return
-    this.mark(`revoke ${host.name}`)
+    this.addTimelineMark(`revoke ${host.name}`)
     this.#installRevocation(this.#operator.revoke(host.config.self), host)
-    this.#admissionChanged()
+    this.#handleAdmissionChange()
   }
 
   /**
@@ -324,72 +334,72 @@ export class SimulatedCluster {
   }
 
   /** Issues and installs a new certificate for the host. The certificate reserves the subnets in `pinned` for it. */
-  certify(host: SimulatedHost, pinned: readonly Prefix[] = []): void {
+  issueCertificate(host: SimulatedHost, pinned: readonly Prefix[] = []): void {
     if (!this.#operator) return
-    this.mark(`certify ${host.name}`)
-    host.certify(this.#operator.certify(host.config.self, host.name, pinned))
-    this.#admissionChanged()
+    this.addTimelineMark(`certify ${host.name}`)
+    host.installCertificate(this.#operator.certify(host.config.self, host.name, pinned))
+    this.#handleAdmissionChange()
   }
 
-  #admissionChanged(): void {
-    for (const [, ledger] of this.referee.ledgers.all()) ledger.admissionChanged()
+  #handleAdmissionChange(): void {
+    for (const [, ledger] of this.monitor.entryLogs.all()) ledger.invalidateResolvedClaims()
   }
 
   /** Moves the host to unused addresses on LAN number `lan`. */
-  readdress(host: SimulatedHost, lan = 0): void {
-    this.mark(`${host.name} has other addresses`)
-    this.#moves += 1
+  assignNewAddresses(host: SimulatedHost, lan = 0): void {
+    this.addTimelineMark(`${host.name} has other addresses`)
+    this.#addressOffset += 1
     // LANs behind NAT are numbered from 9. Add that offset for a host behind NAT, so that it stays behind NAT.
     this.place(
       host,
       uplinkAddressesOf(
-        this.hosts.length + 4_096 + this.#moves,
-        host.location.outside ? 9 + lan : lan,
+        this.hosts.length + 4_096 + this.#addressOffset,
+        host.location.natAddress ? 9 + lan : lan,
       ),
     )
   }
 
   place(host: SimulatedHost, place: readonly Address[]): void {
-    host.readdress(place)
-    this.#locate(host)
+    host.setUplinkAddresses(place)
+    this.#indexAddresses(host)
   }
 
   /**
-   * Moves the host to another network location, such as behind a different NAT. `place` holds its new addresses, and
+   * Moves the host to another network location, such as behind a different NAT. `addresses` holds its new addresses, and
    * defaults to unused ones.
    */
-  relocate(host: SimulatedHost, location: NetworkLocation, place?: readonly Address[]): void {
+  relocate(host: SimulatedHost, location: NetworkLocation, addresses?: readonly Address[]): void {
     host.location = location
-    if (place) this.place(host, place)
-    else this.readdress(host)
+    if (addresses) this.place(host, addresses)
+    else this.assignNewAddresses(host)
   }
 
   /** Gives the host a second interface with this address, or removes that interface if `address` is undefined. */
-  connectPrivately(host: SimulatedHost, address: Address | undefined): void {
+  setPrivateAddress(host: SimulatedHost, address: Address | undefined): void {
     host.privateAddress = address
-    if (address) this.#places.set(address.text, host)
+    if (address) this.#hostsByAddress.set(address.text, host)
   }
 
-  #locate(host: SimulatedHost): void {
-    for (const { text } of host.place) this.#places.set(text, host)
+  #indexAddresses(host: SimulatedHost): void {
+    for (const { text } of host.uplinkAddresses) this.#hostsByAddress.set(text, host)
   }
 
   /** Makes the host leave the cluster, and runs the simulation until its agent has exited. */
   leave(host: SimulatedHost): void {
-    this.referee.wanted.delete(host)
+    this.monitor.expectedRunning.delete(host)
     host.command({ type: 'leave' })
-    this.world.runUntil(() => !host.isRunning, { withinMs: answerMsMax, everyMs: 10 })
+    this.world.runUntil(() => !host.isRunning, { withinMs: commandTimeoutMs, everyMs: 10 })
     this.expect(host.exitCode === 0, `the leaver ended with ${host.exitCode}`, host.name)
   }
 
   /** Sends a command, runs the simulation until it completes, and checks that it succeeded. */
   command(host: SimulatedHost, command: AgentCommand): void {
-    this.#await(host, host.command(command), command.type)
+    this.#expectCommandSuccess(host, host.command(command), command.type)
   }
 
-  #await(host: SimulatedHost, id: number, what: string): void {
+  #expectCommandSuccess(host: SimulatedHost, id: number, what: string): void {
     this.world.runUntil(() => host.replyTo(id) !== undefined, {
-      withinMs: answerMsMax,
+      withinMs: commandTimeoutMs,
       everyMs: 10,
     })
     const result = host.replyTo(id)
@@ -399,33 +409,33 @@ export class SimulatedCluster {
   /** Grants addresses to `containers` new containers. */
   allocate(host: SimulatedHost, containers: number): void {
     for (let count = 0; count < containers; count += 1) {
-      this.#await(host, this.referee.allocations.request(host), 'allocate')
+      this.#expectCommandSuccess(host, this.monitor.allocations.request(host), 'allocate')
     }
   }
 
   /** Grants a specific address to a new container. */
   allocateAt(host: SimulatedHost, address: Address): void {
-    this.#await(host, this.referee.allocations.request(host, [address]), 'allocate')
+    this.#expectCommandSuccess(host, this.monitor.allocations.request(host, [address]), 'allocate')
   }
 
   /** Requests addresses for three new containers, without waiting for the agent's answers. */
-  tryAllocate(host: SimulatedHost): void {
+  allocateWithoutWaiting(host: SimulatedHost): void {
     for (let count = 0; count < 3 && host.isRunning; count += 1)
-      this.referee.allocations.request(host)
+      this.monitor.allocations.request(host)
   }
 
   /** Releases one container's addresses without waiting for the result. */
-  tryRelease(host: SimulatedHost): void {
+  releaseWithoutWaiting(host: SimulatedHost): void {
     const { attachment } = leasesOf(host)[0] ?? {}
     if (!attachment || !host.isRunning) return
-    this.referee.allocations.grants.mayBeReleased(host, attachment.id)
+    this.monitor.allocations.leaseChecker.stopTracking(host, attachment.id)
     host.command({ type: 'release', attachment, address: undefined })
   }
 
   /** Releases these leases and waits for each result. */
   release(host: SimulatedHost, leases: readonly Lease[]): void {
     for (const { attachment } of leases) {
-      this.referee.allocations.grants.mayBeReleased(host, attachment.id)
+      this.monitor.allocations.leaseChecker.stopTracking(host, attachment.id)
       this.command(host, { type: 'release', attachment, address: undefined })
     }
   }
@@ -435,51 +445,51 @@ export class SimulatedCluster {
    * running.
    */
   forgetUnstored(): void {
-    this.referee.ledgers.reduce((group) =>
-      this.referee
+    this.monitor.entryLogs.keepOnlyStored((group) =>
+      this.monitor
         .hostsIn(group, this.hosts)
         .flatMap(loadRecordsAndTombstones)
-        .filter(({ body }) => this.#nodes.has(body.origin)),
+        .filter(({ body }) => this.#allNodeIds.has(body.origin)),
     )
   }
 
   partition(groups: readonly (readonly SimulatedHost[])[]): void {
-    this.mark('partition')
+    this.addTimelineMark('partition')
     const groupOf = new Map(
       groups.flatMap((hosts, group) => hosts.map((host) => [host.config.self, group] as const)),
     )
-    this.referee.ledgers.part(groups.length)
+    this.monitor.entryLogs.split(groups.length)
     this.network.partition(groupOf)
     this.world.trace.add(`${this.world.now} partition ${groups.map((g) => g.length).join(' ')}`)
   }
 
   heal(): void {
-    this.mark('heal')
-    this.referee.ledgers.join()
+    this.addTimelineMark('heal')
+    this.monitor.entryLogs.merge()
     this.network.heal()
     this.world.trace.add(`${this.world.now} heal`)
   }
 
   /** Adds a route as if another program had, replacing any route with the same table, prefix and metric. */
-  plant(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
+  addAlienRoute(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
     const alien = { ...route, owned: false }
-    this.referee.planted.get(host)?.set(formatRouteKey(route), alien)
+    this.monitor.alienRoutes.get(host)?.set(formatRouteKey(route), alien)
     host.kernel.putRoute(alien)
   }
 
-  unplant(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
-    this.referee.planted.get(host)?.delete(formatRouteKey(route))
+  removeAlienRoute(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
+    this.monitor.alienRoutes.get(host)?.delete(formatRouteKey(route))
     host.kernel.removeRoute(route)
   }
 
   /** Adds a malicious member, which can publish forged records and tombstones. */
-  insider(): CompromisedMember {
+  addCompromisedMember(): CompromisedMember {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
     const insider = new CompromisedMember(this.world, this.network, {
       pool: this.#options.pool,
       addresses,
     })
-    this.referee.insiders.push(insider)
+    this.monitor.insiders.push(insider)
     return insider
   }
 
@@ -488,8 +498,8 @@ export class SimulatedCluster {
     return loadOwnSignedRecord(host)
   }
 
-  expect(condition: boolean, what: string, host = 'all'): void {
-    if (!condition) this.referee.violations.push({ checker: 'scenario', host, what })
+  expect(condition: boolean, message: string, host = 'all'): void {
+    if (!condition) this.monitor.violations.push({ checker: 'scenario', host, message })
   }
 
   /** Returns the host's subnet in CIDR notation, or undefined if none of its subnet claims is confirmed. */
@@ -500,9 +510,9 @@ export class SimulatedCluster {
   #boot(host: SimulatedHost): void {
     // The agent may already be running, because two overlapping faults can both restart it.
     if (host.isRunning) return
-    this.referee.booting(host)
+    this.monitor.handleAgentStarting(host)
     const containers = leasesOf(host).map((lease) => lease.address)
-    host.kernel.attach(host.config.bridge, containers)
+    host.kernel.attachContainers(host.config.bridge, containers)
     host.start()
   }
 }

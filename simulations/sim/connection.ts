@@ -2,55 +2,55 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 
-/** One end of a connection. `closed` is called when that end closes. */
-interface End<Self extends End<Self>> {
-  closed(connection: SimulatedConnection<Self>): void
+/** One end of a connection. `handleClose` is called when that end closes. */
+interface ConnectionEnd<Self extends ConnectionEnd<Self>> {
+  handleClose(connection: SimulatedConnection<Self>): void
 }
 
-export class SimulatedConnection<E extends End<E>> {
+export class SimulatedConnection<E extends ConnectionEnd<E>> {
   /** True if the connection is part of the gossip mesh, and so forwards gossip in both directions. */
   isInMesh = false
   readonly #ends: readonly [E, E]
-  readonly #open: Set<E>
+  readonly #openEnds: Set<E>
   /** The ends of this connection that have stopped receiving heartbeats. */
-  readonly #silent = new Set<E>()
+  readonly #silentEnds = new Set<E>()
   readonly #lastArrival = new Map<E, Millis>()
 
   constructor(dialler: E, listener: E) {
     this.#ends = [dialler, listener]
-    this.#open = new Set(this.#ends)
+    this.#openEnds = new Set(this.#ends)
   }
 
-  other = (end: E): E => (this.#ends[0] === end ? this.#ends[1] : this.#ends[0])
+  otherEnd = (end: E): E => (this.#ends[0] === end ? this.#ends[1] : this.#ends[0])
 
   isOpen(end: E): boolean {
-    return this.#open.has(end)
+    return this.#openEnds.has(end)
   }
 
   /** Marks an end as receiving no heartbeats. Returns false if it was already marked. */
-  fallsSilent(end: E): boolean {
-    const isNew = !this.#silent.has(end)
-    this.#silent.add(end)
+  markSilent(end: E): boolean {
+    const isNew = !this.#silentEnds.has(end)
+    this.#silentEnds.add(end)
     return isNew
   }
 
   isSilent(end: E): boolean {
-    return this.#silent.has(end)
+    return this.#silentEnds.has(end)
   }
 
-  speaks(end: E): void {
-    this.#silent.delete(end)
+  clearSilent(end: E): void {
+    this.#silentEnds.delete(end)
   }
 
   /** Closes one end only. */
   close(end: E): void {
-    if (this.#open.delete(end)) end.closed(this)
+    if (this.#openEnds.delete(end)) end.handleClose(this)
   }
 
   /**
    * Returns a message's arrival time. That is normally `at`, but may be later, because messages must arrive in order.
    */
-  inOrder(receiver: E, at: Millis): Millis {
+  orderedArrivalTime(receiver: E, at: Millis): Millis {
     const arrival = Math.max(at, this.#lastArrival.get(receiver) ?? 0)
     this.#lastArrival.set(receiver, arrival)
     return arrival

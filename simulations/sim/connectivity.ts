@@ -8,40 +8,40 @@ import type { Millis } from '../../src/core/step/rng.ts'
 
 export class HostConnectivity {
   readonly #groups = new Map<NodeId, number>()
-  readonly #dark = new Set<NodeId>()
+  readonly #poweredOff = new Set<NodeId>()
   /** The directions in which packets are dropped, each as `sender>receiver`. */
-  readonly #muted = new Set<string>()
+  readonly #blockedDirections = new Set<string>()
   /** Additional delay of everything that a host sends and receives. */
-  readonly #clogged = new Map<NodeId, Millis>()
+  readonly #extraDelaysMs = new Map<NodeId, Millis>()
 
-  power(id: NodeId, isOn: boolean): void {
-    if (isOn) this.#dark.delete(id)
-    else this.#dark.add(id)
+  setPower(id: NodeId, isOn: boolean): void {
+    if (isOn) this.#poweredOff.delete(id)
+    else this.#poweredOff.add(id)
   }
 
-  isDark(id: NodeId): boolean {
-    return this.#dark.has(id)
+  isPoweredOff(id: NodeId): boolean {
+    return this.#poweredOff.has(id)
   }
 
-  mute(senders: readonly NodeId[], receivers: readonly NodeId[]): void {
+  blockOneWay(senders: readonly NodeId[], receivers: readonly NodeId[]): void {
     for (const sender of senders) {
       for (const receiver of receivers) {
-        if (sender !== receiver) this.#muted.add(`${sender}>${receiver}`)
+        if (sender !== receiver) this.#blockedDirections.add(`${sender}>${receiver}`)
       }
     }
   }
 
-  unmute(): void {
-    this.#muted.clear()
+  clearOneWayBlocks(): void {
+    this.#blockedDirections.clear()
   }
 
-  clog(id: NodeId, extraMs: Millis): void {
-    if (extraMs > 0) this.#clogged.set(id, extraMs)
-    else this.#clogged.delete(id)
+  setExtraDelay(id: NodeId, extraMs: Millis): void {
+    if (extraMs > 0) this.#extraDelaysMs.set(id, extraMs)
+    else this.#extraDelaysMs.delete(id)
   }
 
-  extraMs(id: NodeId): Millis {
-    return this.#clogged.get(id) ?? 0
+  extraDelayMs(id: NodeId): Millis {
+    return this.#extraDelaysMs.get(id) ?? 0
   }
 
   /** Nodes in different groups cannot reach each other. Nodes that are not listed are in group 0. */
@@ -59,28 +59,28 @@ export class HostConnectivity {
   }
 
   /** True if packets pass in both directions, as a new connection requires. */
-  reaches(a: NodeId, b: NodeId): boolean {
-    return this.receives(a, b) && !this.#isMuted(b, a)
+  canConnect(a: NodeId, b: NodeId): boolean {
+    return this.canDeliver(a, b) && !this.#isBlocked(b, a)
   }
 
   /**
    * True if packets pass from `from` to `to`. This one direction is enough to deliver a message over an existing
    * connection.
    */
-  receives(from: NodeId, to: NodeId): boolean {
-    return this.#isLinked(from, to) && !this.#isMuted(from, to)
+  canDeliver(from: NodeId, to: NodeId): boolean {
+    return this.#isLinked(from, to) && !this.#isBlocked(from, to)
   }
 
   /**
    * True if packets in this direction are dropped. Testing for an empty set first is an optimisation: building the key
    * for every pair of hosts would take a sixth of the checkers' time.
    */
-  #isMuted(from: NodeId, to: NodeId): boolean {
-    return this.#muted.size > 0 && this.#muted.has(`${from}>${to}`)
+  #isBlocked(from: NodeId, to: NodeId): boolean {
+    return this.#blockedDirections.size > 0 && this.#blockedDirections.has(`${from}>${to}`)
   }
 
   #isLinked(a: NodeId, b: NodeId): boolean {
-    if (this.#dark.has(a) || this.#dark.has(b)) return false
+    if (this.#poweredOff.has(a) || this.#poweredOff.has(b)) return false
     return this.groupOf(a) === this.groupOf(b)
   }
 }

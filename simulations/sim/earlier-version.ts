@@ -12,13 +12,13 @@ import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 const originals = new WeakMap<SignedEntry, SignedEntry>()
 
 export const signerThatMimicsOlderAgent =
-  (seal: EntrySigner): EntrySigner =>
+  (signer: EntrySigner): EntrySigner =>
   (body) =>
-    seal(withoutLists(body))
+    signer(withoutLists(body))
 
 export const toLegacyState = ({ own, known, leases }: StoredState): StoredState => ({
-  own: { ...own, entry: own.entry && read(own.entry) },
-  known: eachEntry(known, read),
+  own: { ...own, entry: own.entry && toLegacyEntry(own.entry) },
+  known: mapEntries(known, toLegacyEntry),
   leases,
 })
 
@@ -27,30 +27,30 @@ export function handleEventAsLegacyAgent(
   event: AgentEvent,
   step: (event: AgentEvent) => Effect[],
 ): Effect[] {
-  const understood = readEvent(event)
-  return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []
+  const understood = toLegacyEvent(event)
+  return understood ? step(understood).flatMap((effect) => fromLegacyEffect(effect) ?? []) : []
 }
 
-function readEvent(event: AgentEvent): AgentEvent | undefined {
-  if (event.type === 'gossip-received') return { ...event, entry: read(event.entry) }
+function toLegacyEvent(event: AgentEvent): AgentEvent | undefined {
+  if (event.type === 'gossip-received') return { ...event, entry: toLegacyEntry(event.entry) }
   if (event.type !== 'sync-received') return event
   const { message } = event
   if (message.type === 'want-pages' || message.type === 'pages') return undefined
   if (message.type !== 'delta') return event
-  return { ...event, message: { ...message, carried: eachEntry(message.carried, read) } }
+  return { ...event, message: { ...message, carried: mapEntries(message.carried, toLegacyEntry) } }
 }
 
-function writtenEffect(effect: Effect): Effect | undefined {
+function fromLegacyEffect(effect: Effect): Effect | undefined {
   if (effect.type === 'persist-lists') return undefined
-  if (effect.type === 'publish') return { ...effect, entry: original(effect.entry) }
+  if (effect.type === 'publish') return { ...effect, entry: originalEntryOf(effect.entry) }
   if (effect.type === 'persist-known')
-    return { ...effect, known: eachEntry(effect.known, original) }
+    return { ...effect, known: mapEntries(effect.known, originalEntryOf) }
   if (effect.type === 'persist-own') {
     const { entry } = effect.own
-    return { ...effect, own: { ...effect.own, entry: entry && original(entry) } }
+    return { ...effect, own: { ...effect.own, entry: entry && originalEntryOf(entry) } }
   }
   if (effect.type !== 'send' || effect.message.type !== 'delta') return effect
-  const carried = eachEntry(effect.message.carried, original)
+  const carried = mapEntries(effect.message.carried, originalEntryOf)
   return { ...effect, message: { ...effect.message, carried } }
 }
 
@@ -60,15 +60,15 @@ function withoutLists<B extends RecordOrTombstone>(body: B): B {
   return rest as B
 }
 
-function read(entry: SignedEntry): SignedEntry {
+function toLegacyEntry(entry: SignedEntry): SignedEntry {
   const seen = { ...entry, body: withoutLists(entry.body) }
   originals.set(seen, entry)
   return seen
 }
 
-const original = (entry: SignedEntry): SignedEntry => originals.get(entry) ?? entry
+const originalEntryOf = (entry: SignedEntry): SignedEntry => originals.get(entry) ?? entry
 
-const eachEntry = (
+const mapEntries = (
   all: readonly SignedEntryWithTtl[],
   change: (entry: SignedEntry) => SignedEntry,
 ): SignedEntryWithTtl[] => all.map((carried) => ({ ...carried, entry: change(carried.entry) }))

@@ -16,21 +16,21 @@ export class EventHeap {
     return this.#heap[0]
   }
 
-  add(planned: ScheduledAction): void {
+  add(scheduled: ScheduledAction): void {
     const heap = this.#heap
     let hole = heap.length
-    heap.push(planned)
+    heap.push(scheduled)
     while (hole > 0) {
       const above = (hole - 1) >> 1
       const parent = heap[above]
-      if (!parent || isBefore(parent, planned)) break
+      if (!parent || isBefore(parent, scheduled)) break
       heap[hole] = parent
       hole = above
     }
-    heap[hole] = planned
+    heap[hole] = scheduled
   }
 
-  take(): ScheduledAction | undefined {
+  pop(): ScheduledAction | undefined {
     const heap = this.#heap
     const first = heap[0]
     const last = heap.pop()

@@ -9,28 +9,36 @@ import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { GroupOfConnectedHosts, HostSnapshot } from './observed.ts'
 
-interface Expected {
+interface ExpectedRoute {
   readonly origin: NodeId
   /** Undefined if the route is unreachable. */
   readonly nextHop: Address | undefined
 }
 
 export class ExpectedRoutes {
-  readonly #routes = new Map<string, Expected>()
-  readonly #own = new Map<NodeId, number>()
+  readonly #routes = new Map<string, ExpectedRoute>()
+  readonly #routeCountByOrigin = new Map<NodeId, number>()
   /** True if one set of expected routes applies to all hosts. This class's fast check works only in that case. */
-  readonly #isPlain: boolean
+  readonly #isSameForAllHosts: boolean
 
-  constructor({ standings, keepers, recordOf, isGone }: GroupOfConnectedHosts) {
-    this.#isPlain = keepers.length === 0
-    for (const { origin, claim, standing } of standings) {
+  constructor({
+    rankedClaims,
+    nodesUsingLostSubnets,
+    recordOf,
+    isUnreachable,
+  }: GroupOfConnectedHosts) {
+    this.#isSameForAllHosts = nodesUsingLostSubnets.length === 0
+    for (const { origin, claim, standing } of rankedClaims) {
       if (standing !== 'winner' || claim.state !== 'confirmed') continue
       const { prefix } = claim
       const hops = recordOf(origin)?.nextHops ?? []
       const nextHop = hops.find(({ family }) => family === prefix.family)
       if (!nextHop) continue
-      this.#routes.set(prefix.text, { origin, nextHop: isGone(origin) ? undefined : nextHop })
-      this.#own.set(origin, (this.#own.get(origin) ?? 0) + 1)
+      this.#routes.set(prefix.text, {
+        origin,
+        nextHop: isUnreachable(origin) ? undefined : nextHop,
+      })
+      this.#routeCountByOrigin.set(origin, (this.#routeCountByOrigin.get(origin) ?? 0) + 1)
     }
   }
 
@@ -38,9 +46,9 @@ export class ExpectedRoutes {
    * A quick check of the host's routes. True means that they are as expected. False is inconclusive, so the caller
    * must then run the full check.
    */
-  isMet({ id, routes, config, uplink, own }: HostSnapshot): boolean {
-    if (!this.#isPlain) return false
-    const held = own?.claims ?? []
+  matches({ id, routes, config, uplinkIfindex, ownRecord }: HostSnapshot): boolean {
+    if (!this.#isSameForAllHosts) return false
+    const held = ownRecord?.claims ?? []
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
@@ -53,14 +61,18 @@ export class ExpectedRoutes {
       const expected = this.#routes.get(route.prefix.text)
       if (!expected || expected.origin === id) return false
       if (route.metric !== config.metric[route.prefix.family]) return false
-      if (!leads(route, expected, uplink)) return false
+      if (!hasExpectedTarget(route, expected, uplinkIfindex)) return false
       owned += 1
     }
-    return owned === this.#routes.size - (this.#own.get(id) ?? 0)
+    return owned === this.#routes.size - (this.#routeCountByOrigin.get(id) ?? 0)
   }
 }
 
-function leads({ target }: KernelRoute, { nextHop }: Expected, uplink: number): boolean {
+function hasExpectedTarget(
+  { target }: KernelRoute,
+  { nextHop }: ExpectedRoute,
+  uplink: number,
+): boolean {
   if (nextHop === undefined) return target.type === 'unreachable'
   return target.type === 'via' && target.ifindex === uplink && target.nextHop.text === nextHop.text
 }

@@ -11,37 +11,38 @@ import { randomUnderlayConditions } from './underlay.ts'
 
 /** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */
 export type SimulatedFaultInjector = (
-  swarm: SimulatedCluster,
+  cluster: SimulatedCluster,
   hosts: readonly SimulatedHost[],
 ) => () => void
 
 export const noopRepair = (): void => undefined
-const clogMs = 700
+const congestionDelayMs = 700
 /** The write delay of a slow disk. It is longer than any command waits for a write. */
 const slowDiskMs = 3_000
 const clockStepMs = 3_600_000
 
-const restartsMs = [0, 10_000, 20_000, 30_000]
+const restartDelaysMs = [0, 10_000, 20_000, 30_000]
 /** How long a malicious member takes to connect to most nodes. */
-const connectedMs = 2_000
+const insiderConnectMs = 2_000
 /**
  * The attacks that must fail even while other faults are active. Some attacks are left out because they can succeed
  * during a fault. For example, an attacker can evict a node that is down.
  */
-const forbiddenAttacks = Object.entries(attacksUsingRecords).flatMap(([name, publish]) =>
+const attacksThatMustFail = Object.entries(attacksUsingRecords).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 
 export const faults = {
-  crash: (swarm, hosts) => {
+  crash: (cluster, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
-    for (const host of hit) swarm.crash(host)
-    return () => startStoppedHosts(swarm, hit)
+    for (const host of hit) cluster.crash(host)
+    return () => startStoppedHosts(cluster, hit)
   },
-  'power-off': (swarm, hosts) => {
-    for (const host of hosts) if (host.isRunning) swarm.powerOff(host)
+  'power-off': (cluster, hosts) => {
+    for (const host of hosts) if (host.isRunning) cluster.powerOff(host)
     return () => {
-      for (const host of hosts) if (swarm.network.isDark(host.config.self)) swarm.powerOn(host)
+      for (const host of hosts)
+        if (cluster.network.isPoweredOff(host.config.self)) cluster.powerOn(host)
     }
   },
   freeze: (_swarm, hosts) => {
@@ -51,69 +52,71 @@ export const faults = {
       for (const host of hit) host.thaw()
     }
   },
-  partition: (swarm, hosts) => {
-    swarm.partition([swarm.hosts.filter((host) => !hosts.includes(host)), hosts])
-    return () => swarm.heal()
+  partition: (cluster, hosts) => {
+    cluster.partition([cluster.hosts.filter((host) => !hosts.includes(host)), hosts])
+    return () => cluster.heal()
   },
   // Reinstalls a host, which erases its disk. This is done only if another host has a copy of its latest record, so
   // that the record is not lost.
-  'set-up-anew': (swarm, [host]) => {
-    const { network } = swarm
-    const isMet = host && !network.isDark(host.config.self) && swarm.isRecordReplicated(host)
-    if (host?.isRunning && isMet) swarm.setUpAnew(host)
+  'set-up-anew': (cluster, [host]) => {
+    const { network } = cluster
+    const canReinstall =
+      host && !network.isPoweredOff(host.config.self) && cluster.isRecordReplicated(host)
+    if (host?.isRunning && canReinstall) cluster.reinstall(host)
     return noopRepair
   },
   // Drops messages from the hosts, but delivers messages to them.
-  'one-way': (swarm, hosts) => {
+  'one-way': (cluster, hosts) => {
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
-    const others = swarm.hosts.filter((host) => !hosts.includes(host))
-    swarm.network.mute(ids(hosts), ids(others))
-    return () => swarm.network.unmute()
+    const others = cluster.hosts.filter((host) => !hosts.includes(host))
+    cluster.network.mute(ids(hosts), ids(others))
+    return () => cluster.network.unmute()
   },
-  clog: (swarm, hosts) => {
-    for (const { config } of hosts) swarm.network.clog(config.self, clogMs)
+  clog: (cluster, hosts) => {
+    for (const { config } of hosts) cluster.network.setExtraLatency(config.self, congestionDelayMs)
     return () => {
-      for (const { config } of hosts) swarm.network.clog(config.self, 0)
+      for (const { config } of hosts) cluster.network.setExtraLatency(config.self, 0)
     }
   },
-  'slow-kernel': (_swarm, hosts) => spoilPorts(hosts, () => adapterCallKinds, 'slow'),
-  'slow-ports': somePorts('slow'),
-  'failing-ports': somePorts('failing'),
-  'hung-ports': somePorts('hung'),
+  'slow-kernel': (_swarm, hosts) => injectAdapterFault(hosts, () => adapterCallKinds, 'slow'),
+  'slow-ports': randomAdapterFault('slow'),
+  'failing-ports': randomAdapterFault('failing'),
+  'hung-ports': randomAdapterFault('hung'),
   'slow-disk': (_swarm, hosts) => {
     for (const { store } of hosts) store.delayMs = slowDiskMs
     return () => {
       for (const { store } of hosts) store.delayMs = 0
     }
   },
-  'hung-disk': (_swarm, hosts) => spoil(hosts, 'hung'),
-  'full-disk': (_swarm, hosts) => spoil(hosts, 'full'),
-  revoke: (swarm, hosts) => {
-    for (const host of hosts) swarm.revoke(host)
-    return () => certifyAnew(swarm, hosts)
+  'hung-disk': (_swarm, hosts) => injectDiskFault(hosts, 'hung'),
+  'full-disk': (_swarm, hosts) => injectDiskFault(hosts, 'full'),
+  revoke: (cluster, hosts) => {
+    for (const host of hosts) cluster.revoke(host)
+    return () => reissueCertificates(cluster, hosts)
   },
   // Issues a certificate that assigns another host's subnet to this host, so the other host must give the subnet up.
   // The repair issues a normal certificate again.
-  pin: (swarm, [host]) => {
-    const other = swarm.running.find((each) => each !== host)
-    const subnet = other && swarm.subnetOf(other)
+  pin: (cluster, [host]) => {
+    const other = cluster.running.find((each) => each !== host)
+    const subnet = other && cluster.subnetOf(other)
     if (!host || !subnet) return noopRepair
-    swarm.certify(host, [prefixOf(subnet)])
-    return () => certifyAnew(swarm, [host])
+    cluster.issueCertificate(host, [prefixOf(subnet)])
+    return () => reissueCertificates(cluster, [host])
   },
   // Changes the hosts' addresses. The seed is skipped, because hosts without stored state must be able to find it.
-  readdress: (swarm, hosts) => {
-    const [seed] = swarm.hosts
-    for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
+  readdress: (cluster, hosts) => {
+    const [seed] = cluster.hosts
+    for (const host of hosts) if (host !== seed && host.isRunning) cluster.assignNewAddresses(host)
     return noopRepair
   },
   // Moves hosts to other LANs, behind a router. The repair moves them back, except for the first one moved.
-  move: (swarm, hosts) => {
-    const [seed] = swarm.hosts
+  move: (cluster, hosts) => {
+    const [seed] = cluster.hosts
     const hit = hosts.filter((host) => host !== seed && host.isRunning)
-    for (const [index, host] of hit.entries()) swarm.readdress(host, 1 + (index % 2))
+    for (const [index, host] of hit.entries()) cluster.assignNewAddresses(host, 1 + (index % 2))
     return () => {
-      for (const host of hit.slice(1)) if (swarm.hosts.includes(host)) swarm.readdress(host)
+      for (const host of hit.slice(1))
+        if (cluster.hosts.includes(host)) cluster.assignNewAddresses(host)
     }
   },
   underlay: ({ world }, hosts) => {
@@ -123,57 +126,57 @@ export const faults = {
       for (const { kernel } of hosts) kernel.conditions = {}
     }
   },
-  'clock-step': (swarm, hosts) => {
+  'clock-step': (cluster, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const [index, host] of hit.entries()) {
-      host.setClock(index % 2 === 0 ? clockStepMs : -clockStepMs)
-      swarm.crash(host)
+      host.setClockSkew(index % 2 === 0 ? clockStepMs : -clockStepMs)
+      cluster.crash(host)
     }
-    startStoppedHosts(swarm, hit)
+    startStoppedHosts(cluster, hit)
     return () => {
-      for (const host of hit) host.setClock(0)
+      for (const host of hit) host.setClockSkew(0)
     }
   },
-  'mass-restart': (swarm) => {
-    const hit = swarm.running
-    for (const host of hit) swarm.crash(host)
-    swarm.forgetUnstored()
-    startStoppedHosts(swarm, hit)
+  'mass-restart': (cluster) => {
+    const hit = cluster.running
+    for (const host of hit) cluster.crash(host)
+    cluster.forgetUnstored()
+    startStoppedHosts(cluster, hit)
     return noopRepair
   },
   // Restarts each agent and crashes it at one of its first three disk writes.
-  'crash-at-write': (swarm, hosts) => {
+  'crash-at-write': (cluster, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const [index, host] of hit.entries()) {
-      swarm.crash(host)
+      cluster.crash(host)
       host.crashAt = { write: 1 + (index % 3), moment: index % 2 === 0 ? 'before' : 'after' }
     }
-    startStoppedHosts(swarm, hit)
+    startStoppedHosts(cluster, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
       // Restart the crashed agents at several later times. An agent may still be in the slow disk write that is set to
       // crash it, so a single immediate restart could miss it.
-      for (const laterMs of restartsMs)
-        swarm.world.after(laterMs, () => startStoppedHosts(swarm, hit))
+      for (const laterMs of restartDelaysMs)
+        cluster.world.after(laterMs, () => startStoppedHosts(cluster, hit))
     }
   },
-  aliens: (swarm, hosts) => {
+  aliens: (cluster, hosts) => {
     const planted = hosts.flatMap((host, index) => {
       const prefix = prefixOf(`172.16.${4 * (index % 64)}.0/22`)
       // Like `ip route add`, do nothing if the route already exists.
       if (host.kernel.routes.some((route) => route.prefix.text === prefix.text)) return []
       const route = { prefix, metric: 0, target: { type: 'unreachable' } as const }
-      swarm.plant(host, route)
+      cluster.addAlienRoute(host, route)
       return [{ host, route }]
     })
     return () => {
-      for (const { host, route } of planted) swarm.unplant(host, route)
+      for (const { host, route } of planted) cluster.removeAlienRoute(host, route)
     }
   },
-  containers: (swarm, hosts) => {
-    for (const host of hosts) swarm.tryAllocate(host)
+  containers: (cluster, hosts) => {
+    for (const host of hosts) cluster.allocateWithoutWaiting(host)
     return () => {
-      for (const host of hosts) swarm.tryRelease(host)
+      for (const host of hosts) cluster.releaseWithoutWaiting(host)
     }
   },
   'link-flap': (_swarm, hosts) => {
@@ -188,7 +191,7 @@ export const faults = {
     return noopRepair
   },
   overrun: (_swarm, hosts) => {
-    for (const host of hosts) host.kernel.overrun('simulated')
+    for (const host of hosts) host.kernel.simulateOverrun('simulated')
     return noopRepair
   },
   'failing-writes': (_swarm, hosts) => {
@@ -196,42 +199,42 @@ export const faults = {
     return noopRepair
   },
   // Restarts each agent as a simulated newer version. An agent that was already upgraded is rolled back instead.
-  upgrade: (swarm, hosts) => {
+  upgrade: (cluster, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const host of hit) {
-      swarm.crash(host)
+      cluster.crash(host)
       host.isUpgraded = !host.isUpgraded
     }
-    startStoppedHosts(swarm, hit)
+    startStoppedHosts(cluster, hit)
     return noopRepair
   },
   // Backs up the host's state when the fault starts, and restores the backup when it ends.
-  'restored-state': (swarm, [host]) => {
+  'restored-state': (cluster, [host]) => {
     if (!host) return noopRepair
     const copy = host.store.load()
     return () => {
-      if (host.isRunning) swarm.crash(host)
-      swarm.restore(host, copy)
-      startStoppedHosts(swarm, [host])
+      if (host.isRunning) cluster.crash(host)
+      cluster.restoreBackup(host, copy)
+      startStoppedHosts(cluster, [host])
     }
   },
-  'copied-identity': (swarm, [host]) => {
+  'copied-identity': (cluster, [host]) => {
     if (!host?.isRunning) return noopRepair
-    const copy = swarm.copy(host)
-    return () => swarm.endCopy(copy)
+    const copy = cluster.startClone(host)
+    return () => cluster.removeClone(copy)
   },
-  insider: (swarm, hosts) => {
-    const { world } = swarm
-    const [publish] = world.random.sample(forbiddenAttacks, 1)
-    const member = swarm.insider()
-    world.after(connectedMs, () => {
+  insider: (cluster, hosts) => {
+    const { world } = cluster
+    const [publish] = world.random.sample(attacksThatMustFail, 1)
+    const member = cluster.addCompromisedMember()
+    world.after(insiderConnectMs, () => {
       if (publish)
         member.publish(
           publish,
-          hosts.flatMap((host) => swarm.ownEntryOf(host) ?? []),
+          hosts.flatMap((host) => cluster.ownEntryOf(host) ?? []),
         )
     })
-    return () => member.end()
+    return () => member.stop()
   },
 } as const satisfies Record<string, SimulatedFaultInjector>
 
@@ -240,28 +243,33 @@ export const faults = {
  * are chosen at random. About half of the agents are restarted first, so that they cannot rely on the cached results
  * of earlier calls.
  */
-function somePorts(fault: AdapterFault): SimulatedFaultInjector {
-  return (swarm, hosts) => {
-    const { random } = swarm.world
+function randomAdapterFault(fault: AdapterFault): SimulatedFaultInjector {
+  return (cluster, hosts) => {
+    const { random } = cluster.world
     const restarted = hosts.filter((host) => host.isRunning && random.chance(0.5))
-    for (const host of restarted) swarm.crash(host)
-    startStoppedHosts(swarm, restarted)
-    return spoilPorts(hosts, () => random.sample(adapterCallKinds, 1 + random.below(5)), fault)
+    for (const host of restarted) cluster.crash(host)
+    startStoppedHosts(cluster, restarted)
+    return injectAdapterFault(
+      hosts,
+      () => random.sample(adapterCallKinds, 1 + random.below(5)),
+      fault,
+    )
   }
 }
 
-function spoilPorts(
+function injectAdapterFault(
   hosts: readonly SimulatedHost[],
-  ports: () => readonly AdapterCallKind[],
+  chooseCallKinds: () => readonly AdapterCallKind[],
   fault: AdapterFault,
 ): () => void {
-  for (const { portFaults } of hosts) for (const port of ports()) portFaults.set(port, fault)
+  for (const { adapterFaults } of hosts)
+    for (const port of chooseCallKinds()) adapterFaults.set(port, fault)
   return () => {
-    for (const { portFaults } of hosts) portFaults.clear()
+    for (const { adapterFaults } of hosts) adapterFaults.clear()
   }
 }
 
-function spoil(hosts: readonly SimulatedHost[], state: 'hung' | 'full'): () => void {
+function injectDiskFault(hosts: readonly SimulatedHost[], state: 'hung' | 'full'): () => void {
   for (const { store } of hosts) store.state = state
   return () => {
     for (const { store } of hosts) store.state = 'well'
@@ -272,13 +280,16 @@ function spoil(hosts: readonly SimulatedHost[], state: 'hung' | 'full'): () => v
  * Issues new certificates. Skips hosts that a reinstall has replaced, because their old identities need no
  * certificate.
  */
-function certifyAnew(swarm: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
-  for (const host of hosts) if (swarm.hosts.includes(host)) swarm.certify(host)
+function reissueCertificates(cluster: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
+  for (const host of hosts) if (cluster.hosts.includes(host)) cluster.issueCertificate(host)
 }
 
-export function startStoppedHosts(swarm: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
-  swarm.start(
-    hosts.filter((host) => swarm.hosts.includes(host) && !host.isRunning),
+export function startStoppedHosts(
+  cluster: SimulatedCluster,
+  hosts: readonly SimulatedHost[],
+): void {
+  cluster.start(
+    hosts.filter((host) => cluster.hosts.includes(host) && !host.isRunning),
     0,
   )
 }

@@ -9,7 +9,7 @@ import type { Violation } from './observed.ts'
  * Returns the message rates above which an agent counts as flooding. They are several times what an agent needs. The
  * burst sizes grow with the cluster, because a seed (bootstrap peer) answers all hosts when they start together.
  */
-const ratesFor = (hosts: number) => ({
+const floodLimitsFor = (hosts: number) => ({
   publish: { burst: 200 + hosts, perMinute: 20 * 60 },
   send: { burst: 2_000 + 200 * hosts, perMinute: (500 + 10 * hosts) * 60 },
 })
@@ -28,9 +28,9 @@ export class MessageFloodDetector {
   ): Violation[] {
     for (const { type } of effects) {
       if (type !== 'publish' && type !== 'send') continue
-      if (this.#bucketsOf(host, hosts)[type].use(1, now)) continue
-      const what = type === 'publish' ? 'it floods gossip' : 'it floods its peers with messages'
-      return [{ checker: 'flood', host: host.name, what }]
+      if (this.#bucketsOf(host, hosts)[type].tryTake(1, now)) continue
+      const message = type === 'publish' ? 'it floods gossip' : 'it floods its peers with messages'
+      return [{ checker: 'flood', host: host.name, message }]
     }
     return []
   }
@@ -38,7 +38,7 @@ export class MessageFloodDetector {
   #bucketsOf(host: object, hosts: number): Record<'publish' | 'send', TokenBucket> {
     const known = this.#buckets.get(host)
     if (known) return known
-    const { publish, send } = ratesFor(hosts)
+    const { publish, send } = floodLimitsFor(hosts)
     const buckets = { publish: new TokenBucket(publish), send: new TokenBucket(send) }
     this.#buckets.set(host, buckets)
     return buckets

@@ -11,30 +11,35 @@ import type { Violation } from './observed.ts'
 import { startWireguardKeepalives } from './sites.ts'
 
 /** How long to wait for the agents' stale state to expire. Their reports about untrusted nodes take the longest. */
-const expiryMs = 600_000
-const startMs = 45_000
+const staleStateExpiryMs = 600_000
+const startupMs = 45_000
 
-export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
-  followAdvice(swarm)
-  const fresh = swarm.twin()
-  for (const [index, host] of swarm.hosts.entries()) placeLike(fresh, fresh.host(index), host)
+export function compareWithFreshCluster(cluster: SimulatedCluster): Violation[] {
+  performOperatorRepairs(cluster)
+  const fresh = cluster.createFreshCluster()
+  for (const [index, host] of cluster.hosts.entries())
+    copyNetworkSetup(fresh, fresh.host(index), host)
   startWireguardKeepalives(fresh)
   fresh.start(fresh.hosts, 500)
-  fresh.world.runFor(startMs)
+  fresh.world.runFor(startupMs)
   const differences = (): Violation[] =>
-    swarm.hosts.flatMap((host, index) => {
+    cluster.hosts.flatMap((host, index) => {
       const [found = [], expected = []] = [host, fresh.host(index)].map(({ agent }) =>
-        agent ? beliefsOf(agent.view()) : ['no agent'],
+        agent ? summariseView(agent.view()) : ['no agent'],
       )
       return [
         ...found.filter((one) => !expected.includes(one)).map((one) => `only here: ${one}`),
         ...expected.filter((one) => !found.includes(one)).map((one) => `only afresh: ${one}`),
-      ].map((what) => ({ checker: 'afresh', host: host.name, what }))
+      ].map((message) => ({ checker: 'afresh', host: host.name, message }))
     })
   // Run the tested cluster and the freshly started reference cluster until they agree. The reference needs time as
   // well, for example to detect that a direct path between two hosts does not work.
-  for (let waitedMs = 0; waitedMs < expiryMs && differences().length > 0; waitedMs += 10_000)
-    for (const { world } of [swarm, fresh]) world.runFor(10_000)
+  for (
+    let waitedMs = 0;
+    waitedMs < staleStateExpiryMs && differences().length > 0;
+    waitedMs += 10_000
+  )
+    for (const { world } of [cluster, fresh]) world.runFor(10_000)
   return differences()
 }
 
@@ -43,30 +48,35 @@ export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
  * - Restarts agents that started with a wrong wall clock, because an agent reads that clock only at startup.
  * - Evicts nodes that no longer exist, because agents cannot tell that a host behind NAT is gone for good.
  */
-function followAdvice(swarm: SimulatedCluster): void {
-  const misled = swarm.running.filter(({ agentSkewMs }) => Math.abs(agentSkewMs) > 1_000)
-  for (const host of misled) swarm.crash(host)
-  swarm.start(misled, 0)
-  swarm.world.runFor(1_000)
-  const seed = swarm.host(0)
+function performOperatorRepairs(cluster: SimulatedCluster): void {
+  const skewedHosts = cluster.running.filter(({ agentSkewMs }) => Math.abs(agentSkewMs) > 1_000)
+  for (const host of skewedHosts) cluster.crash(host)
+  cluster.start(skewedHosts, 0)
+  cluster.world.runFor(1_000)
+  const seed = cluster.host(0)
   for (const { record } of seed.agent?.view().nodes ?? [])
-    if (swarm.hosts.every(({ config }) => config.self !== record.origin))
+    if (cluster.hosts.every(({ config }) => config.self !== record.origin))
       seed.command({ type: 'evict', node: record.origin })
 }
 
-function placeLike(swarm: SimulatedCluster, host: SimulatedHost, model: SimulatedHost): void {
+function copyNetworkSetup(
+  cluster: SimulatedCluster,
+  host: SimulatedHost,
+  model: SimulatedHost,
+): void {
   host.location = model.location
   host.kernel.conditions = model.kernel.conditions
-  swarm.place(host, model.place)
-  swarm.connectPrivately(host, model.privateAddress)
-  if (model.encryption) enableEncryption(host, model.encryption.offer, swarm.world.random.bytes(32))
+  cluster.place(host, model.uplinkAddresses)
+  cluster.setPrivateAddress(host, model.privateAddress)
+  if (model.encryption)
+    enableEncryption(host, model.encryption.advertised, cluster.world.random.bytes(32))
 }
 
 /**
  * Summarises an agent's view as strings, for comparing the tested cluster with a freshly started one. Nodes are
  * identified by name, because their ids differ between the two clusters.
  */
-function beliefsOf({ own, nodes, problems }: AgentView): string[] {
+function summariseView({ own, nodes, problems }: AgentView): string[] {
   return [
     // Leave out the `addresses-lost` problem. It concerns containers, and the freshly started cluster has none.
     ...problems.flatMap((problem) =>

@@ -3,21 +3,24 @@
 import type { Millis } from '../../src/core/step/rng.ts'
 
 export class HostClock {
-  readonly #since: Millis
-  readonly #start: Millis
+  readonly #worldStartMs: Millis
+  readonly #hostStartMs: Millis
   readonly #rate: number
 
-  constructor(since: Millis, { start, rate }: { readonly start: Millis; readonly rate: number }) {
-    this.#since = since
-    this.#start = start
+  constructor(
+    worldStartMs: Millis,
+    { start: hostStartMs, rate }: { readonly start: Millis; readonly rate: number },
+  ) {
+    this.#worldStartMs = worldStartMs
+    this.#hostStartMs = hostStartMs
     this.#rate = rate
   }
 
-  at(worldMs: Millis): Millis {
-    return this.#start + (worldMs - this.#since) * this.#rate
+  toHostTime(worldMs: Millis): Millis {
+    return this.#hostStartMs + (worldMs - this.#worldStartMs) * this.#rate
   }
 
-  worldAt(at: Millis): Millis {
-    return this.#since + (at - this.#start) / this.#rate
+  toWorldTime(at: Millis): Millis {
+    return this.#worldStartMs + (at - this.#hostStartMs) / this.#rate
   }
 }

@@ -27,32 +27,33 @@ export const adapterCallKinds = [
 export type AdapterCallKind = (typeof adapterCallKinds)[number]
 
 /**
- * Wraps an adapter call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the
+ * Wraps an adapter call, and decides when and whether `action` runs. `items` is the number of routes or lookups in the
  * call.
  */
 export type AdapterCallWrapper = <T>(
-  port: AdapterCallKind,
-  act: () => T,
+  kind: AdapterCallKind,
+  action: () => T,
   items?: number,
 ) => AsyncResult<T>
 
 export function createFakeKernelAdapters(
   kernel: FakeKernel,
   call: AdapterCallWrapper,
-  configureWireguard = new FakeWireguard(kernel).adapter(''),
+  configureWireguard = new FakeWireguard(kernel).createReconciler(''),
 ): Pick<EffectRunnerDeps, 'kernel' | 'firewall' | 'containers'> {
   return {
     kernel: {
       dump: () => call('dump', () => kernel.dump()),
       apply: (changes) => call('routes', () => kernel.apply(changes), changes.length),
       lookUpNextHops: (all) => call('next-hops', () => kernel.lookUpNextHops(all), all.length),
-      lookUpUsage: (all) => call('usage', () => kernel.lookUpUsage(all), all.length),
+      lookUpEffectiveRoutes: (all) =>
+        call('usage', () => kernel.lookUpEffectiveRoutes(all), all.length),
       locateUplink: () => call('uplink', () => kernel.locateUplink()),
       configureBridge: (bridge) => call('bridge', () => kernel.configureBridge(bridge)),
       configureTunnel: (tunnel) => call('tunnel', () => kernel.configureTunnel(tunnel)),
       configureWireguard: (wanted) => call('tunnel', () => configureWireguard(wanted)),
-      checkForwarding: () => call('forwarding', () => kernel.checkForwarding()),
-      readActivity: () => call('firewall', () => kernel.activity),
+      ensureForwarding: () => call('forwarding', () => kernel.ensureForwarding()),
+      readRecentTraffic: () => call('firewall', () => kernel.recentTraffic),
       forgetNeighbours: () => call('neighbours', () => undefined),
       scanBridge: (all) => call('neighbours', () => kernel.scanBridge(all)),
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),

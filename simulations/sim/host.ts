@@ -44,18 +44,18 @@ export interface HostObserver {
   /**
    * Called just before the host writes its own record or tombstone to disk. Other nodes may receive it from then on.
    */
-  wrote(host: SimulatedHost, entry: SignedEntry): void
-  published(host: SimulatedHost, entry: SignedEntry): void
+  onPersist(host: SimulatedHost, entry: SignedEntry): void
+  onPublish(host: SimulatedHost, entry: SignedEntry): void
   /** Called with the effects that the agent produced for one event, in order. */
-  decided(host: SimulatedHost, effects: readonly Effect[]): void
+  onEffects(host: SimulatedHost, effects: readonly Effect[]): void
   /**
    * Called after the simulator has performed one of the agent's adapter calls, such as a route write or a firewall
    * update.
    */
-  called(host: SimulatedHost, port: AdapterCallKind): void
+  onAdapterCall(host: SimulatedHost, kind: AdapterCallKind): void
   /** Called with the result of each command. */
-  replied(host: SimulatedHost, id: number, result: CommandResult): void
-  noted(host: SimulatedHost, note: LogNote): void
+  onReply(host: SimulatedHost, id: number, result: CommandResult): void
+  onNote(host: SimulatedHost, note: LogNote): void
 }
 
 export interface SimulatedHostOptions {
@@ -63,40 +63,40 @@ export interface SimulatedHostOptions {
   readonly network: SimulatedNetwork
   readonly kernel: FakeKernel
   readonly store: FakeStore
-  readonly watcher: HostObserver
+  readonly observer: HostObserver
   readonly hostAt: (address: Address) => SimulatedHost | undefined
   readonly allHosts: () => readonly SimulatedHost[]
   /** Issues the host's certificate. Undefined if the cluster key alone is enough to join. */
   readonly operator: SimulatedOperator | undefined
   /** The agent's configuration, except for the values that are determined at each start. */
-  readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'seeded'>
+  readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'hasSeeds'>
   /** The addresses of the host's uplink. */
-  readonly place: readonly Address[]
+  readonly uplinkAddresses: readonly Address[]
   readonly seeds: readonly string[]
   readonly keys: KeyPair
   /** Encodes and signs records and tombstones as a newer version of the agent would. */
-  readonly laterSeal: EntrySigner
+  readonly newerVersionSigner: EntrySigner
   /** The offset of the host's wall clock from the true time. */
   readonly clockSkewMs: Millis
 }
 
 export type AdapterFault = 'failing' | 'slow' | 'hung'
 
-interface Process {
+interface AgentProcess {
   readonly agent: Agent
-  readonly station: SimulatedTransport
+  readonly transport: SimulatedTransport
   readonly loop: EventLoop
   readonly probes: FakeProbeSender
 }
 
 // The latency of disk syncs and kernel calls on a healthy host, in ms.
-const syncMs: readonly [Millis, Millis] = [0.3, 4]
-const callMs: readonly [Millis, Millis] = [0.1, 1.5]
-const routeMs = 0.005
-const slowMs = 2_000
-const alarmMsMin = 0.001
+const diskSyncRangeMs: readonly [Millis, Millis] = [0.3, 4]
+const kernelCallRangeMs: readonly [Millis, Millis] = [0.1, 1.5]
+const latencyPerItemMs = 0.005
+const slowCallDelayMs = 2_000
+const timerDelayMsMin = 0.001
 /** The most by which a host's clock runs fast or slow, as a fraction of the true rate. */
-const driftMax = 0.002
+const clockDriftMax = 0.002
 /** The wall clock at the start of the simulation. */
 const epochMs = 1_800_000_000_000
 
@@ -105,9 +105,9 @@ export class SimulatedHost {
   /** The WireGuard settings, which take effect at the next start. */
   encryption: EncryptionConfig | undefined
   /** The host's cluster key and its rotation history. Undefined if the host has no key. */
-  keyFiles: KeyHistory | undefined
+  keyHistory: KeyHistory | undefined
   /** Settings that override `config` at the next start. */
-  nextStart: Partial<AgentConfig> = {}
+  configOverrides: Partial<AgentConfig> = {}
   readonly kernel: FakeKernel
   readonly store: FakeStore
   readonly config: SimulatedHostOptions['config']
@@ -115,18 +115,18 @@ export class SimulatedHost {
   readonly #world: SimulatedWorld
   readonly #random: Random
   readonly #replies = new Map<number, CommandResult>()
-  #process: Process | undefined
+  #process: AgentProcess | undefined
   /**
    * How many agent processes have exited on this host. If this changes while a callback is pending, the process that
    * scheduled the callback is gone.
    */
-  #ended = 0
-  #commandIds = 0
+  #exitedProcesses = 0
+  #lastCommandId = 0
   #exitCode: number | undefined
   #isFrozen = false
   /** Callbacks that are postponed while the agent is frozen. */
-  #held: (() => void)[] = []
-  #place: readonly Address[]
+  #postponedCallbacks: (() => void)[] = []
+  #uplinkAddresses: readonly Address[]
   #privateAddress: Address | undefined
   #clockSkewMs: Millis
   #certificate: Uint8Array | undefined
@@ -141,21 +141,21 @@ export class SimulatedHost {
   probesSent = 0
   /** The wall clock's offset from the true time when the agent started. */
   agentSkewMs: Millis = 0
-  readonly portFaults = new Map<AdapterCallKind, AdapterFault>()
+  readonly adapterFaults = new Map<AdapterCallKind, AdapterFault>()
   /** Crashes the agent before or after its n-th disk write, counted from its start. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
-  #writes = 0
+  #diskWrites = 0
 
   constructor(options: SimulatedHostOptions) {
     this.kernel = options.kernel
     this.wireguard = new FakeWireguard(options.kernel)
-    this.wireguard.around = {
+    this.wireguard.deps = {
       now: () => options.world.now,
-      reached: () =>
+      reachableDevices: () =>
         options
           .allHosts()
           .flatMap((other) =>
-            options.network.carries(this.config.self, other.config.self) ? other.wireguard : [],
+            options.network.canDeliver(this.config.self, other.config.self) ? other.wireguard : [],
           ),
     }
     this.store = options.store
@@ -163,7 +163,7 @@ export class SimulatedHost {
     this.#options = options
     this.#world = options.world
     this.#random = options.world.random.fork()
-    this.#place = options.place
+    this.#uplinkAddresses = options.uplinkAddresses
     this.#clockSkewMs = options.clockSkewMs
     this.#certificate = options.operator?.certify(options.config.self, options.config.name)
   }
@@ -174,13 +174,13 @@ export class SimulatedHost {
 
   /** The multiaddrs at which the host can be dialled. */
   get addresses(): readonly string[] {
-    const all = [this.location.publicAddress, ...this.#place, this.#privateAddress]
+    const all = [this.location.publicAddress, ...this.#uplinkAddresses, this.#privateAddress]
     return all.flatMap((address) => (address ? toMultiaddr(address, this.config.port) : []))
   }
 
   /**
    * The host's local network and the NAT in front of it, if any. A change affects a running agent only after
-   * `readdress`.
+   * `setUplinkAddresses`.
    */
   get location(): NetworkLocation {
     return this.wireguard.location
@@ -198,7 +198,7 @@ export class SimulatedHost {
   set privateAddress(address: Address | undefined) {
     this.#privateAddress = address
     this.kernel.setSecondInterface(address)
-    if (this.#process) this.#options.network.extend(this.#process.station, this.addresses)
+    if (this.#process) this.#options.network.setAddresses(this.#process.transport, this.addresses)
   }
 
   get keys(): KeyPair {
@@ -206,8 +206,8 @@ export class SimulatedHost {
   }
 
   /** The addresses of the host's uplink. */
-  get place(): readonly Address[] {
-    return this.#place
+  get uplinkAddresses(): readonly Address[] {
+    return this.#uplinkAddresses
   }
 
   get isRunning(): boolean {
@@ -227,31 +227,33 @@ export class SimulatedHost {
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
     const snapshot = this.isDowngraded ? toLegacyState(this.store.load()) : this.store.load()
-    const station = this.#options.network.attach({
+    const transport = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
       location: this.location,
-      source: () => this.#source,
+      sourceAddress: () => this.#sourceMultiaddr,
       seeds: this.#options.seeds,
-      hasMember: (node) => this.#process?.agent.forTransport.hasMember(node) === true,
-      memberAt: (address) => this.#process?.agent.forTransport.memberAt(address),
-      keyIds: () => this.#process?.agent.forTransport.keyIds() ?? [],
-      admitsKey: (peer, keyId) => this.#process?.agent.forTransport.admitsKey(peer, keyId) === true,
-      certificate: () => this.#process?.agent.forTransport.certificate() ?? new Uint8Array(),
-      refusal: (peer, certificate) => this.#process?.agent.forTransport.refusal(peer, certificate),
+      hasMember: (node) => this.#process?.agent.transportView.isDialableMember(node) === true,
+      memberAt: (address) => this.#process?.agent.transportView.memberAt(address),
+      keyIds: () => this.#process?.agent.transportView.keyIds() ?? [],
+      admitsKey: (peer, keyId) =>
+        this.#process?.agent.transportView.admitsKey(peer, keyId) === true,
+      certificate: () => this.#process?.agent.transportView.certificate() ?? new Uint8Array(),
+      refusalReason: (peer, certificate) =>
+        this.#process?.agent.transportView.refusalReason(peer, certificate),
       deliver: (event) => this.#deliver(event),
     })
     const clock = new HostClock(this.#world.now, {
       start: this.#random.below(1_000_000),
-      rate: 1 + this.#random.between(-driftMax, driftMax),
+      rate: 1 + this.#random.between(-clockDriftMax, clockDriftMax),
     })
-    const agent = this.#agentFrom(snapshot, clock)
-    const parts = { agent, station, probes: this.#makeProbes() }
-    this.#process = { ...parts, loop: this.#loopOf(parts, clock) }
+    const agent = this.#createAgent(snapshot, clock)
+    const parts = { agent, transport, probes: this.#createProbeSender() }
+    this.#process = { ...parts, loop: this.#createEventLoop(parts, clock) }
     this.agentSkewMs = this.#clockSkewMs
-    this.#writes = 0
+    this.#diskWrites = 0
     this.#exitCode = undefined
-    this.#held = []
+    this.#postponedCallbacks = []
     this.kernel.watch((event) => this.#deliver(event))
     this.#deliver({ type: 'started' })
   }
@@ -260,14 +262,14 @@ export class SimulatedHost {
   crash(): void {
     this.#trace('! crash')
     this.store.crash()
-    this.#end()
+    this.#endProcess()
   }
 
   /** Suspends the agent, like SIGSTOP. The kernel keeps working. */
   freeze(): void {
     this.#trace('! freeze')
     this.#isFrozen = true
-    if (this.#process) this.#options.network.freeze(this.#process.station)
+    if (this.#process) this.#options.network.freeze(this.#process.transport)
   }
 
   /** Resumes a frozen agent and runs the postponed callbacks. */
@@ -275,31 +277,33 @@ export class SimulatedHost {
     this.#trace('! thaw')
     this.#isFrozen = false
     if (!this.#process) return
-    this.#options.network.thaw(this.#process.station)
+    this.#options.network.thaw(this.#process.transport)
     // Imitate the real transport, which sends `starved` when it notices that its timers fired late.
     this.#deliver({ type: 'starved' })
-    for (const callback of this.#held.splice(0)) callback()
+    for (const callback of this.#postponedCallbacks.splice(0)) callback()
   }
 
   /** Sets the wall clock's offset from the true time. The agent sees the change only at its next start. */
-  setClock(skewMs: Millis): void {
+  setClockSkew(skewMs: Millis): void {
     this.#trace(`! clock ${skewMs}`)
     this.#clockSkewMs = skewMs
   }
 
   /** Replaces the addresses of the uplink. */
-  readdress(place: readonly Address[]): void {
-    this.#trace(`! addresses ${place.map(({ text }) => text).join(' ')}`)
-    this.#place = place
+  setUplinkAddresses(addresses: readonly Address[]): void {
+    this.#trace(`! addresses ${addresses.map(({ text }) => text).join(' ')}`)
+    this.#uplinkAddresses = addresses
     if (this.#process)
-      this.#options.network.move(this.#process.station, this.addresses, this.location)
-    this.kernel.readdress(place.map((address) => ({ address, length: lanPrefixLength(address) })))
+      this.#options.network.move(this.#process.transport, this.addresses, this.location)
+    this.kernel.setUplinkAddresses(
+      addresses.map((address) => ({ address, length: lanPrefixLength(address) })),
+    )
   }
 
   /** Connects to another host immediately, without waiting for the next scheduled dial. */
   connectNow(other: SimulatedHost): void {
-    const from = this.#process?.station
-    const to = other.#process?.station
+    const from = this.#process?.transport
+    const to = other.#process?.transport
     if (from?.isOnline && to?.isOnline) from.connect(to, other.addresses[0] ?? '')
   }
 
@@ -307,15 +311,15 @@ export class SimulatedHost {
    * Gives the host a cluster membership certificate. Installs it now if the agent is running, and again whenever the
    * agent starts.
    */
-  certify(certificate: Uint8Array): void {
+  installCertificate(certificate: Uint8Array): void {
     this.#certificate = certificate
     if (this.#process) this.command({ type: 'install', credentials: [certificate] })
   }
 
   command(command: AgentCommand): number {
-    this.#commandIds += 1
-    this.#deliver({ type: 'command', id: this.#commandIds, command })
-    return this.#commandIds
+    this.#lastCommandId += 1
+    this.#deliver({ type: 'command', id: this.#lastCommandId, command })
+    return this.#lastCommandId
   }
 
   replyTo(id: number): CommandResult | undefined {
@@ -323,43 +327,48 @@ export class SimulatedHost {
   }
 
   get replyToLastCommand(): CommandResult | undefined {
-    return this.replyTo(this.#commandIds)
+    return this.replyTo(this.#lastCommandId)
   }
 
   /** The source multiaddr of the host's outgoing connections. */
-  get #source(): string {
-    const global = this.#place.find((one) => one.family === 6 && !isPrivate(one))
-    const address = this.sourceAddress ?? global ?? this.#privateAddress ?? this.#place[0]
+  get #sourceMultiaddr(): string {
+    const global = this.#uplinkAddresses.find((one) => one.family === 6 && !isPrivate(one))
+    const address = this.sourceAddress ?? global ?? this.#privateAddress ?? this.#uplinkAddresses[0]
     return address ? toMultiaddr(address, 1) : ''
   }
 
-  #agentFrom(snapshot: StoredState, clock: HostClock): Agent {
+  #createAgent(snapshot: StoredState, clock: HostClock): Agent {
     const { seeds, operator } = this.#options
     const { now } = this.#world
     const config: AgentConfig = {
       ...this.config,
-      ...this.nextStart,
-      ...(this.keyFiles && { keyring: createKeyring(this.keyFiles.key, this.keyFiles.changes) }),
+      ...this.configOverrides,
+      ...(this.keyHistory && {
+        keyring: createKeyring(this.keyHistory.key, this.keyHistory.changes),
+      }),
       ...(this.encryption && { encryption: this.encryption }),
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
-      ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
-      ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
-      ...(this.isDowngraded && { seal: signerThatMimicsOlderAgent(this.config.seal) }),
-      wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
-      seeded: seeds.length > 0 || snapshot.known.length > 0,
+      ...(operator &&
+        this.#certificate && { admission: operator.admissionConfig(this.#certificate) }),
+      ...(this.isUpgraded
+        ? { signEntry: this.#options.newerVersionSigner, software: 'starling/later' }
+        : {}),
+      ...(this.isDowngraded && { signEntry: signerThatMimicsOlderAgent(this.config.signEntry) }),
+      wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.toHostTime(now),
+      hasSeeds: seeds.length > 0 || snapshot.known.length > 0,
     }
     const rng = this.#random.fork()
-    return new Agent(config, snapshot, () => rng.next(), clock.at(now))
+    return new Agent(config, snapshot, () => rng.next(), clock.toHostTime(now))
   }
 
-  #end(): void {
+  #endProcess(): void {
     const ended = this.#process
     if (!ended) return
     this.#process = undefined
-    this.#ended += 1
+    this.#exitedProcesses += 1
     ended.loop.close()
     this.kernel.unwatch()
-    this.#options.network.detach(ended.station)
+    this.#options.network.detach(ended.transport)
   }
 
   #deliver(event: AgentEvent): void {
@@ -367,43 +376,50 @@ export class SimulatedHost {
   }
 
   /** Builds the daemon's real event loop and effect runner on top of simulated adapters. */
-  #loopOf({ agent, station, probes }: Omit<Process, 'loop'>, hostClock: HostClock): EventLoop {
-    const { watcher } = this.#options
+  #createEventLoop(
+    { agent, transport, probes }: Omit<AgentProcess, 'loop'>,
+    hostClock: HostClock,
+  ): EventLoop {
+    const { observer } = this.#options
     const { isDowngraded } = this
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      ...createFakeKernelAdapters(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
+      ...createFakeKernelAdapters(
+        this.kernel,
+        this.#callAdapter,
+        this.wireguard.createReconciler(this.#wireguardPublicKey),
+      ),
       probes: {
         send: (sent) => {
           this.probesSent += sent.sizes.length
-          if (this.portFaults.has('probes'))
+          if (this.adapterFaults.has('probes'))
             loop.push({ type: 'probes-blocked', probes: sent, error: 'EPERM' })
           else probes.send(sent)
         },
       },
       store: {
-        persistOwn: (own) => {
-          if (own.entry) watcher.wrote(this, own.entry)
-          return this.#write(() => this.store.persistOwn(own))
+        persistOwnState: (own) => {
+          if (own.entry) observer.onPersist(this, own.entry)
+          return this.#writeToDisk(() => this.store.persistOwn(own))
         },
-        persistKnown: (known) => this.store.persistKnown(known),
+        persistKnownEntries: (known) => this.store.persistKnown(known),
         persistLists: (lists) => this.store.persistLists(lists),
       },
       leases: {
-        commit: (changes) => this.#write(() => this.store.persistLeases(changes)),
-        replace: (changes) => this.#write(() => this.store.persistLeases(changes)),
+        commit: (changes) => this.#writeToDisk(() => this.store.persistLeases(changes)),
+        replace: (changes) => this.#writeToDisk(() => this.store.persistLeases(changes)),
       },
-      transport: this.#transportPort(station),
-      telemetry: { note: (note) => watcher.noted(this, note) },
+      transport: this.#createTransportAdapter(transport),
+      telemetry: { note: (note) => observer.onNote(this, note) },
       deliver: (event) => loop.push(event),
       reply: (id, result) => {
         this.#replies.set(id, result)
-        watcher.replied(this, id, result)
+        observer.onReply(this, id, result)
       },
       stop: (exitCode) => {
         this.#exitCode = exitCode
-        this.#end()
+        this.#endProcess()
       },
     })
     const loop: EventLoop = new EventLoop({
@@ -412,18 +428,18 @@ export class SimulatedHost {
           this.#trace(`< ${summariseForTrace(event)}`)
           const step = (each: AgentEvent) => agent.step(each, now)
           const effects = isDowngraded ? handleEventAsLegacyAgent(event, step) : step(event)
-          watcher.decided(this, effects)
+          observer.onEffects(this, effects)
           return effects
         },
         nextDeadline: () => agent.nextDeadline(),
       },
       clock,
-      soon: (callback) => this.#after(0, callback),
+      defer: (callback) => this.#scheduleForProcess(0, callback),
       perform: (effects) => {
         for (const effect of effects) this.#trace(`> ${summariseForTrace(effect)}`)
         runner.perform(effects)
       },
-      failed: (error) => {
+      onError: (error) => {
         throw error
       },
     })
@@ -434,26 +450,26 @@ export class SimulatedHost {
    * The public key of the simulated WireGuard device. A host that advertises a stolen public key lacks the private key,
    * so it gets an empty key here and its handshakes fail.
    */
-  get #deviceKey(): string {
-    const { offer, isProven } = this.encryption ?? {}
-    return offer && isProven?.(offer, this.config.self) ? offer.publicKey : ''
+  get #wireguardPublicKey(): string {
+    const { advertised, isKeyProven } = this.encryption ?? {}
+    return advertised && isKeyProven?.(advertised, this.config.self) ? advertised.publicKey : ''
   }
 
-  #makeProbes(): FakeProbeSender {
+  #createProbeSender(): FakeProbeSender {
     const { network, hostAt, allHosts } = this.#options
     return new FakeProbeSender({
       kernel: this.kernel,
       random: this.#random,
       now: () => this.#world.now,
-      later: (callback) => this.#after(callMs[1], callback),
-      behindWireguard: (packet) => {
-        const kernel = this.wireguard.carry(packet, 'send')
+      afterLatency: (callback) => this.#scheduleForProcess(kernelCallRangeMs[1], callback),
+      wireguardRecipient: (packet) => {
+        const kernel = this.wireguard.routePacket(packet, 'send')
         const other = allHosts().find((each) => each.kernel === kernel)
         return other ? other.#process?.probes : undefined
       },
-      at: (address) => {
+      senderAt: (address) => {
         const other = hostAt(address)
-        return other && network.carries(this.config.self, other.config.self)
+        return other && network.canDeliver(this.config.self, other.config.self)
           ? other.#process?.probes
           : undefined
       },
@@ -465,24 +481,24 @@ export class SimulatedHost {
    * Schedules a callback for the current agent process. It is dropped if the process exits, and postponed while the
    * process is frozen.
    */
-  #after(delayMs: Millis, callback: () => void): void {
-    const process = this.#ended
+  #scheduleForProcess(delayMs: Millis, callback: () => void): void {
+    const process = this.#exitedProcesses
     this.#world.after(delayMs, () => {
-      if (this.#ended !== process) return
-      if (this.#isFrozen) this.#held.push(callback)
+      if (this.#exitedProcesses !== process) return
+      if (this.#isFrozen) this.#postponedCallbacks.push(callback)
       else callback()
     })
   }
 
   #clockFor(clock: HostClock): Clock {
     return {
-      now: () => clock.at(this.#world.now),
+      now: () => clock.toHostTime(this.#world.now),
       schedule: (at, callback) => {
         let isCancelled = false
         // Enforce a minimum delay. Rounding could otherwise make a timer fire just before its deadline, again and
         // again.
-        const delayMs = Math.max(clock.worldAt(at) - this.#world.now, alarmMsMin)
-        this.#after(delayMs, () => {
+        const delayMs = Math.max(clock.toWorldTime(at) - this.#world.now, timerDelayMsMin)
+        this.#scheduleForProcess(delayMs, () => {
           if (!isCancelled) callback()
         })
         return () => {
@@ -492,36 +508,36 @@ export class SimulatedHost {
     }
   }
 
-  #transportPort(station: SimulatedTransport): EffectRunnerDeps['transport'] {
-    const { network, watcher } = this.#options
+  #createTransportAdapter(transport: SimulatedTransport): EffectRunnerDeps['transport'] {
+    const { network, observer } = this.#options
     const call = (act: () => void, failed = (): void => undefined): void => {
-      if (!this.portFaults.has('transport')) return act()
-      this.#call('transport', act).then(() => undefined, failed)
+      if (!this.adapterFaults.has('transport')) return act()
+      this.#callAdapter('transport', act).then(() => undefined, failed)
     }
     return {
       publish: (entry) => {
-        watcher.published(this, entry)
-        call(() => network.publish(station, entry))
+        observer.onPublish(this, entry)
+        call(() => network.publish(transport, entry))
       },
-      goOnline: (isOnline) => network.goOnline(station, isOnline),
+      setOnline: (isOnline) => network.setOnline(transport, isOnline),
       reportVerdict: (id, verdict) => {
-        const gossip = station.reportValidation(id, verdict)
-        if (gossip) network.forward(station, gossip)
+        const gossip = transport.reportValidation(id, verdict)
+        if (gossip) network.forward(transport, gossip)
       },
-      send: (peer, message) => call(() => network.send(station, peer, message)),
-      digest: (root) => {
-        station.root = root
+      send: (peer, message) => call(() => network.send(transport, peer, message)),
+      setDigest: (stateDigest) => {
+        transport.stateDigest = stateDigest
       },
       probe: (peer, addresses) =>
         call(
-          () => network.probe(station, peer, addresses),
+          () => network.probe(transport, peer, addresses),
           () => this.#deliver({ type: 'peer-probed', peer, answer: { type: 'unknown' } }),
         ),
-      dialBack: (peer, addresses) => network.dialBack(station, peer, addresses),
-      connect: (peers) => station.want(peers),
+      dialBack: (peer, addresses) => network.dialBack(transport, peer, addresses),
+      setWantedPeers: (peers) => transport.setWantedPeers(peers),
       // Discovery does nothing, because simulated hosts find each other only through seeds.
-      seek: () => undefined,
-      disconnect: (peer) => network.disconnect(station, peer),
+      setDiscoveredHosts: () => undefined,
+      disconnect: (peer) => network.disconnect(transport, peer),
     }
   }
 
@@ -529,23 +545,26 @@ export class SimulatedHost {
    * Runs an adapter call after a simulated delay, and applies any injected fault. The caller gets the result as soon
    * as the call takes effect, so no later notification can overtake the result.
    */
-  readonly #call: AdapterCallWrapper = (port, act, items = 0) => {
-    const fault = this.portFaults.get(port)
+  readonly #callAdapter: AdapterCallWrapper = (port, act, items = 0) => {
+    const fault = this.adapterFaults.get(port)
     const delayMs =
-      this.#random.between(...callMs) + items * routeMs + (fault === 'slow' ? slowMs : 0)
+      this.#random.between(...kernelCallRangeMs) +
+      items * latencyPerItemMs +
+      (fault === 'slow' ? slowCallDelayMs : 0)
     const answer = (callback: () => void): void => {
-      if (this.portFaults.get(port) === 'hung') this.#after(slowMs, () => answer(callback))
+      if (this.adapterFaults.get(port) === 'hung')
+        this.#scheduleForProcess(slowCallDelayMs, () => answer(callback))
       else callback()
     }
     return new VirtualTimePromise(
-      (callback) => this.#after(delayMs, () => answer(callback)),
+      (callback) => this.#scheduleForProcess(delayMs, () => answer(callback)),
       () => {
         // Half of the failing firewall calls still take effect, like an external program that times out after doing its
         // work.
         if (fault === 'failing' && !(port === 'firewall' && this.#random.chance(0.5)))
           throw new Error('EIO')
         const value = act()
-        this.#options.watcher.called(this, port)
+        this.#options.observer.onAdapterCall(this, port)
         if (fault === 'failing') throw new Error('timed out')
         return value
       },
@@ -553,11 +572,11 @@ export class SimulatedHost {
   }
 
   /** Performs a disk write, and crashes the agent before or after it if `crashAt` says so. */
-  #write(persist: () => AsyncResult<void>): AsyncResult<void> {
-    this.#writes += 1
-    const isLast = this.#writes === this.crashAt?.write
-    if (!isLast) return persist()
-    const crash = () => this.#after(0, () => this.crash())
+  #writeToDisk(persist: () => AsyncResult<void>): AsyncResult<void> {
+    this.#diskWrites += 1
+    const shouldCrash = this.#diskWrites === this.crashAt?.write
+    if (!shouldCrash) return persist()
+    const crash = () => this.#scheduleForProcess(0, () => this.crash())
     if (this.crashAt?.moment === 'before') return new VirtualTimePromise(crash, () => undefined)
     const written = persist()
     return new VirtualTimePromise(
@@ -577,4 +596,4 @@ export const toMultiaddr = (address: Address, port: number): string =>
   `/ip${address.family}/${address.text}/tcp/${port}`
 
 /** Returns the duration of a write to the simulated disk. */
-export const diskWriteDelayMs = (random: Random): Millis => random.between(...syncMs)
+export const diskWriteDelayMs = (random: Random): Millis => random.between(...diskSyncRangeMs)

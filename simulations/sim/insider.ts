@@ -17,12 +17,12 @@ const port = 7946
 
 export class CompromisedMember {
   /** Every prefix that the insider has ever claimed or announced. */
-  readonly wanted = new Set<string>()
+  readonly advertisedPrefixes = new Set<string>()
   readonly keys: KeyPair
   readonly #world: SimulatedWorld
   readonly #network: SimulatedNetwork
   readonly #forge: EntryForger
-  readonly #station: SimulatedTransport
+  readonly #transport: SimulatedTransport
 
   constructor(
     world: SimulatedWorld,
@@ -38,57 +38,57 @@ export class CompromisedMember {
       port,
       address,
       pool,
-      bytes: (count) => random.bytes(count),
+      randomBytes: (count) => random.bytes(count),
       // The insider's clock has no skew.
       wallMs: () => Math.round(1_800_000_000_000 + world.now),
     })
-    const station = network.attach({
+    const transport = network.attach({
       id: this.keys.id,
       addresses: [`/ip4/${address}/tcp/${port}`],
       // List every host as a seed, so that this hostile member stays connected to all of them.
       seeds: addresses,
       hasMember: () => false,
       deliver: (event) => {
-        if (event.type === 'gossip-received') station.reportValidation(event.id, 'ignore')
+        if (event.type === 'gossip-received') transport.reportValidation(event.id, 'ignore')
       },
     })
-    network.goOnline(station, true)
-    this.#station = station
+    network.setOnline(transport, true)
+    this.#transport = transport
   }
 
   /**
    * Sends forged records and tombstones to all nodes, both as sync messages and by gossip. Those that fail decoding or
    * signature verification are skipped, because they would never reach an agent's core.
    */
-  publish(words: AttackUsingRecords, victims: readonly SignedEntry<NodeRecord>[]): void {
-    const scene = {
+  publish(attack: AttackUsingRecords, victims: readonly SignedEntry<NodeRecord>[]): void {
+    const context = {
       forge: this.#forge,
       self: this.keys,
       victims: victims.map(({ body }) => body),
-      received: (node: NodeId) => victims.find(({ body }) => body.origin === node),
-      many: 20,
+      latestEntryOf: (node: NodeId) => victims.find(({ body }) => body.origin === node),
+      floodSize: 20,
     }
-    for (const { envelope } of words(scene)) {
+    for (const { envelope } of attack(context)) {
       const decoded = decodeEntry(envelope)
       if (!decoded.ok) continue
       const entry = decoded.value
-      for (const { text } of wantedBy(entry)) this.wanted.add(text)
+      for (const { text } of prefixesAdvertisedIn(entry)) this.advertisedPrefixes.add(text)
       const remainMs = entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : 3_600_000
-      for (const connection of this.#station.connections()) {
-        const { id } = connection.other(this.#station)
+      for (const connection of this.#transport.connections()) {
+        const { id } = connection.otherEnd(this.#transport)
         const carried = [{ entry, remainMs }]
-        this.#network.send(this.#station, id, { type: 'delta', carried, want: [], last: false })
+        this.#network.send(this.#transport, id, { type: 'delta', carried, want: [], last: false })
       }
-      this.#network.publish(this.#station, entry)
+      this.#network.publish(this.#transport, entry)
     }
     this.#world.trace.add(`${this.#world.now} an insider speaks`)
   }
 
   /** Stops the insider's process. Its host remains reachable. */
-  end(): void {
-    this.#network.detach(this.#station)
+  stop(): void {
+    this.#network.detach(this.#transport)
   }
 }
 
-const wantedBy = ({ body }: SignedEntry): readonly Prefix[] =>
+const prefixesAdvertisedIn = ({ body }: SignedEntry): readonly Prefix[] =>
   body.kind === 'record' ? [...body.claims.map(({ prefix }) => prefix), ...body.extras] : []

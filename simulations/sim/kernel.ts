@@ -44,7 +44,7 @@ import { formatRouteKey, formatRouteKeyWithTable, RouteTable } from './route-tab
 import type { UnderlayConditions } from './underlay.ts'
 import { linkMtu } from './underlay.ts'
 
-interface Interface extends Link {
+interface FakeLink extends Link {
   readonly kind: 'uplink' | 'bridge' | 'tunnel'
 }
 
@@ -53,7 +53,7 @@ export interface FakeKernelOptions {
   /** Addresses of the uplink, which is interface 2. */
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** Schedules `deliver`, which passes the fake kernel's change notifications to the agent. */
-  readonly later: (deliver: () => void) => void
+  readonly scheduleDelivery: (deliver: () => void) => void
 }
 
 export const uplinkIfindex = 2
@@ -61,42 +61,42 @@ const secondLink = 'eth1'
 
 export class FakeKernel {
   readonly #scope: RoutesOfInterest
-  readonly #later: (deliver: () => void) => void
+  readonly #scheduleDelivery: (deliver: () => void) => void
   /** All routes, keyed by table, prefix and metric, in insertion order. */
   readonly #routes = new RouteTable()
   /** The routing tables that a policy rule consults before the main table. */
-  readonly #rules = new Set<number>()
+  readonly #policyRuleTables = new Set<number>()
   /** Why forwarding cannot be switched on. Undefined if it can. */
   forwardingError: string | undefined
   /**
    * The prefixes with recent outgoing (`sent`) and incoming (`heard`) traffic. A real host records them in an nftables
    * table.
    */
-  activity: PrefixesWithRecentTraffic = { sent: [], heard: [] }
+  recentTraffic: PrefixesWithRecentTraffic = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
   firewall: LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
-  #containers: readonly Address[] = []
-  #forwards = false
-  #answers = disabledNeighbourProxyConfig
-  readonly #links = new Map<number, Interface>()
+  #containerAddresses: readonly Address[] = []
+  #isForwarding = false
+  #neighbourProxy = disabledNeighbourProxyConfig
+  readonly #links = new Map<number, FakeLink>()
   #addresses: HostAddress[] = []
   /**
    * The keys of other programs' routes that have blocked a write by the agent (EEXIST). The agent is always notified
    * when one of these routes changes.
    */
-  readonly #inTheWay = new Set<string>()
+  readonly #blockingRouteKeys = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined
-  #undelivered: KernelChange[] = []
-  #linkIndex = uplinkIfindex
-  #failures = 0
-  #writes = 0
+  #pendingChanges: KernelChange[] = []
+  #lastIfindex = uplinkIfindex
+  #writesToFail = 0
+  #routeWrites = 0
   /** The number of writes to the temporary routes with which the agent tests paths to other hosts. */
-  testWrites = 0
+  probeRouteWrites = 0
 
   constructor(options: FakeKernelOptions) {
     this.#scope = options.scope
-    this.#later = options.later
+    this.#scheduleDelivery = options.scheduleDelivery
     this.#links.set(uplinkIfindex, {
       ifindex: uplinkIfindex,
       name: 'eth0',
@@ -109,8 +109,8 @@ export class FakeKernel {
   }
 
   /** The number of route writes that changed something. */
-  get writes(): number {
-    return this.#writes
+  get routeWrites(): number {
+    return this.#routeWrites
   }
 
   /** All routes, in every table. */
@@ -126,7 +126,7 @@ export class FakeKernel {
 
   watch(deliver: (event: KernelEvent) => void): void {
     this.#deliver = deliver
-    this.#undelivered = []
+    this.#pendingChanges = []
   }
 
   unwatch(): void {
@@ -136,18 +136,19 @@ export class FakeKernel {
   dump(): KernelDump {
     return {
       routes: this.routes.filter(
-        (route) => route.owned || (this.#isLedTo(route) && this.#isInteresting(route.prefix)),
+        (route) =>
+          route.owned || (this.#isInConsultedTable(route) && this.#isInteresting(route.prefix)),
       ),
-      links: [...this.#links.values()].map(linkOf),
+      links: [...this.#links.values()].map(toLink),
       addresses: [...this.#addresses],
     }
   }
 
   apply(changes: readonly RouteChange[]): readonly RouteChangeResult[] {
     return changes.map((change) => {
-      const [outcome, error] = this.#attempt(change)
-      if (outcome === 'done') this.#writes += 1
-      if (outcome === 'done' && isTemporaryProbeRoute(change.key)) this.testWrites += 1
+      const [outcome, error] = this.#applyChange(change)
+      if (outcome === 'done') this.#routeWrites += 1
+      if (outcome === 'done' && isTemporaryProbeRoute(change.key)) this.probeRouteWrites += 1
       return { change, outcome, ...(error && { error }) }
     })
   }
@@ -155,28 +156,30 @@ export class FakeKernel {
   lookUpNextHops(questions: readonly NextHopQuery[]): readonly NextHopAnswer[] {
     return questions.map((question) => ({
       question,
-      ifindex: this.#linkOf(question.nextHop, question.ifindex),
+      ifindex: this.#findOnLinkIfindex(question.nextHop, question.ifindex),
     }))
   }
 
-  lookUpUsage(questions: readonly EffectiveRouteQuery[]): readonly EffectiveRouteResult[] {
-    return questions.map((question) => ({ question, use: this.#useOf(question) }))
+  lookUpEffectiveRoutes(
+    questions: readonly EffectiveRouteQuery[],
+  ): readonly EffectiveRouteResult[] {
+    return questions.map((question) => ({ question, use: this.#effectiveRouteOf(question) }))
   }
 
-  checkForwarding(): ForwardingCheckResult {
+  ensureForwarding(): ForwardingCheckResult {
     if (this.forwardingError !== undefined) return { restored: [], error: this.forwardingError }
-    const restored = this.#forwards ? [] : ['net.ipv4.ip_forward']
-    this.#forwards = true
+    const restored = this.#isForwarding ? [] : ['net.ipv4.ip_forward']
+    this.#isForwarding = true
     return { restored }
   }
 
   /** The addresses for which the container bridge acts as an ARP or NDP proxy. */
-  get answers(): NeighbourProxyConfig {
-    return this.#answers
+  get neighbourProxy(): NeighbourProxyConfig {
+    return this.#neighbourProxy
   }
 
-  get forwards(): boolean {
-    return this.#forwards
+  get isForwarding(): boolean {
+    return this.#isForwarding
   }
 
   locateUplink(): Uplink {
@@ -195,13 +198,17 @@ export class FakeKernel {
   }
 
   configureBridge(bridge: DesiredBridgeState): string | undefined {
-    this.#answers = bridge.answers
-    for (const held of [...this.#addresses]) {
-      const name = this.#links.get(held.ifindex)?.name
-      const isWanted = bridge.addresses.some((wanted) => sameHolding(held, wanted))
+    this.#neighbourProxy = bridge.answers
+    for (const hostAddress of [...this.#addresses]) {
+      const name = this.#links.get(hostAddress.ifindex)?.name
+      const isWanted = bridge.addresses.some((wanted) =>
+        isSameAddressAndLength(hostAddress, wanted),
+      )
       if (name === bridge.name && isWanted) continue
-      const isFormer = bridge.former.some((gone) => gone.link === name && sameHolding(held, gone))
-      if (isFormer || (name === bridge.name && held.owned)) this.#dropAddress(held)
+      const isFormer = bridge.former.some(
+        (gone) => gone.link === name && isSameAddressAndLength(hostAddress, gone),
+      )
+      if (isFormer || (name === bridge.name && hostAddress.owned)) this.#dropAddress(hostAddress)
     }
     if (bridge.addresses.length === 0) return undefined
     const link = this.#linkNamed(bridge.name) ?? this.#makeLink(bridge.name, 'bridge')
@@ -237,8 +244,8 @@ export class FakeKernel {
       owned: true as const,
     }))
     for (const held of wanted) this.addAddress(held)
-    for (const held of this.#addresses.filter((one) => one.ifindex === ifindex)) {
-      if (!wanted.some((one) => sameAddress(one, held))) this.removeAddress(held)
+    for (const hostAddress of this.#addresses.filter((one) => one.ifindex === ifindex)) {
+      if (!wanted.some((one) => sameAddress(one, hostAddress))) this.removeAddress(hostAddress)
     }
     return undefined
   }
@@ -246,18 +253,20 @@ export class FakeKernel {
   scanBridge(questions: readonly NeighbourQuery[]): NeighbourScanResult {
     const queried = new Set(questions.map(({ address }) => address.text))
     return {
-      answering: this.#containers.filter(({ text }) => queried.has(text)),
-      silentPorts: this.#containers.flatMap(({ text }, port) => (queried.has(text) ? [] : port)),
+      answering: this.#containerAddresses.filter(({ text }) => queried.has(text)),
+      silentPorts: this.#containerAddresses.flatMap(({ text }, port) =>
+        queried.has(text) ? [] : port,
+      ),
     }
   }
 
-  attach(bridge: string, containers: readonly Address[]): void {
-    this.#containers = containers
-    this.setCarrier(bridge, containers.length > 0 ? 'on' : 'off')
+  attachContainers(bridge: string, containerAddresses: readonly Address[]): void {
+    this.#containerAddresses = containerAddresses
+    this.setCarrier(bridge, containerAddresses.length > 0 ? 'on' : 'off')
   }
 
   routeTo(destination: Address): RouteTarget | undefined {
-    return this.#match(destination, 0)?.target
+    return this.#lookUpRoute(destination, 0)?.target
   }
 
   // The methods below simulate other programs that change the kernel, either by altering what the agent has set up or
@@ -280,8 +289,8 @@ export class FakeKernel {
 
   /** Adds or removes a policy rule that consults `table` before the main table. */
   setRule(table: number, state: 'present' | 'absent'): void {
-    if (state === 'present') this.#rules.add(table)
-    else this.#rules.delete(table)
+    if (state === 'present') this.#policyRuleTables.add(table)
+    else this.#policyRuleTables.delete(table)
     this.#report({ type: 'rules-changed' })
   }
 
@@ -295,7 +304,7 @@ export class FakeKernel {
   }
 
   switchForwardingOff(): void {
-    this.#forwards = false
+    this.#isForwarding = false
     this.#report({ type: 'forwarding-changed' })
   }
 
@@ -303,13 +312,13 @@ export class FakeKernel {
     const link = this.#linkNamed(name)
     if (!link) return
     const up = state === 'up'
-    const changed: Interface = { ...link, up, carrier: up }
+    const changed: FakeLink = { ...link, up, carrier: up }
     this.#links.set(link.ifindex, changed)
     if (!up) this.#dropRoutesOf(link.ifindex)
-    this.#report({ type: 'link-changed', link: linkOf(changed) })
+    this.#report({ type: 'link-changed', link: toLink(changed) })
     if (!up || link.up) return
-    for (const held of this.#addresses) {
-      if (held.ifindex === link.ifindex) this.#connect(held)
+    for (const hostAddress of this.#addresses) {
+      if (hostAddress.ifindex === link.ifindex) this.#addConnectedRoute(hostAddress)
     }
   }
 
@@ -317,16 +326,16 @@ export class FakeKernel {
   setCarrier(name: string, state: 'on' | 'off'): void {
     const link = this.#linkNamed(name)
     if (!link?.up) return
-    const changed: Interface = { ...link, carrier: state === 'on' }
+    const changed: FakeLink = { ...link, carrier: state === 'on' }
     this.#links.set(link.ifindex, changed)
-    this.#report({ type: 'link-changed', link: linkOf(changed) })
+    this.#report({ type: 'link-changed', link: toLink(changed) })
   }
 
   setMtu(name: string, mtu: number): void {
     const link = this.#linkNamed(name)
     if (!link) return
     this.#links.set(link.ifindex, { ...link, mtu })
-    this.#report({ type: 'link-changed', link: linkOf({ ...link, mtu }) })
+    this.#report({ type: 'link-changed', link: toLink({ ...link, mtu }) })
   }
 
   removeLink(name: string): void {
@@ -334,8 +343,8 @@ export class FakeKernel {
     if (!link) return
     this.#links.delete(link.ifindex)
     this.#dropRoutesOf(link.ifindex)
-    for (const held of this.#addresses.filter(({ ifindex }) => ifindex === link.ifindex)) {
-      this.removeAddress(held)
+    for (const hostAddress of this.#addresses.filter(({ ifindex }) => ifindex === link.ifindex)) {
+      this.removeAddress(hostAddress)
     }
     this.#report({ type: 'link-removed', ifindex: link.ifindex, name })
   }
@@ -345,30 +354,31 @@ export class FakeKernel {
     return ifindex
   }
 
-  addAddress(held: HostAddress): void {
-    if (this.#putAddress(held)) this.#report({ type: 'address-added', address: held })
+  addAddress(hostAddress: HostAddress): void {
+    if (this.#putAddress(hostAddress)) this.#report({ type: 'address-added', address: hostAddress })
   }
 
   /**
    * Removes an address. If it was the interface's last IPv4 address, the interface's IPv4 routes disappear without
    * notification.
    */
-  removeAddress(held: HostAddress): void {
-    if (!this.#dropAddress(held)) return
-    this.#report({ type: 'address-removed', address: held })
-    const { ifindex } = held
+  removeAddress(hostAddress: HostAddress): void {
+    if (!this.#dropAddress(hostAddress)) return
+    this.#report({ type: 'address-removed', address: hostAddress })
+    const { ifindex } = hostAddress
     const isLast = !this.#addresses.some(
       (other) => other.ifindex === ifindex && other.address.family === 4,
     )
-    if (held.address.family === 4 && isLast) this.#dropRoutesOf(ifindex, 4)
+    if (hostAddress.address.family === 4 && isLast) this.#dropRoutesOf(ifindex, 4)
   }
 
   /** Replaces the addresses of the uplink. */
-  readdress(addresses: readonly Omit<HostAddress, 'ifindex'>[]): void {
+  setUplinkAddresses(addresses: readonly Omit<HostAddress, 'ifindex'>[]): void {
     const former = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIfindex)
     for (const held of addresses) this.addAddress({ ...held, ifindex: uplinkIfindex })
-    for (const held of former)
-      if (!addresses.some((one) => sameHolding(one, held))) this.removeAddress(held)
+    for (const hostAddress of former)
+      if (!addresses.some((one) => isSameAddressAndLength(one, hostAddress)))
+        this.removeAddress(hostAddress)
   }
 
   /** Creates a second interface with this address, or removes the interface if `address` is undefined. */
@@ -380,7 +390,7 @@ export class FakeKernel {
     this.addAddress({ ifindex, address, length: 16 })
   }
 
-  has({ text }: Address): boolean {
+  hasAddress({ text }: Address): boolean {
     return this.#addresses.some(({ address }) => address.text === text)
   }
 
@@ -389,42 +399,48 @@ export class FakeKernel {
   }
 
   /** Simulates a netlink buffer overrun, which drops all pending notifications. */
-  overrun(reason: string): void {
-    this.#undelivered = []
-    this.#later(() => this.#deliver?.({ type: 'kernel-overrun', reason }))
+  simulateOverrun(reason: string): void {
+    this.#pendingChanges = []
+    this.#scheduleDelivery(() => this.#deliver?.({ type: 'kernel-overrun', reason }))
   }
 
   /** Makes the next `count` route writes fail with ENOBUFS. */
   failWrites(count: number): void {
-    this.#failures = count
+    this.#writesToFail = count
   }
 
-  #attempt(change: RouteChange): [RouteChangeResult['outcome'], string?] {
-    if (this.#failures > 0) {
-      this.#failures -= 1
+  #applyChange(change: RouteChange): [RouteChangeResult['outcome'], string?] {
+    if (this.#writesToFail > 0) {
+      this.#writesToFail -= 1
       return ['failed', 'ENOBUFS']
     }
     const { key } = change
     const found = this.#routes.get(key)
     if (change.type === 'remove') {
       if (!found?.owned) return ['absent', 'ESRCH']
-      if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
+      if (hasOtherNextHop(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
       // Restore any connected route that the removed route had overwritten. Linux would have kept both routes, but
       // this simulation stores only one per key.
-      for (const held of this.#addresses)
-        if (held.length === key.prefix.length && containsAddress(key.prefix, held.address))
-          this.#connect(held)
+      for (const hostAddress of this.#addresses)
+        if (
+          hostAddress.length === key.prefix.length &&
+          containsAddress(key.prefix, hostAddress.address)
+        )
+          this.#addConnectedRoute(hostAddress)
       return ['done']
     }
     if (found) {
-      if (!found.owned) this.#inTheWay.add(formatRouteKey(key))
+      if (!found.owned) this.#blockingRouteKeys.add(formatRouteKey(key))
       return ['exists', 'EEXIST']
     }
     const { target } = change
     const isDevice = target.type === 'on-link' || 'source' in target
     if (isDevice && !this.isUp(target.ifindex)) return ['failed', 'ENETDOWN']
-    if (target.type === 'via' && this.#linkOf(target.nextHop, target.ifindex) !== target.ifindex) {
+    if (
+      target.type === 'via' &&
+      this.#findOnLinkIfindex(target.nextHop, target.ifindex) !== target.ifindex
+    ) {
       return ['not-on-link', 'ENETUNREACH']
     }
     this.#routes.set({ ...key, target, owned: true })
@@ -435,18 +451,18 @@ export class FakeKernel {
    * Returns the index of the interface on which `nextHop` is directly reachable. A non-zero `ifindex` restricts the
    * search to that interface.
    */
-  #linkOf(nextHop: Address, ifindex: number): number | undefined {
+  #findOnLinkIfindex(nextHop: Address, ifindex: number): number | undefined {
     if (isUnroutable(nextHop)) return undefined
     if (this.#addresses.some(({ address }) => address.text === nextHop.text)) return undefined
-    const target = this.#match(nextHop, ifindex)?.target
+    const target = this.#lookUpRoute(nextHop, ifindex)?.target
     if (target?.type === 'encrypted') return target.ifindex
     if (target?.type !== 'other' || target.text !== '' || target.ifindex === undefined)
       return undefined
     return this.isUp(target.ifindex) ? target.ifindex : undefined
   }
 
-  #useOf({ key, destination }: EffectiveRouteQuery): EffectiveRouteResult['use'] {
-    const route = this.#match(destination, 0)
+  #effectiveRouteOf({ key, destination }: EffectiveRouteQuery): EffectiveRouteResult['use'] {
+    const route = this.#lookUpRoute(destination, 0)
     if (!route) return { type: 'none', error: 'ENETUNREACH' }
     if (route.owned && formatRouteKey(route) === formatRouteKey(key)) {
       const { target } = route
@@ -462,19 +478,19 @@ export class FakeKernel {
     return { type: 'other', route: text, prefix: to, otherTable, ifindex }
   }
 
-  #match(destination: Address, ifindex: number): KernelRoute | undefined {
-    const tables = [...[...this.#rules].sort((a, b) => a - b), undefined]
+  #lookUpRoute(destination: Address, ifindex: number): KernelRoute | undefined {
+    const tables = [...[...this.#policyRuleTables].sort((a, b) => a - b), undefined]
     return this.#routes.match(destination, ifindex, tables)
   }
 
-  #isLedTo({ otherTable }: KernelRoute): boolean {
-    return otherTable === undefined || this.#rules.has(otherTable)
+  #isInConsultedTable({ otherTable }: KernelRoute): boolean {
+    return otherTable === undefined || this.#policyRuleTables.has(otherTable)
   }
 
-  #makeLink(name: string, kind: Interface['kind']): Interface {
-    this.#linkIndex += 1
-    const link: Interface = {
-      ifindex: this.#linkIndex,
+  #makeLink(name: string, kind: FakeLink['kind']): FakeLink {
+    this.#lastIfindex += 1
+    const link: FakeLink = {
+      ifindex: this.#lastIfindex,
       name,
       up: true,
       carrier: kind === 'tunnel',
@@ -485,10 +501,10 @@ export class FakeKernel {
     return link
   }
 
-  #putAddress(held: HostAddress): boolean {
-    if (this.#addresses.some((other) => sameAddress(other, held))) return false
-    this.#addresses.push(held)
-    this.#connect(held)
+  #putAddress(hostAddress: HostAddress): boolean {
+    if (this.#addresses.some((other) => sameAddress(other, hostAddress))) return false
+    this.#addresses.push(hostAddress)
+    this.#addConnectedRoute(hostAddress)
     return true
   }
 
@@ -496,21 +512,21 @@ export class FakeKernel {
    * Adds the connected route for an address, and reports it. Linux reports this route even to the program that added
    * the address.
    */
-  #connect(held: HostAddress): void {
+  #addConnectedRoute(hostAddress: HostAddress): void {
     // A /32 or /128 address has no connected route.
-    if (held.length === addressBits(held.address.family)) return
-    const route = connectedRoute(held)
-    if (!this.#routes.get(route) && this.isUp(held.ifindex)) this.putRoute(route)
+    if (hostAddress.length === addressBits(hostAddress.address.family)) return
+    const route = connectedRoute(hostAddress)
+    if (!this.#routes.get(route) && this.isUp(hostAddress.ifindex)) this.putRoute(route)
   }
 
-  #dropAddress(held: HostAddress): boolean {
-    const rest = this.#addresses.filter((other) => !sameAddress(other, held))
+  #dropAddress(hostAddress: HostAddress): boolean {
+    const rest = this.#addresses.filter((other) => !sameAddress(other, hostAddress))
     if (rest.length === this.#addresses.length) return false
     this.#addresses = rest
-    const route = connectedRoute(held)
+    const route = connectedRoute(hostAddress)
     const isShared = rest.some(
       (other) =>
-        other.ifindex === held.ifindex &&
+        other.ifindex === hostAddress.ifindex &&
         formatRouteKeyWithTable(connectedRoute(other)) === formatRouteKeyWithTable(route),
     )
     if (!isShared && this.#routes.get(route)?.target.type === 'other') {
@@ -529,7 +545,7 @@ export class FakeKernel {
     }
   }
 
-  #linkNamed(name: string): Interface | undefined {
+  #linkNamed(name: string): FakeLink | undefined {
     for (const link of this.#links.values()) if (link.name === name) return link
     return undefined
   }
@@ -539,26 +555,28 @@ export class FakeKernel {
   }
 
   #reportRoute(type: 'route-added' | 'route-removed', route: KernelRoute): void {
-    const wasInTheWay = this.#inTheWay.has(formatRouteKey(route)) && !route.owned
-    if (wasInTheWay && type === 'route-removed') this.#inTheWay.delete(formatRouteKey(route))
-    const concerns = this.#isLedTo(route) && (wasInTheWay || this.#isInteresting(route.prefix))
-    if (route.owned || concerns) this.#report({ type, route })
+    const wasInTheWay = this.#blockingRouteKeys.has(formatRouteKey(route)) && !route.owned
+    if (wasInTheWay && type === 'route-removed')
+      this.#blockingRouteKeys.delete(formatRouteKey(route))
+    const isRelevant =
+      this.#isInConsultedTable(route) && (wasInTheWay || this.#isInteresting(route.prefix))
+    if (route.owned || isRelevant) this.#report({ type, route })
     else this.#report({ type: 'foreign-routes-changed', count: 1 })
   }
 
   #report(change: KernelChange): void {
     if (!this.#deliver) return
-    this.#undelivered.push(change)
-    if (this.#undelivered.length > 1) return
-    this.#later(() => {
-      const changes = this.#undelivered
-      this.#undelivered = []
+    this.#pendingChanges.push(change)
+    if (this.#pendingChanges.length > 1) return
+    this.#scheduleDelivery(() => {
+      const changes = this.#pendingChanges
+      this.#pendingChanges = []
       if (changes.length > 0) this.#deliver?.({ type: 'kernel-changed', changes })
     })
   }
 }
 
-const linkOf = ({ kind: _, ...link }: Interface): Link => link
+const toLink = ({ kind: _, ...link }: FakeLink): Link => link
 
 /**
  * True for a /32 or /128 route to one of a subnet's first two addresses. Agents add such routes temporarily to test a
@@ -572,21 +590,23 @@ export const isTemporaryProbeRoute = (
   subnetSize = 256n,
 ): boolean => first === last && first % subnetSize < 2n
 
-const sameHolding = (a: Omit<HostAddress, 'ifindex'>, b: Omit<HostAddress, 'ifindex'>): boolean =>
-  a.address.text === b.address.text && a.length === b.length
+const isSameAddressAndLength = (
+  a: Omit<HostAddress, 'ifindex'>,
+  b: Omit<HostAddress, 'ifindex'>,
+): boolean => a.address.text === b.address.text && a.length === b.length
 
-const connectedPrefix = (held: HostAddress): Prefix =>
-  prefix(held.address.family, held.address.value, held.length)
+const connectedPrefix = (hostAddress: HostAddress): Prefix =>
+  prefix(hostAddress.address.family, hostAddress.address.value, hostAddress.length)
 
-const connectedRoute = (held: HostAddress): KernelRoute => ({
-  prefix: connectedPrefix(held),
+const connectedRoute = (hostAddress: HostAddress): KernelRoute => ({
+  prefix: connectedPrefix(hostAddress),
   metric: 0,
-  target: { type: 'other', ifindex: held.ifindex, text: '' },
+  target: { type: 'other', ifindex: hostAddress.ifindex, text: '' },
   owned: false,
 })
 
 const sameAddress = (a: HostAddress, b: HostAddress): boolean =>
   a.ifindex === b.ifindex && a.address.text === b.address.text && a.length === b.length
 
-const leadsElsewhere = (target: RouteTarget, nextHop: Address | undefined): boolean =>
+const hasOtherNextHop = (target: RouteTarget, nextHop: Address | undefined): boolean =>
   nextHop !== undefined && target.type === 'via' && target.nextHop.text !== nextHop.text

@@ -19,49 +19,52 @@ const newKey = ({ world }: SimulatedCluster): string =>
   Buffer.from(world.random.bytes(32)).toString('hex')
 
 /** Gives all hosts the same new cluster key. Call it before they start. */
-export function distributeClusterKey(swarm: SimulatedCluster): void {
-  const key = newKey(swarm)
-  for (const host of swarm.hosts) host.keyFiles = { key, changes: [] }
+export function distributeClusterKey(cluster: SimulatedCluster): void {
+  const key = newKey(cluster)
+  for (const host of cluster.hosts) host.keyHistory = { key, changes: [] }
 }
 
 /**
- * Rotates the cluster key on `host`. The hosts in `without` do not get the new key. Returns the key change that the
+ * Rotates the cluster key on `host`. The hosts in `excluded` do not get the new key. Returns the key change that the
  * remaining hosts must apply.
  */
 export function rotateClusterKey(
-  swarm: SimulatedCluster,
+  cluster: SimulatedCluster,
   host: SimulatedHost,
-  without: readonly SimulatedHost[] = [],
+  excluded: readonly SimulatedHost[] = [],
 ): ClusterKeyChange {
   const view = host.agent?.view()
-  invariant(view !== undefined && host.keyFiles !== undefined, 'a running host with a key rotates')
-  const leaving = without.map(({ config }) => config.self)
-  const line = createKeyChange(host.keyFiles, {
-    key: newKey(swarm),
+  invariant(
+    view !== undefined && host.keyHistory !== undefined,
+    'a running host with a key rotates',
+  )
+  const leaving = excluded.map(({ config }) => config.self)
+  const change = createKeyChange(host.keyHistory, {
+    key: newKey(cluster),
     // Pass microseconds despite the field's name, so that key rotations within the same millisecond are still ordered.
-    wallMs: swarm.world.now * 1_000,
+    wallMs: cluster.world.now * 1_000,
     keyIds: view.keyIds,
     staying: view.nodes.map(({ record }) => record.origin).filter((id) => !leaving.includes(id)),
     leaving,
   })
-  switchClusterKey(host, line)
-  return line
+  switchClusterKey(host, change)
+  return change
 }
 
 export function switchClusterKey(
   host: SimulatedHost,
-  line: ClusterKeyChange,
+  change: ClusterKeyChange,
 ): KeyChangeClassification {
-  const { keyFiles, agent } = host
-  invariant(keyFiles !== undefined, 'the host has a key')
-  const standing = classifyKeyChange(line, keyFiles)
-  if (standing !== 'next' && standing !== 'winning-rival') return standing
+  const { keyHistory, agent } = host
+  invariant(keyHistory !== undefined, 'the host has a key')
+  const classification = classifyKeyChange(change, keyHistory)
+  if (classification !== 'next' && classification !== 'winning-rival') return classification
   // Use the key ids that the agent reports only if it has loaded the current key files. The real `starling key`
   // command never sees outdated ids, because it waits for the agent to load the files.
   const keyIds = agent?.view().keyIds
-  const isCurrent = keyIds?.[0] === createClusterKey(keyFiles.key).id
-  const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)
-  host.keyFiles = { key, changes }
+  const isCurrent = keyIds?.[0] === createClusterKey(keyHistory.key).id
+  const { key, changes } = applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined)
+  host.keyHistory = { key, changes }
   host.command({ type: 'switch-key', keyring: createKeyring(key, changes) })
-  return standing
+  return classification
 }

@@ -16,7 +16,7 @@ import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
 export function checkContainersReachable({
   hosts,
   records,
-  isGone,
+  isUnreachable,
 }: GroupOfConnectedHosts): Violation[] {
   const holders = new Map<string, { host: HostSnapshot; lease: Lease }[]>()
   for (const host of hosts) {
@@ -25,13 +25,17 @@ export function checkContainersReachable({
       holders.set(text, [...(holders.get(text) ?? []), { host, lease }])
     }
   }
-  const ways = hosts.map((host) => ({ host, routes: new Routes(host.routes) }))
+  const routeTables = hosts.map((host) => ({ host, routes: new MainRouteTable(host.routes) }))
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
     // All reachable hosts may report that they have lost this address. That is not a violation if an unreachable host
     // may own the address.
-    if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
+    if (
+      !only &&
+      records.some((record) => isUnreachable(record.origin) && mayOwnAddress(record, all))
+    )
+      return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))
     const { address } = only.lease
@@ -40,7 +44,7 @@ export function checkContainersReachable({
         violation(other.host, `${address.text} is also ${only.host.name}'s`),
       )
     }
-    return ways.flatMap(({ host: from, routes }) => {
+    return routeTables.flatMap(({ host: from, routes }) => {
       const wrong = findRoutingFault(from, only.host, address, routes.longestMatch(address)?.target)
       return wrong === undefined ? [] : [violation(from, wrong)]
     })
@@ -54,7 +58,7 @@ export function checkContainersReachable({
 export function checkContainerNames({
   hosts,
   records,
-  isGone,
+  isUnreachable,
 }: GroupOfConnectedHosts): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
@@ -66,7 +70,7 @@ export function checkContainerNames({
   // names are left out of the comparison.
   const isUnknown = (node: NodeId) =>
     records.some(({ origin }) => origin === node) &&
-    !isGone(node) &&
+    !isUnreachable(node) &&
     hosts.every(({ id }) => id !== node)
   return hosts.flatMap((host) => {
     const view = host.view().names
@@ -83,14 +87,17 @@ export function checkContainerNames({
       ]),
     )
     const lacking = expected.find(({ name, address }) => {
-      const all = answers.get(name) ?? []
-      return !view.nameOf(address) || (all.length < answersMin && !includesAddress(all, address))
+      const addresses = answers.get(name) ?? []
+      return (
+        !view.nameOf(address) ||
+        (addresses.length < dnsTruncationThreshold && !includesAddress(addresses, address))
+      )
     })
     const surplus = known.find((each) => !wanted.has(each))
-    const what = lacking
+    const message = lacking
       ? `${lacking.name} ${lacking.address.text} is missing`
       : surplus && `${surplus} is too many`
-    return what ? [{ checker: 'names', host: host.name, what }] : []
+    return message ? [{ checker: 'names', host: host.name, message }] : []
   })
 }
 
@@ -98,21 +105,21 @@ export function checkContainerNames({
  * A DNS answer with fewer addresses than this must include every container with the queried name. Longer answers may
  * be incomplete.
  */
-const answersMin = 128
+const dnsTruncationThreshold = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
 export class DuplicateLeaseChecker {
   /** Maps a host name and an address to the id of the container attachment that was last granted the address. */
-  readonly #reported = new Map<string, string>()
+  readonly #grantees = new Map<string, string>()
 
-  granted({ name }: Pick<HostSnapshot, 'name'>, leases: readonly Lease[]): Violation[] {
+  recordGrants({ name }: Pick<HostSnapshot, 'name'>, leases: readonly Lease[]): Violation[] {
     return leases.flatMap(({ address: { text }, attachment }) => {
       const key = `${name} ${text}`
-      const before = this.#reported.get(key)
-      this.#reported.set(key, attachment.id)
-      const what = `${text} of ${before} was granted to ${attachment.id}`
-      const isTheirs = before !== undefined && before !== attachment.id
-      return isTheirs ? [{ checker: 'durable', host: name, what }] : []
+      const before = this.#grantees.get(key)
+      this.#grantees.set(key, attachment.id)
+      const message = `${text} of ${before} was granted to ${attachment.id}`
+      const isDuplicate = before !== undefined && before !== attachment.id
+      return isDuplicate ? [{ checker: 'durable', host: name, message }] : []
     })
   }
 
@@ -120,29 +127,29 @@ export class DuplicateLeaseChecker {
    * Call this when a container's addresses are about to be released. The release may or may not take effect, so the
    * checker stops tracking those addresses.
    */
-  mayBeReleased({ name }: Pick<HostSnapshot, 'name'>, id: string): void {
-    for (const [key, holder] of this.#reported) {
-      if (holder === id && key.startsWith(`${name} `)) this.#reported.delete(key)
+  stopTracking({ name }: Pick<HostSnapshot, 'name'>, id: string): void {
+    for (const [key, holder] of this.#grantees) {
+      if (holder === id && key.startsWith(`${name} `)) this.#grantees.delete(key)
     }
   }
 
-  /** Checks that every granted address is still leased. Reinstalled hosts are exempted with `forget`. */
-  kept(hosts: readonly HostSnapshot[]): Violation[] {
+  /** Checks that every granted address is still leased. Reinstalled hosts are exempted with `forgetHost`. */
+  checkStillLeased(hosts: readonly HostSnapshot[]): Violation[] {
     return hosts.flatMap((host) =>
-      [...this.#reported].flatMap(([key, id]) => {
+      [...this.#grantees].flatMap(([key, id]) => {
         const [name, text] = key.split(' ')
         if (name !== host.name) return []
         const isHeld = host.leases.some((lease) => lease.address.text === text)
         return isHeld
           ? []
-          : [{ checker: 'durable', host: host.name, what: `${text} of ${id} is not held` }]
+          : [{ checker: 'durable', host: host.name, message: `${text} of ${id} is not held` }]
       }),
     )
   }
 
-  forget({ name }: Pick<HostSnapshot, 'name'>): void {
-    for (const key of this.#reported.keys())
-      if (key.startsWith(`${name} `)) this.#reported.delete(key)
+  forgetHost({ name }: Pick<HostSnapshot, 'name'>): void {
+    for (const key of this.#grantees.keys())
+      if (key.startsWith(`${name} `)) this.#grantees.delete(key)
   }
 }
 
@@ -150,7 +157,10 @@ export class DuplicateLeaseChecker {
  * True if the node could own one of the leased addresses. Either it claims the address's subnet, or it has lost that
  * subnet but still uses addresses in it.
  */
-const mayHave = ({ claims, kept }: NodeRecord, leases: readonly { lease: Lease }[]): boolean =>
+const mayOwnAddress = (
+  { claims, kept }: NodeRecord,
+  leases: readonly { lease: Lease }[],
+): boolean =>
   leases.some(({ lease: { address } }) =>
     [...claims, ...kept].some(({ prefix }) => containsAddress(prefix, address)),
   )
@@ -165,15 +175,15 @@ function findRoutingFault(
   target: RouteTarget | undefined,
 ): string | undefined {
   if (from.id === to.id) {
-    const isHere = target && 'ifindex' in target && target.ifindex === from.bridge
+    const isHere = target && 'ifindex' in target && target.ifindex === from.bridgeIfindex
     return isHere && target.type !== 'via'
       ? undefined
       : `its own ${address.text} is not on its bridge`
   }
   const arrives =
     target?.type === 'encrypted'
-      ? from.behindWireguard?.(address) === to.id
-      : isRouteToHost(target, to.own?.nextHops ?? [])
+      ? from.wireguardRecipient?.(address) === to.id
+      : isRouteToHost(target, to.ownRecord?.nextHops ?? [])
   return arrives
     ? undefined
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
@@ -183,24 +193,25 @@ function findRoutingFault(
  * Longest-prefix lookup in the main routing table. Single-address routes are held in a map, because there may be
  * hundreds.
  */
-class Routes {
-  readonly #single = new Map<string, KernelRoute>()
-  readonly #broad: KernelRoute[] = []
+class MainRouteTable {
+  readonly #singleAddressRoutes = new Map<string, KernelRoute>()
+  readonly #subnetRoutes: KernelRoute[] = []
 
   constructor(routes: readonly KernelRoute[]) {
     for (const route of routes) {
       const { prefix, otherTable } = route
       if (otherTable !== undefined) continue
-      if (prefix.length < addressBits(prefix.family)) this.#broad.push(route)
-      else if (!this.#single.has(prefix.text)) this.#single.set(prefix.text, route)
+      if (prefix.length < addressBits(prefix.family)) this.#subnetRoutes.push(route)
+      else if (!this.#singleAddressRoutes.has(prefix.text))
+        this.#singleAddressRoutes.set(prefix.text, route)
     }
   }
 
   longestMatch(address: Address): KernelRoute | undefined {
-    const single = this.#single.get(singleAddressPrefix(address).text)
+    const single = this.#singleAddressRoutes.get(singleAddressPrefix(address).text)
     if (single) return single
     let best: KernelRoute | undefined
-    for (const route of this.#broad) {
+    for (const route of this.#subnetRoutes) {
       if (!containsAddress(route.prefix, address)) continue
       if (!best || route.prefix.length > best.prefix.length) best = route
     }
@@ -213,11 +224,11 @@ class Routes {
  * that kept their addresses after their node lost the subnet.
  */
 export function* expectedRoutesToSingleContainers(
-  { records, keepers, standings, isGone }: GroupOfConnectedHosts,
+  { records, nodesUsingLostSubnets, rankedClaims, isUnreachable }: GroupOfConnectedHosts,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {
   const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-  for (const { origin, kept } of keepers) {
+  for (const { origin, kept } of nodesUsingLostSubnets) {
     for (const address of kept.flatMap((list) => [...addressesIn(list)])) {
       const known = keeping.get(address.text) ?? { address, nodes: [] }
       known.nodes.push(origin)
@@ -225,7 +236,7 @@ export function* expectedRoutesToSingleContainers(
     }
   }
   for (const { address, nodes } of keeping.values()) {
-    const holder = standings.find(
+    const holder = rankedClaims.find(
       ({ standing, claim }) => standing === 'winner' && containsAddress(claim.prefix, address),
     )
     const awards = records.find(({ origin }) => origin === holder?.origin)?.awarded ?? []
@@ -235,25 +246,25 @@ export function* expectedRoutesToSingleContainers(
     const awardee = nodes.find((node) => node === award?.node)
     // If several nodes want to keep the same address, the current owner of its subnet picks one (`awardee`). If the
     // subnet has no reachable owner, the node with the lowest id keeps the address.
-    const isUnheld = holder === undefined || isGone(holder.origin)
+    const isUnheld = holder === undefined || isUnreachable(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue
     const prefix = singleAddressPrefix(address)
     if (keeper === host.id) {
-      if (host.bridge !== undefined)
-        yield { prefix, target: { type: 'on-link', ifindex: host.bridge } }
+      if (host.bridgeIfindex !== undefined)
+        yield { prefix, target: { type: 'on-link', ifindex: host.bridgeIfindex } }
       continue
     }
     const record = records.find(({ origin }) => origin === keeper)
-    const target = isGone(keeper)
+    const target = isUnreachable(keeper)
       ? ({ type: 'unreachable' } as const)
       : expectedRouteTarget(host, record, prefix.family)
     if (target) yield { prefix, target }
   }
 }
 
-const violation = ({ name: host }: HostSnapshot, what: string): Violation => ({
+const violation = ({ name: host }: HostSnapshot, message: string): Violation => ({
   checker: 'leases-live',
   host,
-  what,
+  message,
 })

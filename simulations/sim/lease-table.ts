@@ -10,14 +10,14 @@ import { unreachable } from '../../src/core/step/invariant.ts'
 
 export class LeaseTable {
   readonly #leases = new Map<string, Lease>()
-  readonly #resting = new Map<string, ReleasedAddress>()
+  readonly #releasedAddresses = new Map<string, ReleasedAddress>()
 
   apply(changes: readonly LeaseChange[]): void {
     for (const change of changes) this.#apply(change)
   }
 
-  stored(): StoredLeases {
-    const resting = [...this.#resting.values()]
+  snapshot(): StoredLeases {
+    const resting = [...this.#releasedAddresses.values()]
     return {
       leases: [...this.#leases.values()],
       resting: resting.sort((a, b) => a.releasedAtMs - b.releasedAtMs),
@@ -27,7 +27,7 @@ export class LeaseTable {
   #apply(change: LeaseChange): void {
     switch (change.type) {
       case 'grant':
-        this.#resting.delete(change.lease.address.text)
+        this.#releasedAddresses.delete(change.lease.address.text)
         this.#leases.set(change.lease.address.text, change.lease)
         return
       case 'release': {
@@ -35,7 +35,7 @@ export class LeaseTable {
         const lease = this.#leases.get(text)
         if (!lease) return
         this.#leases.delete(text)
-        this.#resting.set(text, { lease, releasedAtMs: change.releasedAtMs })
+        this.#releasedAddresses.set(text, { lease, releasedAtMs: change.releasedAtMs })
         return
       }
       case 'seen': {
@@ -51,7 +51,7 @@ export class LeaseTable {
       }
       case 'forget':
         this.#leases.delete(change.address.text)
-        this.#resting.delete(change.address.text)
+        this.#releasedAddresses.delete(change.address.text)
         return
       default:
         return unreachable(change)

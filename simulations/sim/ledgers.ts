@@ -4,16 +4,16 @@ import type { RecordOrTombstone, SignedEntry } from '../../src/core/records/reco
 import { LogOfPublishedEntries } from './ledger.ts'
 
 export class EntryLogsByNetworkPartition {
-  readonly #isOut: (body: RecordOrTombstone) => boolean
+  readonly #isIgnored: (body: RecordOrTombstone) => boolean
   #byGroup = new Map<number, LogOfPublishedEntries>()
 
-  /** `isOut` returns true for the node records and tombstones to ignore, such as those with a revoked certificate. */
-  constructor(isOut: (body: RecordOrTombstone) => boolean) {
-    this.#isOut = isOut
+  /** `isIgnored` returns true for the node records and tombstones to ignore, such as those with a revoked certificate. */
+  constructor(isIgnored: (body: RecordOrTombstone) => boolean) {
+    this.#isIgnored = isIgnored
   }
 
-  of(group: number): LogOfPublishedEntries {
-    const ledger = this.#byGroup.get(group) ?? new LogOfPublishedEntries(this.#isOut)
+  forGroup(group: number): LogOfPublishedEntries {
+    const ledger = this.#byGroup.get(group) ?? new LogOfPublishedEntries(this.#isIgnored)
     this.#byGroup.set(group, ledger)
     return ledger
   }
@@ -26,8 +26,8 @@ export class EntryLogsByNetworkPartition {
    * Called when the network splits into `groups` partitions. Each gets its own copy of the log of published entries.
    * From then on, a copy records only what its own partition publishes.
    */
-  part(groups: number): void {
-    const before = this.#joined()
+  split(groups: number): void {
+    const before = this.#mergedLog()
     const parts = Array.from(
       { length: groups },
       (_, group) => [group, this.#copyOf(before)] as const,
@@ -35,29 +35,29 @@ export class EntryLogsByNetworkPartition {
     this.#byGroup = new Map(parts)
   }
 
-  join(): void {
-    this.#byGroup = new Map([[0, this.#joined()]])
+  merge(): void {
+    this.#byGroup = new Map([[0, this.#mergedLog()]])
   }
 
   /**
    * For each side (`group`) of a network partition, keeps only the records and tombstones that `storedBy` returns for
    * that side.
    */
-  reduce(storedBy: (group: number) => Iterable<SignedEntry>): void {
+  keepOnlyStored(storedBy: (group: number) => Iterable<SignedEntry>): void {
     for (const [group, ledger] of this.#byGroup) {
-      this.#byGroup.set(group, ledger.reducedTo(storedBy(group)))
+      this.#byGroup.set(group, ledger.copyWithOnly(storedBy(group)))
     }
   }
 
-  #joined(): LogOfPublishedEntries {
-    const joined = new LogOfPublishedEntries(this.#isOut)
-    for (const ledger of this.#byGroup.values()) joined.join(ledger)
+  #mergedLog(): LogOfPublishedEntries {
+    const joined = new LogOfPublishedEntries(this.#isIgnored)
+    for (const ledger of this.#byGroup.values()) joined.merge(ledger)
     return joined
   }
 
   #copyOf(ledger: LogOfPublishedEntries): LogOfPublishedEntries {
-    const copy = new LogOfPublishedEntries(this.#isOut)
-    copy.join(ledger)
+    const copy = new LogOfPublishedEntries(this.#isIgnored)
+    copy.merge(ledger)
     return copy
   }
 }

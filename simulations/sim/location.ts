@@ -6,7 +6,7 @@ export interface NetworkLocation {
   /** The name of the host's local network. Hosts with the same `site` can reach each other's local addresses. */
   readonly site: string
   /** The external address of the host's NAT. If absent, every host can reach this host. */
-  readonly outside?: Address
+  readonly natAddress?: Address
   /** A configured public address at which the host can be reached. */
   readonly publicAddress?: Address
 }
@@ -14,7 +14,7 @@ export interface NetworkLocation {
 export const publicInternetLocation: NetworkLocation = { site: '' }
 
 /** Returns a location behind NAT. Several separate networks may share one external address. */
-export const locationBehindNat = (outside: Address, network = 'main'): NetworkLocation => ({
-  site: `${outside.text} ${network}`,
-  outside,
+export const locationBehindNat = (natAddress: Address, network = 'main'): NetworkLocation => ({
+  site: `${natAddress.text} ${network}`,
+  natAddress,
 })

@@ -30,7 +30,7 @@ import type { SimulatedWorld } from './world.ts'
 export interface HostFactoryDeps {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
-  readonly watcher: HostObserver
+  readonly observer: HostObserver
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
@@ -46,29 +46,29 @@ export const clusterName = 'simulation'
 const port = 7946
 
 /** By default, simulated agents run with container DNS names and service addresses, and no other optional features. */
-const settings = { dns: true, isolate: 'off' } as never
-const on = features.filter((feature) => feature.isOn?.(settings))
-const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings) ?? []))).map(
-  ({ createFeatureCore }) => createFeatureCore,
-)
+const defaultSettings = { dns: true, isolate: 'off' } as never
+const enabledFeatures = features.filter((feature) => feature.isEnabled?.(defaultSettings))
+const defaultFeatureParts = (
+  await Promise.all(enabledFeatures.flatMap((feature) => feature.part?.(defaultSettings) ?? []))
+).map(({ createFeatureCore }) => createFeatureCore)
 
 /**
  * Values to take over from another host. By default, a new host gets a fresh key pair and addresses derived from its
  * index.
  */
 export interface HostOverrides {
-  readonly place?: readonly Address[]
+  readonly uplinkAddresses?: readonly Address[]
   readonly keys?: KeyPair
   /** An existing host whose network location, cluster keys and settings the new host shares. */
-  readonly beside?: SimulatedHost
+  readonly template?: SimulatedHost
 }
 
 export function createSimulatedHost(
   index: number,
-  around: HostFactoryDeps,
-  { place = uplinkAddressesOf(index), keys, beside }: HostOverrides = {},
+  deps: HostFactoryDeps,
+  { uplinkAddresses = uplinkAddressesOf(index), keys, template }: HostOverrides = {},
 ): SimulatedHost {
-  const { world, network, watcher, pool, seeds, timing, operator, hostAt, allHosts } = around
+  const { world, network, observer, pool, seeds, timing, operator, hostAt, allHosts } = deps
   const pair = keys ?? keyPairFromSeed(world.random.bytes(32))
   const random = world.random.fork()
   const config: SimulatedHostOptions['config'] = {
@@ -76,9 +76,9 @@ export function createSimulatedHost(
     name: `host-${String(index).padStart(3, '0')}`,
     cluster: clusterName,
     software: 'starling/simulated',
-    seal: createEntrySigner(pair),
+    signEntry: createEntrySigner(pair),
     hash: hashText,
-    health: createHealthReportCodec(pair, ({ code }) => warningMessage(code, '')),
+    healthCodec: createHealthReportCodec(pair, ({ code }) => warningMessage(code, '')),
     pools: [pool],
     accept: acceptList,
     announce: [],
@@ -87,35 +87,35 @@ export function createSimulatedHost(
     bridge: 'starling0',
     metric: { 4: 0, 6: 1024 },
     port,
-    firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
-    tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
+    firewall: { masquerades: true, opensForwarding: true, internalPrefixes: [], accepted: [] },
+    tunnel: { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false },
     wireguardDevice: wireguardDeviceName,
-    parts: around.parts ?? parts,
-    tables: features.flatMap(({ tables = [] }) => tables),
+    parts: deps.parts ?? defaultFeatureParts,
+    featureTables: features.flatMap(({ tables = [] }) => tables),
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,
   }
   const kernel = new FakeKernel({
     scope: { table: 254, protocol: 83, interest: [pool.prefix] },
-    addresses: place.map((address) => ({ address, length: lanPrefixLength(address) })),
-    later: (deliver) => world.after(random.between(0.1, 2), deliver),
+    addresses: uplinkAddresses.map((address) => ({ address, length: lanPrefixLength(address) })),
+    scheduleDelivery: (deliver) => world.after(random.between(0.1, 2), deliver),
   })
   const store = new FakeStore({
-    later: (synced, extraMs) => world.after(diskWriteDelayMs(random) + extraMs, synced),
+    scheduleSync: (synced, extraMs) => world.after(diskWriteDelayMs(random) + extraMs, synced),
   })
   const host = new SimulatedHost({
     world,
     network,
     kernel,
     store,
-    watcher,
+    observer,
     operator,
     hostAt,
     allHosts,
     config,
-    place,
+    uplinkAddresses,
     keys: pair,
-    laterSeal: signerThatMimicsNewerAgent(pair),
+    newerVersionSigner: signerThatMimicsNewerAgent(pair),
     seeds: seeds.flatMap((seed) =>
       uplinkAddressesOf(seed)
         .slice(0, 1)
@@ -123,13 +123,13 @@ export function createSimulatedHost(
     ),
     clockSkewMs: random.between(-50, 50),
   })
-  if (beside) {
-    host.location = beside.location
-    host.keyFiles = beside.keyFiles
-    host.nextStart = beside.nextStart
+  if (template) {
+    host.location = template.location
+    host.keyHistory = template.keyHistory
+    host.configOverrides = template.configOverrides
   }
-  if (beside?.location.outside) host.wireguard.outsidePort = 1_024 + random.below(60_000)
-  if (beside?.encryption) enableEncryption(host, beside.encryption.offer, random.bytes(32))
+  if (template?.location.natAddress) host.wireguard.externalPort = 1_024 + random.below(60_000)
+  if (template?.encryption) enableEncryption(host, template.encryption.advertised, random.bytes(32))
   return host
 }
 
@@ -139,10 +139,10 @@ export function enableEncryption(
   { isRequired, isRelay }: Record<'isRequired' | 'isRelay', boolean>,
   secret: Uint8Array,
 ): void {
-  const { proven } = deriveWireguardKey(secret, host.config.self)
+  const { publicKeyWithProof } = deriveWireguardKey(secret, host.config.self)
   host.encryption = {
-    offer: { port: 7873, isRequired, isRelay, ...proven },
-    isProven: verifyWireguardKeyOwnership,
+    advertised: { port: 7873, isRequired, isRelay, ...publicKeyWithProof },
+    isKeyProven: verifyWireguardKeyOwnership,
   }
 }
 

@@ -14,7 +14,7 @@ export class LogEventCounts {
     if (before !== undefined) this.#counts.set(code, before + 1)
   }
 
-  of(code: LogNote['code']): number {
+  countOf(code: LogNote['code']): number {
     return this.#counts.get(code) ?? 0
   }
 }

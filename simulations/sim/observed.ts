@@ -13,7 +13,7 @@ import type { UnderlayConditions } from './underlay.ts'
 export interface Violation {
   readonly checker: string
   readonly host: string
-  readonly what: string
+  readonly message: string
 }
 
 /** The state of a running host, as the checkers see it. */
@@ -22,12 +22,12 @@ export interface HostSnapshot {
   readonly id: NodeId
   readonly config: Pick<CoreConfig, 'pools' | 'metric'>
   /** The latest record that the host has stored about itself. */
-  readonly own: NodeRecord | undefined
+  readonly ownRecord: NodeRecord | undefined
   readonly routes: readonly KernelRoute[]
   /** The index of the interface through which the host reaches its peers. */
-  readonly uplink: number
+  readonly uplinkIfindex: number
   /** The index of the tunnel interface, or 0 if there is none. */
-  readonly tunnel: number
+  readonly tunnelIfindex: number
   readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
   /**
    * Called for a route that differs from the expected route. Returns true if it delivers packets anyway, and so is an
@@ -38,13 +38,13 @@ export interface HostSnapshot {
    * Returns the node to which this host's WireGuard device delivers a packet addressed to `to`. Absent if the host
    * does not encrypt.
    */
-  readonly behindWireguard?: (to: Address) => NodeId | undefined
+  readonly wireguardRecipient?: (to: Address) => NodeId | undefined
   /** The interface index of the container bridge, if it exists. */
-  readonly bridge: number | undefined
+  readonly bridgeIfindex: number | undefined
   /** The leases on the host's disk. */
   readonly leases: readonly Lease[]
   /** Routes that the scenario added on behalf of other programs. */
-  readonly planted: readonly KernelRoute[]
+  readonly alienRoutes: readonly KernelRoute[]
   /** Returns the agent's view of the cluster. Building it is expensive, so it is done only on demand. */
   view(): AgentView
 }
@@ -53,14 +53,14 @@ export interface HostSnapshot {
 export interface GroupOfConnectedHosts {
   readonly hosts: readonly HostSnapshot[]
   /** All current subnet claims published within this group of hosts, in order of precedence. */
-  readonly standings: readonly ResolvedClaim[]
+  readonly rankedClaims: readonly ResolvedClaim[]
   /** The latest records of all nodes that have not left or been evicted. */
   readonly records: readonly NodeRecord[]
   /** Nodes whose containers still use addresses in a subnet that the node has lost. */
-  readonly keepers: readonly NodeRecord[]
+  readonly nodesUsingLostSubnets: readonly NodeRecord[]
   recordOf(origin: NodeId): NodeRecord | undefined
   /** True if the node's host is unreachable. */
-  isGone(origin: NodeId): boolean
+  isUnreachable(origin: NodeId): boolean
   /** True if an attacker's fake node has claimed or announced the prefix. */
-  isStrange(prefix: Prefix): boolean
+  isAttackerPrefix(prefix: Prefix): boolean
 }

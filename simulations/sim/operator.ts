@@ -13,13 +13,13 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 export class SimulatedOperator {
   readonly #keys: ReturnType<typeof keyPairFromSeed>
   readonly #cluster: string
-  readonly #signed = new Map<NodeId, string[]>()
+  readonly #certificatesByNode = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
   /**
-   * Holds both the node id and the subnets of each certificate that reserves subnets for a node. `mayMove` uses the
+   * Holds both the node id and the subnets of each certificate that reserves subnets for a node. `mayForceSubnetChange` uses the
    * set to tell whether a reservation explains why a node's subnet changed.
    */
-  readonly #moved = new Set<string>()
+  readonly #pinnedNodesAndSubnets = new Set<string>()
   #serial = 0
 
   constructor(cluster: string, seed: Uint8Array) {
@@ -28,14 +28,15 @@ export class SimulatedOperator {
   }
 
   /** Returns the admission settings that make an agent trust the certificates that this operator signs. */
-  admission(certificate: Uint8Array): AdmissionConfig {
-    const read = createCredentialVerifier([this.#keys.publicKey])
-    return { mode: 'signed', read, listen: [], certificate }
+  admissionConfig(certificate: Uint8Array): AdmissionConfig {
+    const verifyCredential = createCredentialVerifier([this.#keys.publicKey])
+    return { mode: 'signed', verifyCredential, listen: [], certificate }
   }
 
   certify(node: NodeId, name: string, pinned: readonly Prefix[] = []): Uint8Array {
     if (pinned.length > 0)
-      for (const moved of [node, ...pinned.map(({ text }) => text)]) this.#moved.add(moved)
+      for (const moved of [node, ...pinned.map(({ text }) => text)])
+        this.#pinnedNodesAndSubnets.add(moved)
     this.#serial += 1
     const content = {
       cluster: this.#cluster,
@@ -45,12 +46,16 @@ export class SimulatedOperator {
       notAfterMs: undefined,
     }
     const certificate = signCertificate({ ...content, pinned, announce: [] }, this.#keys)
-    this.#signed.set(node, [...(this.#signed.get(node) ?? []), textOf(certificate)])
+    this.#certificatesByNode.set(node, [
+      ...(this.#certificatesByNode.get(node) ?? []),
+      certificateToString(certificate),
+    ])
     return certificate
   }
 
   revoke(node: NodeId): Uint8Array {
-    for (const certificate of this.#signed.get(node) ?? []) this.#revoked.add(certificate)
+    for (const certificate of this.#certificatesByNode.get(node) ?? [])
+      this.#revoked.add(certificate)
     this.#serial += 1
     return signRevocation(
       { cluster: this.#cluster, serial: this.#serial, subject: node },
@@ -59,16 +64,17 @@ export class SimulatedOperator {
   }
 
   isRevoked(certificate: Uint8Array | undefined): boolean {
-    return certificate !== undefined && this.#revoked.has(textOf(certificate))
+    return certificate !== undefined && this.#revoked.has(certificateToString(certificate))
   }
 
   /**
    * True if the operator's certificates may force `node` to give up `subnet`. Either a certificate has assigned some
    * subnet to `node`, or a certificate has assigned `subnet` to some node.
    */
-  mayMove(node: NodeId, subnet: Prefix): boolean {
-    return this.#moved.has(node) || this.#moved.has(subnet.text)
+  mayForceSubnetChange(node: NodeId, subnet: Prefix): boolean {
+    return this.#pinnedNodesAndSubnets.has(node) || this.#pinnedNodesAndSubnets.has(subnet.text)
   }
 }
 
-const textOf = (certificate: Uint8Array): string => Buffer.from(certificate).toString('latin1')
+const certificateToString = (certificate: Uint8Array): string =>
+  Buffer.from(certificate).toString('latin1')

@@ -14,8 +14,8 @@ export interface PhaseMeasurements {
   readonly kernelsCompleteMs: Millis | undefined
   readonly settledMs: Millis
   /** The number of agents running at the end of the phase. */
-  readonly hosts: number
-  readonly work: MessageAndWriteCounts
+  readonly runningAgents: number
+  readonly counts: MessageAndWriteCounts
 }
 
 /** Message and kernel write counts, summed over all hosts. */
@@ -30,46 +30,46 @@ export interface MessageAndWriteCounts {
 
 export class PhaseRecorder {
   readonly #startedAt: Millis
-  readonly #before: MessageAndWriteCounts
+  readonly #initialCounts: MessageAndWriteCounts
   #firstClaimAt: Millis | undefined
   #lastConfirmedAt: Millis | undefined
   #lastApplyAt: Millis | undefined
 
-  /** `before` holds the counters at the start of the phase. */
-  constructor(before: MessageAndWriteCounts, now: Millis) {
-    this.#before = before
+  /** `initialCounts` holds the counters at the start of the phase. */
+  constructor(initialCounts: MessageAndWriteCounts, now: Millis) {
+    this.#initialCounts = initialCounts
     this.#startedAt = now
   }
 
-  noted(note: LogNote, now: Millis): void {
+  handleNote(note: LogNote, now: Millis): void {
     if (note.code === 'claim-tentative') this.#firstClaimAt ??= now
     if (note.code === 'claim-confirmed') this.#lastConfirmedAt = now
   }
 
-  applied(now: Millis): void {
+  handleRoutesApplied(now: Millis): void {
     this.#lastApplyAt = now
   }
 
   end(
     name: string,
-    at: { readonly hosts: number; readonly work: MessageAndWriteCounts },
+    at: { readonly hosts: number; readonly counts: MessageAndWriteCounts },
     now: Millis,
   ): PhaseMeasurements {
     const since = (moment: Millis | undefined) =>
       moment === undefined ? undefined : moment - this.#startedAt
     return {
       name,
-      hosts: at.hosts,
+      runningAgents: at.hosts,
       settledMs: now - this.#startedAt,
       firstClaimMs: since(this.#firstClaimAt),
       allConfirmedMs: since(this.#lastConfirmedAt),
       kernelsCompleteMs: since(this.#lastApplyAt),
-      work: workSince(this.#before, at.work),
+      counts: subtractCounts(this.#initialCounts, at.counts),
     }
   }
 }
 
-const workSince = (
+const subtractCounts = (
   before: MessageAndWriteCounts,
   after: MessageAndWriteCounts,
 ): MessageAndWriteCounts => ({
@@ -80,8 +80,8 @@ const workSince = (
   kernelWrites: after.kernelWrites - before.kernelWrites,
 })
 
-export function sum<T>(items: Iterable<T>, of: (item: T) => number): number {
+export function sum<T>(items: Iterable<T>, valueFor: (item: T) => number): number {
   let total = 0
-  for (const item of items) total += of(item)
+  for (const item of items) total += valueFor(item)
   return total
 }

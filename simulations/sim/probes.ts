@@ -17,59 +17,64 @@ export interface FakeProbeSenderDeps {
    * Runs the callback after the simulated network latency of one datagram, but not before the receiving agent is
    * running.
    */
-  later(callback: () => void): void
+  afterLatency(callback: () => void): void
   /** Returns the probe sender of the agent that runs at `address`, if its host is reachable. */
-  at(address: Address): FakeProbeSender | undefined
+  senderAt(address: Address): FakeProbeSender | undefined
   /** Routes a probe packet through the simulated WireGuard, and returns the probe sockets of the receiving host. */
-  behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbeSender | undefined
+  wireguardRecipient(packet: Record<'from' | 'to', Address>): FakeProbeSender | undefined
   deliver(event: ProbeEvent): void
 }
 
 /** How long conntrack remembers a UDP flow. */
-const flowMs = 30_000
+const udpFlowTimeoutMs = 30_000
 
 export class FakeProbeSender implements ProbeSender {
-  readonly #around: FakeProbeSenderDeps
-  readonly #bound = new Set<string>()
+  readonly #deps: FakeProbeSenderDeps
+  readonly #boundAddresses = new Set<string>()
   readonly #sentAt = new Map<string, Millis>()
 
-  constructor(surroundings: FakeProbeSenderDeps) {
-    this.#around = surroundings
+  constructor(deps: FakeProbeSenderDeps) {
+    this.#deps = deps
   }
 
   send({ test, from, to, sizes }: ProbeBatch): void {
-    const { now, deliver } = this.#around
+    const { now, deliver } = this.#deps
     const sentAt = now()
-    this.#bound.add(from.text)
+    this.#boundAddresses.add(from.text)
     for (const size of sizes) {
-      this.#carry({ from, to, size }, (other) =>
-        other.#carry({ from: to, to: from, size: 80 }, (back) => {
+      this.#sendDatagram({ from, to, size }, (other) =>
+        other.#sendDatagram({ from: to, to: from, size: 80 }, (back) => {
           if (back === this) deliver({ type: 'probe-echoed', test, size, rttMs: now() - sentAt })
         }),
       )
     }
   }
 
-  #carry(
+  #sendDatagram(
     { from, to, size }: { from: Address; to: Address; size: number },
-    arrived: (at: FakeProbeSender) => void,
+    onArrival: (at: FakeProbeSender) => void,
   ): void {
-    const { kernel, random, now, at, behindWireguard } = this.#around
+    const { kernel, random, now, senderAt, wireguardRecipient } = this.#deps
     this.#sentAt.set(to.text, now())
     const host = remoteHostAddressOf(kernel.routeTo(to))
     const isEncrypted = kernel.routeTo(to)?.type === 'encrypted'
-    const other = isEncrypted ? behindWireguard({ from, to }) : host && at(host)
+    const other = isEncrypted ? wireguardRecipient({ from, to }) : host && senderAt(host)
     if (!other) return
-    const there = other.#around.kernel
-    const { dropsInput, lossRate } = there.conditions
-    const isReply = now() < (other.#sentAt.get(from.text) ?? -flowMs) + flowMs
-    if (!other.#bound.has(to.text) || !there.has(to) || (dropsInput && !isReply)) return
+    const remoteKernel = other.#deps.kernel
+    const { acceptsOnlyReplies, lossRate } = remoteKernel.conditions
+    const isReply = now() < (other.#sentAt.get(from.text) ?? -udpFlowTimeoutMs) + udpFlowTimeoutMs
+    if (
+      !other.#boundAddresses.has(to.text) ||
+      !remoteKernel.hasAddress(to) ||
+      (acceptsOnlyReplies && !isReply)
+    )
+      return
     if (lossRate && random.chance(lossRate)) return
     if (
       !isEncrypted &&
-      !canDeliverPacket({ kernel, address: from }, { kernel: there, address: to }, size)
+      !canDeliverPacket({ kernel, address: from }, { kernel: remoteKernel, address: to }, size)
     )
       return
-    other.#around.later(() => arrived(other))
+    other.#deps.afterLatency(() => onArrival(other))
   }
 }

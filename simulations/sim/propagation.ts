@@ -14,7 +14,7 @@ import { SimulatedWorld } from './world.ts'
 
 export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {
   readonly samples: number
-  knows(view: AgentView, lease: Lease): boolean
+  knowsContainer(view: AgentView, lease: Lease): boolean
 }
 
 const stepMs = 20
@@ -26,28 +26,32 @@ const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 export function startSettledCluster(
   options: Pick<SimulatedClusterOptions, 'nodes' | 'parts'>,
 ): SimulatedCluster {
-  const swarm = new SimulatedCluster({
+  const cluster = new SimulatedCluster({
     ...options,
     world: new SimulatedWorld(1),
     faults,
     pool,
     seeds: [0],
   })
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('cold start')
-  return swarm
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('cold start')
+  return cluster
 }
 
 /**
  * Starts containers in a simulated cluster. Returns how long it took for all hosts to learn of each sampled container.
  */
-export function measurePropagation({ samples, knows, ...options }: PropagationOptions): Millis[] {
-  const swarm = startSettledCluster(options)
-  const { world } = swarm
+export function measurePropagation({
+  samples,
+  knowsContainer,
+  ...options
+}: PropagationOptions): Millis[] {
+  const cluster = startSettledCluster(options)
+  const { world } = cluster
 
   let containers = 0
   /** Starts a container on the host. Returns a function that checks whether all hosts know of it. */
-  const run = (host: SimulatedHost): (() => boolean) => {
+  const startContainer = (host: SimulatedHost): (() => boolean) => {
     containers += 1
     const name = `shop-web-${containers}`
     const workload = { name, aliases: ['web'], project: 'shop', service: 'web' }
@@ -55,30 +59,33 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
     host.command({ type: 'allocate', request })
     return () => {
       const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []
-      return swarm.hosts.every(({ agent }) => agent && lease && knows(agent.view(), lease))
+      return cluster.hosts.every(
+        ({ agent }) => agent && lease && knowsContainer(agent.view(), lease),
+      )
     }
   }
-  for (const isKnown of swarm.hosts.map(run)) while (!isKnown()) world.runFor(500)
+  for (const isKnown of cluster.hosts.map(startContainer)) while (!isKnown()) world.runFor(500)
   // Every host joins through the seed host. Wait for the seed to close those connections, or updates would spread
   // through it unrealistically fast.
   world.runFor(45_000)
 
   const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()
-  const takenMs: Millis[] = []
+  const delaysMs: Millis[] = []
   let started = 0
   let nextAt = world.now
-  while (takenMs.length < samples) {
+  while (delaysMs.length < samples) {
     if (world.now >= nextAt) {
-      const host = swarm.host(world.random.below(options.nodes))
+      const host = cluster.host(world.random.below(options.nodes))
       // Measure the propagation time of only the first `samples` containers. Keep starting more containers, so that
       // the load stays steady until those measurements are complete.
-      waiting.set(run(host), { at: world.now, isSample: started < samples })
+      waiting.set(startContainer(host), { at: world.now, isSample: started < samples })
       started += 1
       nextAt += 60_000 / options.nodes
     }
     for (const [isKnown, { at, isSample }] of waiting)
-      if (isKnown() && waiting.delete(isKnown) && isSample) takenMs.push(Math.round(world.now - at))
+      if (isKnown() && waiting.delete(isKnown) && isSample)
+        delaysMs.push(Math.round(world.now - at))
     world.runFor(stepMs)
   }
-  return takenMs
+  return delaysMs
 }

@@ -14,17 +14,17 @@ export class Random {
     this.#a = seed >>> 0
     this.#b = Math.floor(seed / 2 ** 32) >>> 0
     this.#c = 0x9e3779b9
-    for (let turn = 0; turn < 16; turn += 1) this.#word()
+    for (let turn = 0; turn < 16; turn += 1) this.#nextUint32()
   }
 
   /** Returns an independent generator. Drawing from it does not affect this generator. */
   fork(): Random {
-    return new Random(this.#word() * 2 ** 21 + (this.#word() >>> 11))
+    return new Random(this.#nextUint32() * 2 ** 21 + (this.#nextUint32() >>> 11))
   }
 
   /** Returns a number in [0, 1). */
   next(): number {
-    return this.#word() / 2 ** 32
+    return this.#nextUint32() / 2 ** 32
   }
 
   between(min: number, max: number): number {
@@ -62,7 +62,7 @@ export class Random {
     return drawn
   }
 
-  #word(): number {
+  #nextUint32(): number {
     const word = (this.#a + this.#b + this.#counter) | 0
     this.#counter = (this.#counter + 1) | 0
     this.#a = this.#b ^ (this.#b >>> 9)

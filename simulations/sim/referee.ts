@@ -59,56 +59,56 @@ const pollMs = 100
 const drainMs = 10_000
 const quietMs = 60_000
 /** The time within which a node must learn whether its peers have the same state digest. */
-const agreementMs = 3_000
-/** How often `endure` pauses the simulation to check invariants, such as that every host keeps its subnet. */
-const checkMs = 500
+const digestAgreementMs = 3_000
+/** How often `expectStableSubnets` pauses the simulation to check invariants, such as that every host keeps its subnet. */
+const checkIntervalMs = 500
 
 export interface InvariantMonitorDeps {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
   readonly hosts: readonly SimulatedHost[]
   readonly running: readonly SimulatedHost[]
-  readonly isRough: boolean
+  readonly hasBlockedPaths: boolean
   readonly acceptsDetours: boolean
   checkKernel(host: SimulatedHost): Violation[]
   onNote(note: LogNote): void
   hostAt(address: Address): SimulatedHost | undefined
-  mark(what: string): void
+  addTimelineMark(what: string): void
 }
 
 export class InvariantMonitor implements HostObserver {
   readonly violations: Violation[] = []
-  readonly planted = new Map<SimulatedHost, Map<string, KernelRoute>>()
+  readonly alienRoutes = new Map<SimulatedHost, Map<string, KernelRoute>>()
   readonly #inSync = new Set<SimulatedHost>()
   /** Hosts whose agents must be running. */
-  readonly wanted = new Set<SimulatedHost>()
-  #laggard: NodeId | undefined
+  readonly expectedRunning = new Set<SimulatedHost>()
+  #lastUnconvergedNode: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
-  readonly disowned = new Set<NodeId>()
-  readonly ledgers = new EntryLogsByNetworkPartition(
+  readonly lockedOutNodes = new Set<NodeId>()
+  readonly entryLogs = new EntryLogsByNetworkPartition(
     ({ origin, certificate }) =>
-      this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
+      this.lockedOutNodes.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
-  readonly versions = new RecordVersionUniquenessChecker()
+  readonly versionChecker = new RecordVersionUniquenessChecker()
   readonly #authenticity = new RecordAuthenticityChecker()
-  readonly #floods = new MessageFloodDetector()
+  readonly #floodDetector = new MessageFloodDetector()
   readonly allocations = new SimulatedLeaseRequests()
   readonly insiders: CompromisedMember[] = []
   /**
    * The node record that each host had stored for itself when its agent started. A host's entry is deleted when the
    * agent first publishes.
    */
-  readonly #bootedWith = new Map<SimulatedHost, SignedEntry>()
+  readonly #recordsAtStartup = new Map<SimulatedHost, SignedEntry>()
   /** The hosts whose traffic must not be interrupted. */
-  readonly #flowing = new Map<SimulatedHost, TrafficEndpoint>()
-  #published = 0
+  readonly #trafficEndpoints = new Map<SimulatedHost, TrafficEndpoint>()
+  #publishCount = 0
   readonly phases: PhaseMeasurements[] = []
-  readonly #swarm: InvariantMonitorDeps
+  readonly #cluster: InvariantMonitorDeps
   readonly #operator: SimulatedOperator | undefined
   #phase: PhaseRecorder
 
-  constructor(swarm: InvariantMonitorDeps, operator: SimulatedOperator | undefined) {
-    this.#swarm = swarm
+  constructor(cluster: InvariantMonitorDeps, operator: SimulatedOperator | undefined) {
+    this.#cluster = cluster
     this.#operator = operator
     this.#phase = this.#newPhase()
   }
@@ -117,46 +117,49 @@ export class InvariantMonitor implements HostObserver {
    * Called just before a host's agent starts. Marks the host as not yet in sync, and remembers its stored record for
    * later checks.
    */
-  booting(host: SimulatedHost): void {
+  handleAgentStarting(host: SimulatedHost): void {
     this.#inSync.delete(host)
     // Create the ledger of published records for the host's partition, if it is missing. Otherwise the checks would
     // skip that partition, and the host would wrongly count as converged.
-    this.#ledgerOf(host)
+    this.#entryLogOf(host)
     const { entry } = host.store.load().own
-    if (entry) this.#bootedWith.set(host, entry)
+    if (entry) this.#recordsAtStartup.set(host, entry)
   }
 
   /** Runs the simulation until all checks pass. On timeout, records the violations and aborts the scenario. */
   settle(name: string, withinMs: Millis = 90_000): void {
-    const isSettled = this.#swarm.world.runUntil(() => this.#isSettled(), {
+    const isSettled = this.#cluster.world.runUntil(() => this.#isSettled(), {
       withinMs,
       everyMs: pollMs,
     })
     if (!isSettled) {
       for (const found of this.#findViolations()) {
-        this.violations.push({ ...found, what: `${found.what} (${name}, after ${withinMs} ms)` })
+        this.violations.push({
+          ...found,
+          message: `${found.message} (${name}, after ${withinMs} ms)`,
+        })
       }
       throw new ScenarioAborted(name)
     }
-    const end = { hosts: this.#swarm.running.length, work: this.work() }
-    this.phases.push(this.#phase.end(name, end, this.#swarm.world.now))
-    this.#swarm.mark(`settled: ${name}`)
+    const end = { hosts: this.#cluster.running.length, counts: this.totalCounts() }
+    this.phases.push(this.#phase.end(name, end, this.#cluster.world.now))
+    this.#cluster.addTimelineMark(`settled: ${name}`)
     this.#phase = this.#newPhase()
   }
 
   /** Runs the simulation for `forMs`, then starts a new measurement phase. */
-  rest(forMs: Millis): void {
-    this.#swarm.world.runFor(forMs)
+  runUnmeasured(forMs: Millis): void {
+    this.#cluster.world.runFor(forMs)
     this.#phase = this.#newPhase()
   }
 
   /** Runs the simulation for a minute and checks that no routes are written and nothing is gossiped. */
-  stayQuiet(name: string): void {
-    this.#swarm.world.runFor(drainMs)
+  expectNoActivity(name: string): void {
+    this.#cluster.world.runFor(drainMs)
     const before = this.#activity()
-    this.#swarm.world.runFor(quietMs)
+    this.#cluster.world.runFor(quietMs)
     this.violations.push(
-      ...checkConnectionLimit(this.#swarm.running.map((host) => this.#observe(host))),
+      ...checkConnectionLimit(this.#cluster.running.map((host) => this.#snapshotOf(host))),
     )
     this.violations.push(
       ...checkNoActivity(name, before, this.#activity()),
@@ -167,11 +170,11 @@ export class InvariantMonitor implements HostObserver {
   }
 
   /** Runs the callback. After each kernel call by any agent, checks that all containers can still reach one another. */
-  keepTraffic(play: () => void): void {
-    for (const host of this.#swarm.hosts) {
+  withTrafficChecks(action: () => void): void {
+    for (const host of this.#cluster.hosts) {
       const { name, kernel, wireguard } = host
       for (const { prefix: subnet } of loadOwnRecord(host)?.claims ?? []) {
-        this.#flowing.set(host, {
+        this.#trafficEndpoints.set(host, {
           name,
           kernel,
           wireguard,
@@ -180,28 +183,29 @@ export class InvariantMonitor implements HostObserver {
         })
       }
     }
-    play()
-    this.#flowing.clear()
+    action()
+    this.#trafficEndpoints.clear()
   }
 
   /** Runs the simulation for `forMs`, and checks repeatedly that every running host keeps its current subnet. */
-  endure(name: string, forMs: Millis): void {
+  expectStableSubnets(name: string, forMs: Millis): void {
     const held = new Map<NodeId, Prefix>()
-    for (const host of this.#swarm.running) {
+    for (const host of this.#cluster.running) {
       const [claim] = loadOwnRecord(host)?.claims ?? []
       if (claim) held.set(host.config.self, claim.prefix)
     }
-    const end = this.#swarm.world.now + forMs
-    while (this.#swarm.world.now < end) {
-      this.#swarm.world.runFor(checkMs)
-      const hosts = this.#swarm.running.map((host) => this.#observe(host))
-      const islands = this.islands()
+    const end = this.#cluster.world.now + forMs
+    while (this.#cluster.world.now < end) {
+      this.#cluster.world.runFor(checkIntervalMs)
+      const hosts = this.#cluster.running.map((host) => this.#snapshotOf(host))
+      const islands = this.connectedGroups()
       const found = [
         ...checkSubnetsUnchanged(hosts, held),
-        ...islands.flatMap((island) => checkContainersReachable(island)),
+        ...islands.flatMap((group) => checkContainersReachable(group)),
         ...this.#authenticity.violations(hosts),
       ]
-      for (const each of found) this.violations.push({ ...each, what: `${each.what} (${name})` })
+      for (const each of found)
+        this.violations.push({ ...each, message: `${each.message} (${name})` })
       if (found.length > 0) throw new ScenarioAborted(name)
     }
     this.#phase = this.#newPhase()
@@ -212,48 +216,51 @@ export class InvariantMonitor implements HostObserver {
    * peer has not yet compared digests with it.
    */
   #checkReportedConvergence(): Violation[] {
-    let unsure = this.#swarm.running
+    let unconverged = this.#cluster.running
     const haveAgreed = () => {
-      unsure = unsure.filter(({ agent }) => agent?.view().convergence.digestsEqual === false)
-      return unsure.length === 0
+      unconverged = unconverged.filter(
+        ({ agent }) => agent?.view().convergence.digestsEqual === false,
+      )
+      return unconverged.length === 0
     }
-    this.#swarm.world.runUntil(haveAgreed, { withinMs: agreementMs, everyMs: pollMs })
-    return unsure.map(({ name }) => ({
+    this.#cluster.world.runUntil(haveAgreed, { withinMs: digestAgreementMs, everyMs: pollMs })
+    return unconverged.map(({ name }) => ({
       checker: 'truth',
       host: name,
-      what: 'it does not say that it agrees',
+      message: 'it does not say that it agrees',
     }))
   }
 
-  wrote(host: SimulatedHost, entry: SignedEntry): void {
-    this.#authenticity.wrote(entry)
+  onPersist(host: SimulatedHost, entry: SignedEntry): void {
+    this.#authenticity.recordPublished(entry)
     // In a large cluster, log the entry as soon as the host writes it. Large clusters do not gossip non-urgent
-    // updates, so the `published` method below would never see them.
-    if (this.#swarm.hosts.length > fullMeshNodeLimit) this.#ledgerOf(host).write(entry)
+    // updates, so the `onPublish` method below would never see them.
+    if (this.#cluster.hosts.length > fullMeshNodeLimit) this.#entryLogOf(host).write(entry)
   }
 
-  published(host: SimulatedHost, entry: SignedEntry): void {
-    const ledger = this.#ledgerOf(host)
-    const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
-    this.#published += 1
-    this.violations.push(...this.versions.published(host, entry))
+  onPublish(host: SimulatedHost, entry: SignedEntry): void {
+    const ledger = this.#entryLogOf(host)
+    const before = this.#takeRecordAtStartup(host, entry) ?? ledger.get(entry.body.origin)
+    this.#publishCount += 1
+    this.violations.push(...this.versionChecker.checkPublished(host, entry))
     // Check that the node lost no subnet without a valid reason. Skip nodes whose identity was cloned, because the
     // original and the clone confirm subnet claims independently.
-    if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
+    if (entry.body.origin === host.config.self && !this.versionChecker.isExempt(host.config.self)) {
       this.violations.push(
-        ...checkClaimLossIsJustified(host, { before, after: entry }, ledger.past, {
+        ...checkClaimLossIsJustified(host, { before, after: entry }, ledger.claimHistory, {
           fenceOf: (prefix) => ledger.fenceOf(prefix),
-          support: (owned) => ledger.support(owned),
-          mayMove: (prefix) => this.#operator?.mayMove(host.config.self, prefix) === true,
+          countVotes: (owned) => ledger.witnessCount(owned),
+          mayMove: (prefix) =>
+            this.#operator?.mayForceSubnetChange(host.config.self, prefix) === true,
         }),
       )
     }
     ledger.write(entry)
   }
 
-  decided(host: SimulatedHost, effects: readonly Effect[]): void {
-    const { hosts, world } = this.#swarm
-    const floods = this.#floods.check(host, effects, { hosts: hosts.length, now: world.now })
+  onEffects(host: SimulatedHost, effects: readonly Effect[]): void {
+    const { hosts, world } = this.#cluster
+    const floods = this.#floodDetector.check(host, effects, { hosts: hosts.length, now: world.now })
     this.violations.push(...floods)
     if (floods.length > 0) throw new ScenarioAborted('flood')
     for (const effect of effects) {
@@ -265,35 +272,37 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  called(host: SimulatedHost, port: AdapterCallKind): void {
-    const endpoint = this.#flowing.get(host)
-    const cut = endpoint ? checkContainerConnectivity(endpoint, this.#flowing.values()) : []
-    cut.push(...this.#swarm.checkKernel(host))
-    this.violations.push(...cut)
-    if (cut.length > 0) throw new ScenarioAborted('traffic')
+  onAdapterCall(host: SimulatedHost, port: AdapterCallKind): void {
+    const endpoint = this.#trafficEndpoints.get(host)
+    const violations = endpoint
+      ? checkContainerConnectivity(endpoint, this.#trafficEndpoints.values())
+      : []
+    violations.push(...this.#cluster.checkKernel(host))
+    this.violations.push(...violations)
+    if (violations.length > 0) throw new ScenarioAborted('traffic')
     if (port !== 'routes') return
-    this.#phase.applied(this.#swarm.world.now)
-    this.violations.push(...checkForeignRoutesUnchanged([this.#observe(host)]))
+    this.#phase.handleRoutesApplied(this.#cluster.world.now)
+    this.violations.push(...checkForeignRoutesUnchanged([this.#snapshotOf(host)]))
   }
 
-  replied(host: SimulatedHost, id: number, result: CommandResult): void {
-    this.violations.push(...this.allocations.replied(host, id, result))
+  onReply(host: SimulatedHost, id: number, result: CommandResult): void {
+    this.violations.push(...this.allocations.handleReply(host, id, result))
   }
 
-  noted(_host: SimulatedHost, note: LogNote): void {
-    this.#phase.noted(note, this.#swarm.world.now)
-    this.#swarm.onNote(note)
+  onNote(_host: SimulatedHost, note: LogNote): void {
+    this.#phase.handleNote(note, this.#cluster.world.now)
+    this.#cluster.onNote(note)
   }
 
   /**
    * For an agent's first publication after a restart, returns the record that it had on disk. Checks compare against
    * that record, because anything newer was lost in the crash.
    */
-  #durablyBefore(host: SimulatedHost, { body }: SignedEntry): SignedEntry | undefined {
+  #takeRecordAtStartup(host: SimulatedHost, { body }: SignedEntry): SignedEntry | undefined {
     if (body.origin !== host.config.self) return undefined
-    const stored = this.#bootedWith.get(host)
+    const stored = this.#recordsAtStartup.get(host)
     const isFirst = stored && body.version.incarnation > stored.body.version.incarnation
-    this.#bootedWith.delete(host)
+    this.#recordsAtStartup.delete(host)
     return isFirst ? stored : undefined
   }
 
@@ -302,16 +311,18 @@ export class InvariantMonitor implements HostObserver {
    * usually finds one.
    */
   #isSettled(): boolean {
-    if ([...this.wanted].some((host) => !host.isRunning)) return false
-    for (const island of this.islands()) {
-      if (new Set(island.hosts.map((host) => host.view().root)).size > 1) return false
-      if (checkEveryNodeHasClaim(island).length > 0) return false
-      const expectation = new ExpectedRoutes(island)
+    if ([...this.expectedRunning].some((host) => !host.isRunning)) return false
+    for (const group of this.connectedGroups()) {
+      if (new Set(group.hosts.map((host) => host.view().root)).size > 1) return false
+      if (checkEveryNodeHasClaim(group).length > 0) return false
+      const expectation = new ExpectedRoutes(group)
       // Start with the host that failed the previous check, because it is the most likely to fail again.
-      for (const host of island.hosts.toSorted((a) => (a.id === this.#laggard ? -1 : 0))) {
-        if (expectation.isMet(host)) continue
-        if (checkRouteConvergence({ ...island, hosts: [host] }).length === 0) continue
-        this.#laggard = host.id
+      for (const host of group.hosts.toSorted((a) =>
+        a.id === this.#lastUnconvergedNode ? -1 : 0,
+      )) {
+        if (expectation.matches(host)) continue
+        if (checkRouteConvergence({ ...group, hosts: [host] }).length === 0) continue
+        this.#lastUnconvergedNode = host.id
         return false
       }
     }
@@ -319,12 +330,14 @@ export class InvariantMonitor implements HostObserver {
   }
 
   #findViolations(): Violation[] {
-    const idle = [...this.wanted].filter((host) => !host.isRunning)
+    const idle = [...this.expectedRunning].filter((host) => !host.isRunning)
     return [
-      ...idle.map(({ name }) => ({ checker: 'running', host: name, what: 'no agent runs' })),
-      ...checkForeignRoutesUnchanged(this.#swarm.running.map((host) => this.#observe(host))),
-      ...this.allocations.grants.kept(this.#swarm.running.map((host) => this.#observe(host))),
-      ...this.islands().flatMap((island) =>
+      ...idle.map(({ name }) => ({ checker: 'running', host: name, message: 'no agent runs' })),
+      ...checkForeignRoutesUnchanged(this.#cluster.running.map((host) => this.#snapshotOf(host))),
+      ...this.allocations.leaseChecker.checkStillLeased(
+        this.#cluster.running.map((host) => this.#snapshotOf(host)),
+      ),
+      ...this.connectedGroups().flatMap((group) =>
         [
           checkEveryNodeHasClaim,
           checkClaimsDoNotOverlap,
@@ -333,14 +346,14 @@ export class InvariantMonitor implements HostObserver {
           checkContainersReachable,
           checkContainerNames,
           checkWireguardDeliversToRightHost,
-        ].flatMap((check) => check(island)),
+        ].flatMap((check) => check(group)),
       ),
     ]
   }
 
-  islands(): GroupOfConnectedHosts[] {
-    return [...this.ledgers.all()].flatMap(([group, ledger]) => {
-      const hosts = this.hostsIn(group, this.#swarm.running)
+  connectedGroups(): GroupOfConnectedHosts[] {
+    return [...this.entryLogs.all()].flatMap(([group, ledger]) => {
+      const hosts = this.hostsIn(group, this.#cluster.running)
       for (const host of hosts) {
         const { entry } = host.store.load().own
         if (entry) ledger.write(entry)
@@ -349,27 +362,31 @@ export class InvariantMonitor implements HostObserver {
       const { records } = ledger
       return [
         {
-          hosts: hosts.map((host) => this.#observe(host)),
-          standings: ledger.standings,
+          hosts: hosts.map((host) => this.#snapshotOf(host)),
+          rankedClaims: ledger.resolvedClaims,
           records,
-          keepers: records.filter(({ kept }) => kept.length > 0),
+          nodesUsingLostSubnets: records.filter(({ kept }) => kept.length > 0),
           recordOf: (origin: NodeId) => {
             const body = ledger.get(origin)?.body
             return body?.kind === 'record' ? body : undefined
           },
-          isGone: (origin: NodeId) =>
-            this.#swarm.network.isGone(origin, group) &&
+          isUnreachable: (origin: NodeId) =>
+            this.#cluster.network.isUnreachable(origin, group) &&
             // Only hosts on the same private network can confirm that a host behind NAT is down. So do not count a
             // host behind NAT as gone while the cluster sees it as merely unresponsive.
-            !(recordUnlessTombstone(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
-          isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
+            !(
+              recordUnlessTombstone(ledger.get(origin))?.nat &&
+              isMerelyUnresponsive(hosts[0], origin)
+            ),
+          isAttackerPrefix: ({ text }: Prefix) =>
+            this.insiders.some(({ advertisedPrefixes }) => advertisedPrefixes.has(text)),
         },
       ]
     })
   }
 
-  #observe(host: SimulatedHost): HostSnapshot {
-    const isOfTest = (route: KernelRoute): boolean =>
+  #snapshotOf(host: SimulatedHost): HostSnapshot {
+    const isProbeRoute = (route: KernelRoute): boolean =>
       host.config.pools.some(
         ({ prefix: { family }, subnetLength }) =>
           family === route.prefix.family &&
@@ -379,19 +396,24 @@ export class InvariantMonitor implements HostObserver {
       name: host.name,
       id: host.config.self,
       config: host.config,
-      own: loadOwnRecord(host),
+      ownRecord: loadOwnRecord(host),
       routes: host.kernel.routes.filter(
         (route) =>
-          !(route.owned && (isReserved(route) || (this.#swarm.isRough && isOfTest(route)))),
+          !(
+            route.owned &&
+            (isReservedPrefixRoute(route) || (this.#cluster.hasBlockedPaths && isProbeRoute(route)))
+          ),
       ),
-      conditionsAt: (at) => this.#swarm.hostAt(at)?.kernel.conditions,
-      ...(this.#swarm.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
-      ...(host.encryption && { behindWireguard: (to) => this.#behindWireguard(host, to) }),
-      uplink: uplinkIfindex,
-      tunnel: host.kernel.linkIndex('starling-x') ?? 0,
-      bridge: host.kernel.linkIndex(host.config.bridge),
+      conditionsAt: (at) => this.#cluster.hostAt(at)?.kernel.conditions,
+      ...(this.#cluster.acceptsDetours && {
+        isDetour: (route) => this.#routeDeliversPackets(host, route),
+      }),
+      ...(host.encryption && { wireguardRecipient: (to) => this.#wireguardRecipient(host, to) }),
+      uplinkIfindex,
+      tunnelIfindex: host.kernel.linkIndex('starling-x') ?? 0,
+      bridgeIfindex: host.kernel.linkIndex(host.config.bridge),
       leases: leasesOf(host),
-      planted: [...(this.planted.get(host)?.values() ?? [])],
+      alienRoutes: [...(this.alienRoutes.get(host)?.values() ?? [])],
       view: () => {
         const { agent } = host
         invariant(agent !== undefined, 'only running hosts are viewed')
@@ -400,16 +422,16 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #behindWireguard(host: SimulatedHost, to: Address): NodeId | undefined {
+  #wireguardRecipient(host: SimulatedHost, to: Address): NodeId | undefined {
     const subnet = loadOwnRecord(host)?.claims[0]?.prefix
-    const kernel = subnet && host.wireguard.carry({ from: gatewayOf(subnet), to }, 'look')
-    return this.#swarm.hosts.find((other) => other.kernel === kernel)?.config.self
+    const kernel = subnet && host.wireguard.routePacket({ from: gatewayOf(subnet), to }, 'look')
+    return this.#cluster.hosts.find((other) => other.kernel === kernel)?.config.self
   }
 
   /** True if full-size packets pass in both directions between this host and the route's destination host. */
-  #carries(host: SimulatedHost, { target }: KernelRoute): boolean {
+  #routeDeliversPackets(host: SimulatedHost, { target }: KernelRoute): boolean {
     const far = remoteHostAddressOf(target)
-    const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
+    const [a, b] = [host, far && this.#cluster.hostAt(far)].map((end) => {
       const subnet = end && loadOwnRecord(end)?.claims[0]?.prefix
       return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }
     })
@@ -417,38 +439,39 @@ export class InvariantMonitor implements HostObserver {
   }
 
   #activity(): ActivityCounters {
-    const { kernelWrites, gossipMessages } = this.work()
+    const { kernelWrites, gossipMessages } = this.totalCounts()
     return {
-      kernelWrites: this.#swarm.acceptsDetours ? 0 : kernelWrites,
-      published: this.#published,
+      kernelWrites: this.#cluster.acceptsDetours ? 0 : kernelWrites,
+      published: this.#publishCount,
       gossip: gossipMessages,
     }
   }
 
   #newPhase(): PhaseRecorder {
-    return new PhaseRecorder(this.work(), this.#swarm.world.now)
+    return new PhaseRecorder(this.totalCounts(), this.#cluster.world.now)
   }
 
-  work(): MessageAndWriteCounts {
-    const traffic = [...this.#swarm.network.traffic.values()]
+  totalCounts(): MessageAndWriteCounts {
+    const traffic = [...this.#cluster.network.traffic.values()]
     return {
       gossipMessages: sum(traffic, (of) => of.gossipMessages),
       syncMessages: sum(traffic, (of) => of.syncMessages),
       bytes: sum(traffic, ({ bytes }) => bytes),
       probes: sum(traffic, ({ probes }) => probes),
       kernelWrites: sum(
-        this.#swarm.hosts,
-        ({ kernel }) => kernel.writes - (this.#swarm.isRough ? kernel.testWrites : 0),
+        this.#cluster.hosts,
+        ({ kernel }) =>
+          kernel.routeWrites - (this.#cluster.hasBlockedPaths ? kernel.probeRouteWrites : 0),
       ),
     }
   }
 
-  #ledgerOf(host: SimulatedHost): LogOfPublishedEntries {
-    return this.ledgers.of(this.#swarm.network.groupOf(host.config.self))
+  #entryLogOf(host: SimulatedHost): LogOfPublishedEntries {
+    return this.entryLogs.forGroup(this.#cluster.network.groupOf(host.config.self))
   }
 
   hostsIn(group: number, hosts: readonly SimulatedHost[]): SimulatedHost[] {
-    return hosts.filter((host) => this.#swarm.network.groupOf(host.config.self) === group)
+    return hosts.filter((host) => this.#cluster.network.groupOf(host.config.self) === group)
   }
 }
 
@@ -456,7 +479,7 @@ export class InvariantMonitor implements HostObserver {
  * True if `viewer` considers `node` unresponsive, but has not declared the node's host down. A node behind NAT can
  * stay in that state if too few other nodes are left to report its failure.
  */
-function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean {
+function isMerelyUnresponsive(viewer: SimulatedHost | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)
   return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
 }
@@ -465,5 +488,5 @@ function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean 
  * True for an on-link route to more than one address. Such a route is for a prefix that an optional feature has
  * reserved, and that feature's own tests check it.
  */
-const isReserved = ({ prefix, target }: KernelRoute): boolean =>
+const isReservedPrefixRoute = ({ prefix, target }: KernelRoute): boolean =>
   target.type === 'on-link' && prefix.first < prefix.last

@@ -10,30 +10,32 @@ import type { SimulationResult } from './simulate.ts'
 export function renderReportPage(outcomes: readonly SimulationResult[]): string {
   const [first] = outcomes
   const title = first ? `${first.scenario}, seed ${first.seed}` : 'nothing was played'
-  if (outcomes.length === 1 && first) return renderPage(title, section(first, 'open'))
+  if (outcomes.length === 1 && first) return renderPage(title, renderRunSection(first, 'open'))
   return renderPage(title, [
     `<p>clusters of ${outcomes.map(({ nodes }) => nodes).join(', ')} nodes</p>`,
-    ...acrossSizes(outcomes).map(chartSvg),
-    ...outcomes.flatMap((outcome) => section(outcome, '')),
+    ...chartsByClusterSize(outcomes).map(chartSvg),
+    ...outcomes.flatMap((outcome) => renderRunSection(outcome, '')),
   ])
 }
 
-function section(outcome: SimulationResult, fold: 'open' | ''): string[] {
+function renderRunSection(outcome: SimulationResult, openAttribute: 'open' | ''): string[] {
   const { nodes, violations, phases, remarks } = outcome
   return [
     `<h2>${nodes} nodes</h2>`,
-    renderViolations(violations, ({ checker, host, what }) => [`${checker}: ${host}: ${what}`]),
-    ...overTime(outcome).map(chartSvg),
+    renderViolations(violations, ({ checker, host, message }) => [
+      `${checker}: ${host}: ${message}`,
+    ]),
+    ...chartsOverTime(outcome).map(chartSvg),
     renderDetails(
       'phases',
       [...formatHeading(outcome), ...phases.flatMap(formatPhase), ...remarks],
-      fold,
+      openAttribute,
     ),
   ]
 }
 
-function overTime(outcome: SimulationResult): Chart[] {
-  const marks = outcome.marks.map(({ atMs, what }) => ({ at: atMs / 1_000, what }))
+function chartsOverTime(outcome: SimulationResult): Chart[] {
+  const marks = outcome.marks.map(({ atMs, label }) => ({ at: atMs / 1_000, what: label }))
   // End the chart shortly after the scenario's last action, because nothing happens later.
   const to = Math.min(outcome.virtualMs / 1_000, 1.15 * Math.max(5, ...marks.map(({ at }) => at)))
   const x = { label: 'virtual time, s', to }
@@ -43,11 +45,15 @@ function overTime(outcome: SimulationResult): Chart[] {
   const perNode = (points: readonly Point[]): Point[] =>
     points.map(([at, count], index) => [
       at,
-      samples[index]?.hosts ? count / samples[index].hosts : 0,
+      samples[index]?.runningAgents ? count / samples[index].runningAgents : 0,
     ])
   const shares = {
-    'nodes with the digest that most have, %': perNode(curve(({ agreed }) => 100 * agreed)),
-    'kernels that are as they should be, %': perNode(curve(({ complete }) => 100 * complete)),
+    'nodes with the digest that most have, %': perNode(
+      curve(({ agentsWithSameDigest }) => 100 * agentsWithSameDigest),
+    ),
+    'kernels that are as they should be, %': perNode(
+      curve(({ agentsWithCorrectRoutes }) => 100 * agentsWithCorrectRoutes),
+    ),
   }
   const messages = perNode(counterToRates(curve((sample) => sample.messages)))
   const kibibytes = perNode(counterToRates(curve(({ bytes }) => bytes / 1_024)))
@@ -64,15 +70,15 @@ function overTime(outcome: SimulationResult): Chart[] {
  * Charts how convergence time and work grow with the cluster size. Uses only the first measured phase of each
  * simulation run.
  */
-function acrossSizes(outcomes: readonly SimulationResult[]): Chart[] {
+function chartsByClusterSize(outcomes: readonly SimulationResult[]): Chart[] {
   const sizes = outcomes.map(({ nodes }) => nodes)
   const x: Axis = { label: 'nodes', from: Math.min(...sizes), to: Math.max(...sizes), scale: 'log' }
   const curve = (of: (phase: PhaseMeasurements) => number): Point[] =>
     outcomes.flatMap(({ nodes, phases: [phase] }) => (phase ? [[nodes, of(phase)] as const] : []))
-  const perNode = (of: (work: PhaseMeasurements['work']) => number): Point[] =>
-    curve(({ work, hosts }) => of(work) / Math.max(1, hosts))
+  const perNode = (of: (counts: PhaseMeasurements['counts']) => number): Point[] =>
+    curve(({ counts, runningAgents }) => of(counts) / Math.max(1, runningAgents))
   const seconds = curve(({ settledMs }) => settledMs / 1_000)
-  const messages = perNode((work) => work.gossipMessages + work.syncMessages)
+  const messages = perNode((counts) => counts.gossipMessages + counts.syncMessages)
   const kibibytes = perNode(({ bytes }) => bytes / 1_024)
   return [
     { title: 'time to settle, first phase', lines: { seconds }, x },

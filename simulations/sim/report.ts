@@ -9,7 +9,7 @@ export function formatReport(outcome: SimulationResult): string {
     ...formatHeading(outcome),
     ...outcome.phases.flatMap(formatPhase),
     ...outcome.remarks,
-    ...verdict(outcome),
+    ...formatVerdict(outcome),
   ].join('\n')
 }
 
@@ -17,39 +17,41 @@ export function formatHeading({ scenario, nodes, seed, faults }: SimulationResul
   const [least, greatest] = faults.latencyMs
   return [
     `${scenario}, ${nodes} nodes, seed ${seed}`,
-    `network: latency ${least.toFixed(2)} to ${greatest.toFixed(2)} ms, ${percent(faults.lossRate)} lost, ${percent(faults.duplicateRate)} twice`,
+    `network: latency ${least.toFixed(2)} to ${greatest.toFixed(2)} ms, ${formatPercent(faults.lossRate)} lost, ${formatPercent(faults.duplicateRate)} twice`,
     '',
   ]
 }
 
 export function formatPhase(phase: PhaseMeasurements): string[] {
-  const { work } = phase
-  const perNode = (count: number) => (count / Math.max(1, phase.hosts)).toFixed(1)
+  const { counts } = phase
+  const perNode = (count: number) => (count / Math.max(1, phase.runningAgents)).toFixed(1)
   return [
-    `${phase.name}: settled after ${time(phase.settledMs)} (${phase.hosts} agents)`,
-    `  first claim ${time(phase.firstClaimMs)}, all confirmed ${time(phase.allConfirmedMs)}, all kernels complete ${time(phase.kernelsCompleteMs)}`,
-    `  kernel writes ${work.kernelWrites}; per node ${perNode(work.gossipMessages)} gossip and ${perNode(work.syncMessages)} sync messages, ${perNode(work.bytes / 1024)} KiB, ${perNode(work.probes)} anti-entropy exchanges`,
+    `${phase.name}: settled after ${formatDuration(phase.settledMs)} (${phase.runningAgents} agents)`,
+    `  first claim ${formatDuration(phase.firstClaimMs)}, all confirmed ${formatDuration(phase.allConfirmedMs)}, all kernels complete ${formatDuration(phase.kernelsCompleteMs)}`,
+    `  kernel writes ${counts.kernelWrites}; per node ${perNode(counts.gossipMessages)} gossip and ${perNode(counts.syncMessages)} sync messages, ${perNode(counts.bytes / 1024)} KiB, ${perNode(counts.probes)} anti-entropy exchanges`,
   ]
 }
 
-function verdict(outcome: SimulationResult): string[] {
+function formatVerdict(outcome: SimulationResult): string[] {
   const { violations, seed } = outcome
   const trace = [
     '',
-    `${time(outcome.virtualMs)} of virtual time, ${outcome.happenings} happenings, ${outcome.traceLines} trace lines`,
+    `${formatDuration(outcome.virtualMs)} of virtual time, ${outcome.eventCount} happenings, ${outcome.traceLines} trace lines`,
     `trace ${outcome.traceHash}`,
   ]
   if (violations.length === 0) return [...trace, 'every checker is content']
   return [
     ...trace,
     `VIOLATED, seed ${seed}: ${[...new Set(violations.map(({ checker }) => checker))].join(', ')}`,
-    ...violations.slice(0, 20).map(({ checker, host, what }) => `  ${checker}: ${host}: ${what}`),
+    ...violations
+      .slice(0, 20)
+      .map(({ checker, host, message }) => `  ${checker}: ${host}: ${message}`),
     ...(violations.length > 20 ? [`  and ${violations.length - 20} more`] : []),
-    `again: npm run sim -- ${outcome.again}`,
+    `again: npm run sim -- ${outcome.reproductionFlags}`,
   ]
 }
 
-const time = (ms: Millis | undefined): string =>
+const formatDuration = (ms: Millis | undefined): string =>
   ms === undefined ? '-' : ms < 1_000 ? `${ms.toFixed(0)} ms` : `${(ms / 1_000).toFixed(2)} s`
 
-const percent = (rate: number): string => `${(rate * 100).toFixed(1)} %`
+const formatPercent = (rate: number): string => `${(rate * 100).toFixed(1)} %`

@@ -17,39 +17,42 @@ import { type FaultStormHooks, failureReportExpiryMs, faultStormScenario } from 
 
 /** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000
-const checkMs = 250
+const checkIntervalMs = 250
 /** How often a simulated thief, who has stolen one of the hosts, tries to rejoin the cluster under a new node id. */
-const thiefMs = 12_000
+const thiefRejoinIntervalMs = 12_000
 
-export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<number>): Scenario => ({
-  ...faultStormScenario(seed, only, (swarm) => new Rollout(swarm)),
+export const rolloutUnderFaultsScenario = (
+  seed: number,
+  faultIndexes?: ReadonlySet<number>,
+): Scenario => ({
+  ...faultStormScenario(seed, faultIndexes, (cluster) => new Rollout(cluster)),
   name: 'rollout',
-  promise:
+  guarantee:
     'in a storm, keys change, a stolen host stays out, and staged encryption never falls back',
   nodesMin: 4,
-  ...(only && { chosenBy: `--scenario rollout --only ${[...only].join()}` }),
+  ...(faultIndexes && { selectionFlags: `--scenario rollout --only ${[...faultIndexes].join()}` }),
 })
 
 class Rollout implements FaultStormHooks {
-  readonly #swarm: SimulatedCluster
+  readonly #cluster: SimulatedCluster
   readonly #random: Random
   /**
    * The changes to the cluster key so far, oldest first. In a real cluster, `starling key rotate` prints each change
    * as one line of text.
    */
-  readonly #lines: ClusterKeyChange[] = []
+  readonly #keyChanges: ClusterKeyChange[] = []
   /** All identities of the stolen host. */
-  readonly #stolen = new Set<NodeId>()
+  readonly #stolenNodeIds = new Set<NodeId>()
   /** The hosts that have been seen to require encryption. */
-  readonly #requiring = new Set<SimulatedHost>()
-  #thief: SimulatedHost | undefined
-  #lockOut: ClusterKeyChange | undefined
+  readonly #hostsRequiringEncryption = new Set<SimulatedHost>()
+  #stolenHost: SimulatedHost | undefined
+  #lockOutKeyChange: ClusterKeyChange | undefined
   #stagesEncryption = false
 
-  constructor(swarm: SimulatedCluster) {
-    this.#swarm = swarm
-    this.#random = swarm.world.random.fork()
-    distributeClusterKey(swarm)
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster
+    this.#random = cluster.world.random.fork()
+    distributeClusterKey(cluster)
   }
 
   /**
@@ -58,25 +61,26 @@ class Rollout implements FaultStormHooks {
    */
   duringHarmlessFaults(): void {
     const count = 1 + this.#random.below(2)
-    for (const host of this.#random.sample(this.#swarm.hosts, count)) {
-      this.#rotate(host, [])
+    for (const host of this.#random.sample(this.#cluster.hosts, count)) {
+      this.#rotateKey(host, [])
       // Advance the clock just enough to give the two rotations different serial numbers, but too little for either
       // host to hear from the other.
-      this.#swarm.world.runFor(0.01)
+      this.#cluster.world.runFor(0.01)
     }
-    for (const line of this.#lines) this.#visitAll((host) => switchClusterKey(host, line))
+    for (const keyChange of this.#keyChanges)
+      this.#scheduleOnEachHost((host) => switchClusterKey(host, keyChange))
   }
 
   duringAllFaults(): void {
-    const swarm = this.#swarm
-    this.#expectOneKey()
-    this.#steal()
-    this.#stagesEncryption = !swarm.host(0).encryption
+    const cluster = this.#cluster
+    this.#expectOnlyNewestKey()
+    this.#stealAndLockOutHost()
+    this.#stagesEncryption = !cluster.host(0).encryption
     if (this.#stagesEncryption) {
-      startWireguardKeepalives(swarm)
-      this.#visitAll((host) => this.#stageEncryption(host))
+      startWireguardKeepalives(cluster)
+      this.#scheduleOnEachHost((host) => this.#stageEncryption(host))
     }
-    this.#check()
+    this.#checkPeriodically()
   }
 
   /**
@@ -84,18 +88,18 @@ class Rollout implements FaultStormHooks {
    * all hosts.
    */
   afterFaults(): void {
-    const swarm = this.#swarm
-    swarm.world.runFor(rolloutMs)
-    for (const host of swarm.hosts) {
-      if (this.#lockOut) switchClusterKey(host, this.#lockOut)
+    const cluster = this.#cluster
+    cluster.world.runFor(rolloutMs)
+    for (const host of cluster.hosts) {
+      if (this.#lockOutKeyChange) switchClusterKey(host, this.#lockOutKeyChange)
       if (this.#stagesEncryption) this.#stageEncryption(host)
     }
   }
 
-  atEnd(): void {
-    const swarm = this.#swarm
-    const present = new Set(swarm.hosts.map(({ config }) => config.self))
-    for (const host of swarm.running) {
+  afterRecovery(): void {
+    const cluster = this.#cluster
+    const present = new Set(cluster.hosts.map(({ config }) => config.self))
+    for (const host of cluster.running) {
       const { problems = [], nodes = [] } = host.agent?.view() ?? {}
       const absent = problems.flatMap((each) =>
         each.code === 'key-rotating' ? each.absent.map(({ id }) => id) : [],
@@ -103,87 +107,93 @@ class Rollout implements FaultStormHooks {
       const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
       for (const node of [...absent, ...gone]) host.command({ type: 'evict', node })
     }
-    swarm.world.runFor(failureReportExpiryMs)
-    this.#expectOneKey()
-    for (const { name, agent } of swarm.hosts)
-      swarm.expect(agent?.view().own.wireguard?.isRequired === true, 'it allows plaintext', name)
-    if (this.#thief?.isRunning) swarm.crash(this.#thief)
-    this.#thief = undefined
+    cluster.world.runFor(failureReportExpiryMs)
+    this.#expectOnlyNewestKey()
+    for (const { name, agent } of cluster.hosts)
+      cluster.expect(agent?.view().own.wireguard?.isRequired === true, 'it allows plaintext', name)
+    if (this.#stolenHost?.isRunning) cluster.crash(this.#stolenHost)
+    this.#stolenHost = undefined
   }
 
   /**
    * Calls `visit` for each host at a random time. The host is looked up only then, because it may have been reinstalled
    * meanwhile.
    */
-  #visitAll(visit: (host: SimulatedHost) => void): void {
-    const swarm = this.#swarm
-    for (const index of swarm.hosts.keys())
-      swarm.world.after(this.#random.between(0, rolloutMs), () => visit(swarm.host(index)))
+  #scheduleOnEachHost(visit: (host: SimulatedHost) => void): void {
+    const cluster = this.#cluster
+    for (const index of cluster.hosts.keys())
+      cluster.world.after(this.#random.between(0, rolloutMs), () => visit(cluster.host(index)))
   }
 
-  #rotate(host: SimulatedHost, leaving: readonly SimulatedHost[]): ClusterKeyChange {
-    const line = rotateClusterKey(this.#swarm, host, leaving)
-    this.#lines.push(line)
-    return line
+  #rotateKey(host: SimulatedHost, lockedOut: readonly SimulatedHost[]): ClusterKeyChange {
+    const keyChange = rotateClusterKey(this.#cluster, host, lockedOut)
+    this.#keyChanges.push(keyChange)
+    return keyChange
   }
 
-  #steal(): void {
-    const swarm = this.#swarm
-    const thief = swarm.host(swarm.hosts.length - 1)
-    swarm.disown(thief)
-    this.#thief = thief
-    this.#stolen.add(thief.config.self)
-    const [origin = swarm.host(0)] = this.#random.sample(swarm.hosts, 1)
-    const line = this.#rotate(origin, [thief])
-    this.#lockOut = line
-    this.#visitAll((host) => switchClusterKey(host, line))
-    swarm.world.after(thiefMs, () => this.#changeIdentity())
+  #stealAndLockOutHost(): void {
+    const cluster = this.#cluster
+    const stolenHost = cluster.host(cluster.hosts.length - 1)
+    cluster.markStolen(stolenHost)
+    this.#stolenHost = stolenHost
+    this.#stolenNodeIds.add(stolenHost.config.self)
+    const [origin = cluster.host(0)] = this.#random.sample(cluster.hosts, 1)
+    const keyChange = this.#rotateKey(origin, [stolenHost])
+    this.#lockOutKeyChange = keyChange
+    this.#scheduleOnEachHost((host) => switchClusterKey(host, keyChange))
+    cluster.world.after(thiefRejoinIntervalMs, () => this.#changeThiefIdentity())
   }
 
-  #changeIdentity(): void {
-    const swarm = this.#swarm
-    if (!this.#thief) return
-    this.#thief = swarm.impersonate(this.#thief)
-    this.#stolen.add(this.#thief.config.self)
-    if (this.#stolen.size < 8) swarm.world.after(thiefMs, () => this.#changeIdentity())
+  #changeThiefIdentity(): void {
+    const cluster = this.#cluster
+    if (!this.#stolenHost) return
+    this.#stolenHost = cluster.restartUnderNewId(this.#stolenHost)
+    this.#stolenNodeIds.add(this.#stolenHost.config.self)
+    if (this.#stolenNodeIds.size < 8)
+      cluster.world.after(thiefRejoinIntervalMs, () => this.#changeThiefIdentity())
   }
 
   #stageEncryption(host: SimulatedHost): void {
-    const swarm = this.#swarm
+    const cluster = this.#cluster
     if (host.encryption) return
     enableEncryption(host, { isRequired: true, isRelay: true }, this.#random.bytes(32))
-    host.nextStart = { staged: ['encrypt'] }
+    host.configOverrides = { staged: ['encrypt'] }
     if (!host.isRunning) return
-    swarm.crash(host)
-    startStoppedHosts(swarm, [host])
+    cluster.crash(host)
+    startStoppedHosts(cluster, [host])
   }
 
-  #check(): void {
-    const swarm = this.#swarm
-    if (!this.#thief) return
-    const newest = this.#lockOut && createClusterKey(this.#lockOut.key).id
-    for (const host of swarm.running) {
+  #checkPeriodically(): void {
+    const cluster = this.#cluster
+    if (!this.#stolenHost) return
+    const newest = this.#lockOutKeyChange && createClusterKey(this.#lockOutKeyChange.key).id
+    for (const host of cluster.running) {
       const view = host.agent?.view()
       if (!view) continue
-      const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
-      swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
+      const isStolen = view.nodes.some(({ record }) => this.#stolenNodeIds.has(record.origin))
+      cluster.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
       // Once a host requires encryption, it must keep doing so. The exception is a host restored from a backup, which
       // may predate the requirement. Restored hosts are exempt from the record version check, so `isExempt` identifies
       // them.
-      const mayForget = swarm.referee.versions.isExempt(host.config.self)
-      swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
-      if (isRequired) this.#requiring.add(host)
+      const mayForget = cluster.monitor.versionChecker.isExempt(host.config.self)
+      cluster.expect(
+        isRequired || mayForget || !this.#hostsRequiringEncryption.has(host),
+        'it fell back',
+        host.name,
+      )
+      if (isRequired) this.#hostsRequiringEncryption.add(host)
     }
-    if (swarm.violations.length === 0) swarm.world.after(checkMs, () => this.#check())
+    if (cluster.violations.length === 0)
+      cluster.world.after(checkIntervalMs, () => this.#checkPeriodically())
   }
 
-  #expectOneKey(): void {
-    const swarm = this.#swarm
-    const [newest] = this.#lines.slice(-1).map(({ key }) => createClusterKey(key).id)
-    for (const { name, agent } of swarm.hosts) {
+  #expectOnlyNewestKey(): void {
+    const cluster = this.#cluster
+    const [newest] = this.#keyChanges.slice(-1).map(({ key }) => createClusterKey(key).id)
+    for (const { name, agent } of cluster.hosts) {
       const keyIds = agent?.view().keyIds.join()
-      swarm.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)
+      cluster.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)
     }
   }
 }

@@ -5,34 +5,34 @@ import { singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type { KernelRoute, RouteKey } from '../../src/core/kernel/route.ts'
 
-type Place = RouteKey & Pick<KernelRoute, 'otherTable'>
+type RouteKeyWithTable = RouteKey & Pick<KernelRoute, 'otherTable'>
 
 export class RouteTable {
   readonly #routes = new Map<string, KernelRoute>()
   /** An index of the route keys, by table and then by prefix. */
-  readonly #tables = new Map<number | undefined, PrefixTrie<Set<string>>>()
+  readonly #keysByTable = new Map<number | undefined, PrefixTrie<Set<string>>>()
 
-  get(place: Place): KernelRoute | undefined {
-    return this.#routes.get(formatRouteKeyWithTable(place))
+  get(routeKey: RouteKeyWithTable): KernelRoute | undefined {
+    return this.#routes.get(formatRouteKeyWithTable(routeKey))
   }
 
   set(route: KernelRoute): void {
     const key = formatRouteKeyWithTable(route)
     this.#routes.set(key, route)
-    const table = this.#tables.get(route.otherTable) ?? new PrefixTrie<Set<string>>()
-    this.#tables.set(route.otherTable, table)
+    const table = this.#keysByTable.get(route.otherTable) ?? new PrefixTrie<Set<string>>()
+    this.#keysByTable.set(route.otherTable, table)
     const keys = table.get(route.prefix)
     if (keys) keys.add(key)
     else table.set(route.prefix, new Set([key]))
   }
 
-  delete(place: Place): void {
-    const key = formatRouteKeyWithTable(place)
+  delete(routeKey: RouteKeyWithTable): void {
+    const key = formatRouteKeyWithTable(routeKey)
     this.#routes.delete(key)
-    const table = this.#tables.get(place.otherTable)
-    const keys = table?.get(place.prefix)
+    const table = this.#keysByTable.get(routeKey.otherTable)
+    const keys = table?.get(routeKey.prefix)
     keys?.delete(key)
-    if (keys?.size === 0) table?.delete(place.prefix)
+    if (keys?.size === 0) table?.delete(routeKey.prefix)
   }
 
   values(): Iterable<KernelRoute> {
@@ -51,10 +51,10 @@ export class RouteTable {
     const key = singleAddressPrefix(destination)
     for (const table of tables) {
       let best: KernelRoute | undefined
-      for (const keys of this.#tables.get(table)?.covering(key) ?? []) {
+      for (const keys of this.#keysByTable.get(table)?.valuesContaining(key) ?? []) {
         for (const each of keys) {
           const route = this.#routes.get(each)
-          if (!route || (ifindex !== 0 && !isOver(route, ifindex))) continue
+          if (!route || (ifindex !== 0 && !usesInterface(route, ifindex))) continue
           if (!best || isBetter(route, best)) best = route
         }
       }
@@ -64,7 +64,7 @@ export class RouteTable {
   }
 }
 
-const isOver = ({ target }: KernelRoute, ifindex: number): boolean =>
+const usesInterface = ({ target }: KernelRoute, ifindex: number): boolean =>
   target.type !== 'unreachable' && target.ifindex === ifindex
 
 const isBetter = (a: KernelRoute, b: KernelRoute): boolean =>
@@ -72,5 +72,5 @@ const isBetter = (a: KernelRoute, b: KernelRoute): boolean =>
 
 export const formatRouteKey = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
 
-export const formatRouteKeyWithTable = (route: Place): string =>
+export const formatRouteKeyWithTable = (route: RouteKeyWithTable): string =>
   `${route.otherTable ?? ''} ${formatRouteKey(route)}`

@@ -37,19 +37,19 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
+${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, guarantee }) => `  ${name.padEnd(29)}${guarantee}`).join('\n')}
 `
 
 const nodesMax = 4_096
 /** The cluster sizes used for storms (runs of random faults). */
 const stormSizes = [3, 4, 5, 6, 8, 10, 12, 16, 24, 40]
 /** How many of the last trace lines to print when a run of random faults fails. */
-const lastLines = 40
+const traceTailLength = 40
 
 process.exitCode = await main(process.argv.slice(2))
 
 async function main(args: string[]): Promise<number> {
-  const parsed = parse(args)
+  const parsed = parseArguments(args)
   if (typeof parsed === 'string') {
     console.error(parsed)
     return 2
@@ -58,21 +58,22 @@ async function main(args: string[]): Promise<number> {
     console.log(usage)
     return 0
   }
-  if (parsed.swarm > 0) return playSwarm(parsed.swarm, parsed.options)
-  if (parsed.page) return writePage(parsed.page, parsed.options)
+  if (parsed.stormCount > 0) return runStorms(parsed.stormCount, parsed.options)
+  if (parsed.reportPage) return writePage(parsed.reportPage, parsed.options)
   let failed = 0
-  for (let index = 0; index < parsed.count; index += 1) {
+  for (let index = 0; index < parsed.seedCount; index += 1) {
     const outcome = simulate({ ...parsed.options, seed: parsed.options.seed + index })
     console.log(`${formatReport(outcome)}\n`)
     if (outcome.violations.length > 0) failed += 1
   }
-  if (parsed.count > 1) console.log(`${parsed.count - failed} of ${parsed.count} seeds passed`)
+  if (parsed.seedCount > 1)
+    console.log(`${parsed.seedCount - failed} of ${parsed.seedCount} seeds passed`)
   return failed > 0 ? 1 : 0
 }
 
-function writePage({ file, sizes }: Page, options: SimulationOptions): number {
+function writePage({ file, sizes }: ReportPageOptions, options: SimulationOptions): number {
   const outcomes = sizes.map((nodes) => {
-    const outcome = simulate({ ...options, nodes, sampleMs: nodes > 100 ? 1_000 : 100 })
+    const outcome = simulate({ ...options, nodes, sampleIntervalMs: nodes > 100 ? 1_000 : 100 })
     console.log(`${formatReport(outcome)}\n`)
     return outcome
   })
@@ -88,7 +89,7 @@ function writePage({ file, sizes }: Page, options: SimulationOptions): number {
   return outcomes.some(({ violations }) => violations.length > 0) ? 1 : 0
 }
 
-async function playSwarm(count: number, { seed: from }: SimulationOptions): Promise<number> {
+async function runStorms(count: number, { seed: from }: SimulationOptions): Promise<number> {
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
@@ -97,7 +98,7 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
     if (outcome.violations.length === 0) continue
     failed += 1
     console.log(formatReport(outcome))
-    console.log(smallestText(await shrinkFaultStorm(whole)))
+    console.log(formatSmallestFailure(await shrinkFaultStorm(whole)))
   }
   console.log(`${count - failed} of ${count} storms passed`)
   return failed > 0 ? 1 : 0
@@ -107,73 +108,82 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
  * Reruns the smallest failing case and returns a report. The report lists the faults, the first violations, the last
  * simulation steps, and how to reproduce the failure.
  */
-function smallestText(smallest: FaultStormCase): string {
-  const { seed, nodes, only } = smallest
+function formatSmallestFailure(smallest: FaultStormCase): string {
+  const { seed, nodes, faultIndexes } = smallest
   const lines: string[] = []
-  const { violations, again } = runFaultStorm(smallest, (line) => lines.push(line))
+  const { violations, reproductionFlags } = runFaultStorm(smallest, (line) => lines.push(line))
   const drawn = pickRandomFaults(seed)
   return [
     '',
-    `the smallest that fails: ${nodes} nodes, ${only.length} faults`,
-    ...only.flatMap((place) => (drawn[place] ? [`  ${formatRandomFault(drawn[place])}`] : [])),
-    ...violations.slice(0, 3).map(({ checker, host, what }) => `  ${checker}: ${host}: ${what}`),
+    `the smallest that fails: ${nodes} nodes, ${faultIndexes.length} faults`,
+    ...faultIndexes.flatMap((place) =>
+      drawn[place] ? [`  ${formatRandomFault(drawn[place])}`] : [],
+    ),
+    ...violations
+      .slice(0, 3)
+      .map(({ checker, host, message }) => `  ${checker}: ${host}: ${message}`),
     'its last steps:',
-    ...lines.slice(-lastLines).map((line) => `  ${line}`),
-    `again: npm run sim -- ${again}`,
+    ...lines.slice(-traceTailLength).map((line) => `  ${line}`),
+    `again: npm run sim -- ${reproductionFlags}`,
     '',
   ].join('\n')
 }
 
-interface Parsed {
+interface ParsedArguments {
   readonly options: SimulationOptions
-  readonly count: number
+  readonly seedCount: number
   /** The number of storms (runs of random faults) to simulate. 0 if no storms were requested. */
-  readonly swarm: number
-  readonly page: Page | undefined
+  readonly stormCount: number
+  readonly reportPage: ReportPageOptions | undefined
 }
 
-interface Page {
+interface ReportPageOptions {
   readonly file: string
   /** The cluster sizes to simulate. */
   readonly sizes: readonly number[]
 }
 
 /** Parses the arguments. Returns an error message if they are invalid, and undefined if help was requested. */
-function parse(args: string[]): Parsed | string | undefined {
-  const values = valuesOf(args)
+function parseArguments(args: string[]): ParsedArguments | string | undefined {
+  const values = parseFlags(args)
   if (typeof values === 'string') return values
   if (values.help) return undefined
   const only = values.only === undefined ? undefined : new Set(values.only.split(',').map(Number))
   const { schedule: file } = values
-  const schedule = file === undefined ? undefined : scheduleIn(file)
+  const schedule = file === undefined ? undefined : readSchedule(file)
   if (typeof schedule === 'string') return schedule
   const scenario =
     file && schedule ? scenarioFromSchedule(schedule, file) : scenarioNamed(values, only)
   if (!scenario) return `no scenario ${values.scenario}: ${scenarios.map((s) => s.name).join(', ')}`
   const nodes = schedule?.hosts ?? Number(values.nodes)
-  if (!isNatural(nodes, scenario)) {
+  if (!isValidNodeCount(nodes, scenario)) {
     return `--nodes of ${scenario.name} is a number from ${scenario.nodesMin} to ${nodesMax}`
   }
   const seed = Number(values.seed)
-  const count = Number(values.seeds)
+  const seedCount = Number(values.seeds)
   if (!Number.isSafeInteger(seed) || seed < 0) return '--seed is a natural number'
-  if (!Number.isSafeInteger(count) || count < 1) return '--seeds is a number above 0'
-  const swarm = Number(values.swarm)
-  if (!Number.isSafeInteger(swarm) || swarm < 0) return '--swarm is a natural number'
+  if (!Number.isSafeInteger(seedCount) || seedCount < 1) return '--seeds is a number above 0'
+  const stormCount = Number(values.swarm)
+  if (!Number.isSafeInteger(stormCount) || stormCount < 0) return '--swarm is a natural number'
   const times = Number(values.times)
   if (!Number.isSafeInteger(times) || times < 1) return '--times is a number above 0'
-  const faults = faultsOf(values)
+  const faults = parseNetworkFaults(values)
   if (typeof faults === 'string') return faults
   const options = { scenario, nodes, seed, faults, times }
   // Write the trace synchronously, so that a crash cannot lose the last lines, which matter most.
   const onTrace = (line: string) => void writeSync(2, `${line}\n`)
   const sizes = values.sizes === undefined ? [nodes] : values.sizes.split(',').map(Number)
-  if (!sizes.every((size) => isNatural(size, scenario))) {
+  if (!sizes.every((size) => isValidNodeCount(size, scenario))) {
     return `--sizes are numbers from ${scenario.nodesMin} to ${nodesMax}, with commas`
   }
   if (values.sizes !== undefined && values.report === undefined) return '--sizes is for --report'
-  const page = values.report === undefined ? undefined : { file: values.report, sizes }
-  return { options: values.trace ? { ...options, onTrace } : options, count, swarm, page }
+  const reportPage = values.report === undefined ? undefined : { file: values.report, sizes }
+  return {
+    options: values.trace ? { ...options, onTrace } : options,
+    seedCount,
+    stormCount,
+    reportPage,
+  }
 }
 
 function scenarioNamed(
@@ -187,7 +197,7 @@ function scenarioNamed(
 }
 
 /** Reads the fault schedule of a chaos run. Returns an error message if the file contains none. */
-function scheduleIn(file: string): ChaosSchedule | string {
+function readSchedule(file: string): ChaosSchedule | string {
   try {
     const [first = ''] = readFileSync(file, 'utf8').split('\n')
     const { schedule } = JSON.parse(first) as { schedule?: ChaosSchedule }
@@ -201,7 +211,7 @@ function scheduleIn(file: string): ChaosSchedule | string {
   }
 }
 
-function valuesOf(args: string[]) {
+function parseFlags(args: string[]) {
   try {
     return parseArgs({
       args,
@@ -227,7 +237,7 @@ function valuesOf(args: string[]) {
   }
 }
 
-function faultsOf(values: {
+function parseNetworkFaults(values: {
   loss?: string | undefined
   latency?: string | undefined
 }): Partial<NetworkFaults> | string {
@@ -246,6 +256,6 @@ function faultsOf(values: {
   return faults
 }
 
-function isNatural(nodes: number, { nodesMin }: Scenario): boolean {
+function isValidNodeCount(nodes: number, { nodesMin }: Scenario): boolean {
   return Number.isSafeInteger(nodes) && nodes >= nodesMin && nodes <= nodesMax
 }

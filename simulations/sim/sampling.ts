@@ -10,11 +10,11 @@ import { type MessageAndWriteCounts, sum } from './phase.ts'
 export interface ClusterSample {
   readonly atMs: Millis
   /** The number of running agents. */
-  readonly hosts: number
+  readonly runningAgents: number
   /** The size of the largest group of agents that have the same state digest. */
-  readonly agreed: number
+  readonly agentsWithSameDigest: number
   /** The number of agents whose kernel routes are correct. */
-  readonly complete: number
+  readonly agentsWithCorrectRoutes: number
   /** The number of subnet claims that lose to a competing claim. */
   readonly conflicts: number
   /** The total number of messages sent since the simulation started. `bytes` is their total size. */
@@ -25,13 +25,13 @@ export interface ClusterSample {
 /** A timestamped label for something that the scenario did, shown in charts. */
 export interface TimelineMark {
   readonly atMs: Millis
-  readonly what: string
+  readonly label: string
 }
 
 export function takeClusterSample(
   running: readonly SimulatedHost[],
-  islands: readonly GroupOfConnectedHosts[],
-  work: MessageAndWriteCounts,
+  groups: readonly GroupOfConnectedHosts[],
+  counts: MessageAndWriteCounts,
 ): Omit<ClusterSample, 'atMs'> {
   const roots = new Map<string, number>()
   for (const { agent } of running) {
@@ -39,20 +39,20 @@ export function takeClusterSample(
     roots.set(root, (roots.get(root) ?? 0) + 1)
   }
   return {
-    hosts: running.length,
-    agreed: Math.max(0, ...roots.values()),
-    complete: sum(
-      islands,
-      (island) => island.hosts.filter((host) => isComplete(island, host)).length,
+    runningAgents: running.length,
+    agentsWithSameDigest: Math.max(0, ...roots.values()),
+    agentsWithCorrectRoutes: sum(
+      groups,
+      (group) => group.hosts.filter((host) => hasCorrectRoutes(group, host)).length,
     ),
     conflicts: sum(
-      islands,
-      ({ standings }) => standings.filter(({ standing }) => standing !== 'winner').length,
+      groups,
+      ({ rankedClaims }) => rankedClaims.filter(({ standing }) => standing !== 'winner').length,
     ),
-    messages: work.gossipMessages + work.syncMessages,
-    bytes: work.bytes,
+    messages: counts.gossipMessages + counts.syncMessages,
+    bytes: counts.bytes,
   }
 }
 
-const isComplete = (island: GroupOfConnectedHosts, host: HostSnapshot): boolean =>
-  checkRouteConvergence({ ...island, hosts: [host] }).length === 0
+const hasCorrectRoutes = (group: GroupOfConnectedHosts, host: HostSnapshot): boolean =>
+  checkRouteConvergence({ ...group, hosts: [host] }).length === 0

@@ -9,18 +9,18 @@ import type { SimulatedHost } from './host.ts'
 
 export interface Scenario {
   readonly name: string
-  readonly promise: string
+  readonly guarantee: string
   readonly nodesMin: number
   /** Returns the indexes of the hosts that all hosts use as seeds. */
   readonly seeds: (nodes: number) => readonly number[]
   readonly pool: (nodes: number) => Pool
   readonly timing?: Partial<CoreTiming>
   /** True if nodes need certificates to join. */
-  readonly isSigned?: boolean
+  readonly requiresCertificates?: boolean
   /** The `npm run sim` options that select this scenario, if its name is not enough. */
-  readonly chosenBy?: string
+  readonly selectionFlags?: string
   /** Runs the scenario. `times` scales its length, if the scenario supports that. */
-  readonly play: (swarm: SimulatedCluster, times: number) => void
+  readonly run: (cluster: SimulatedCluster, times: number) => void
 }
 
 export const defaultScenarioPool = (): Pool => ({

@@ -14,200 +14,201 @@ import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } fr
 
 export const scenarioFromSchedule = (schedule: ChaosSchedule, file: string): Scenario => ({
   name: 'schedule',
-  chosenBy: `--schedule ${file}`,
-  promise: 'what containers went through is all right again, here as well',
+  selectionFlags: `--schedule ${file}`,
+  guarantee: 'what containers went through is all right again, here as well',
   nodesMin: 3,
   seeds: firstHostAsSeed,
   pool: defaultScenarioPool,
   // The same timing that the chaos runs use for real agents.
   timing: { displacedMs: 3_000, tenureMs: 3_000 },
-  play: (swarm) => play(swarm, schedule),
+  run: (cluster) => replaySchedule(cluster, schedule),
 })
 
-interface Victims {
-  readonly swarm: SimulatedCluster
+interface FaultContext {
+  readonly cluster: SimulatedCluster
   readonly fault: ScheduledFault
   readonly hosts: readonly SimulatedHost[]
 }
 
 /** Repairs the fault. */
-type Mend = () => void
+type RepairFault = () => void
 /** Injects a fault and returns its repair function, or undefined if the fault cannot apply at the moment. */
-type Play = (victims: Victims) => Mend | undefined
+type InjectFault = (context: FaultContext) => RepairFault | undefined
 
-const rightMs = 30_000
-const turnMs = 1_000
+const minRecoveryTimeoutMs = 30_000
+const stepIntervalMs = 1_000
 
-const like =
-  (name: keyof typeof faults): Play =>
-  ({ swarm, hosts }) =>
-    faults[name](swarm, hosts)
+const simulatorFault =
+  (name: keyof typeof faults): InjectFault =>
+  ({ cluster, hosts }) =>
+    faults[name](cluster, hosts)
 
-const crash = like('crash')
+const crash = simulatorFault('crash')
 
-const crashAtOnce: Play = (victims) => {
+const crashAndRestart: InjectFault = (victims) => {
   crash(victims)?.()
   return noopRepair
 }
 
-const cut: Play = ({ swarm, hosts }) => {
-  if (swarm.hosts.some(({ config }) => swarm.network.groupOf(config.self) !== 0)) return undefined
-  return faults.partition(swarm, hosts)
+const partition: InjectFault = ({ cluster, hosts }) => {
+  if (cluster.hosts.some(({ config }) => cluster.network.groupOf(config.self) !== 0))
+    return undefined
+  return faults.partition(cluster, hosts)
 }
 
 const mute =
-  (isBothWays: boolean): Play =>
-  ({ swarm, hosts: [host, other] }) => {
+  (isBothWays: boolean): InjectFault =>
+  ({ cluster, hosts: [host, other] }) => {
     if (!host) return undefined
-    const peers = other ? [other] : swarm.hosts.filter((each) => each !== host)
+    const peers = other ? [other] : cluster.hosts.filter((each) => each !== host)
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
-    swarm.network.mute(ids([host]), ids(peers))
-    if (isBothWays) swarm.network.mute(ids(peers), ids([host]))
-    return () => swarm.network.unmute()
+    cluster.network.mute(ids([host]), ids(peers))
+    if (isBothWays) cluster.network.mute(ids(peers), ids([host]))
+    return () => cluster.network.unmute()
   }
 
-const drift = like('drift')
+const drift = simulatorFault('drift')
 
 /** The simulator's equivalent of each chaos fault. Faults without an equivalent are omitted. */
-const plays: Readonly<Partial<Record<FaultName, Play>>> = {
-  'kill-agent': crashAtOnce,
-  'kill-reader': like('overrun'),
-  'kill-at-sync': ({ swarm, fault, hosts }) => {
+const injectorsByFault: Readonly<Partial<Record<FaultName, InjectFault>>> = {
+  'kill-agent': crashAndRestart,
+  'kill-reader': simulatorFault('overrun'),
+  'kill-at-sync': ({ cluster, fault, hosts }) => {
     const hit = hosts.filter((host) => host.isRunning)
     const write = 1 + Math.floor(fault.share * 4)
     for (const host of hit) {
-      swarm.crash(host)
+      cluster.crash(host)
       host.crashAt = { write, moment: 'after' }
     }
-    startStoppedHosts(swarm, hit)
+    startStoppedHosts(cluster, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      startStoppedHosts(swarm, hit)
+      startStoppedHosts(cluster, hit)
     }
   },
   'stop-agent': crash,
-  'freeze-agent': like('freeze'),
-  'starve-agent': like('slow-kernel'),
-  'kill-all-agents': like('mass-restart'),
-  'restart-in-turn': ({ swarm, hosts }) => {
+  'freeze-agent': simulatorFault('freeze'),
+  'starve-agent': simulatorFault('slow-kernel'),
+  'kill-all-agents': simulatorFault('mass-restart'),
+  'restart-in-turn': ({ cluster, hosts }) => {
     for (const host of hosts) {
-      if (host.isRunning) swarm.crash(host)
-      startStoppedHosts(swarm, [host])
-      swarm.world.runFor(turnMs)
+      if (host.isRunning) cluster.crash(host)
+      startStoppedHosts(cluster, [host])
+      cluster.world.runFor(stepIntervalMs)
     }
     return noopRepair
   },
-  'recreate-agent': crashAtOnce,
-  'change-settings': crashAtOnce,
-  'little-memory': crashAtOnce,
-  'no-names': crashAtOnce,
-  'old-name': crashAtOnce,
-  'set-up-anew': ({ swarm, hosts: [host] }) => {
-    if (!host?.isRunning || !swarm.isRecordReplicated(host)) return undefined
-    swarm.setUpAnew(host)
+  'recreate-agent': crashAndRestart,
+  'change-settings': crashAndRestart,
+  'little-memory': crashAndRestart,
+  'no-names': crashAndRestart,
+  'old-name': crashAndRestart,
+  'set-up-anew': ({ cluster, hosts: [host] }) => {
+    if (!host?.isRunning || !cluster.isRecordReplicated(host)) return undefined
+    cluster.reinstall(host)
     return noopRepair
   },
-  'power-off': like('power-off'),
-  'replace-host': ({ swarm, hosts: [host] }) => {
-    if (!host?.isRunning || !swarm.isRecordReplicated(host)) return undefined
-    swarm.powerOff(host)
+  'power-off': simulatorFault('power-off'),
+  'replace-host': ({ cluster, hosts: [host] }) => {
+    if (!host?.isRunning || !cluster.isRecordReplicated(host)) return undefined
+    cluster.powerOff(host)
     return () => {
-      swarm.powerOn(host)
-      swarm.setUpAnew(host)
+      cluster.powerOn(host)
+      cluster.reinstall(host)
     }
   },
-  'cut-off': cut,
-  'cut-minority': cut,
-  'cut-halves': cut,
+  'cut-off': partition,
+  'cut-minority': partition,
+  'cut-halves': partition,
   'cut-pair': mute(true),
   'wrong-neighbour': mute(true),
   'one-way': mute(false),
-  'cut-ring': ({ swarm, fault, hosts }) => {
+  'cut-ring': ({ cluster, fault, hosts }) => {
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     for (const [at, host] of hosts.entries()) {
       const far = hosts.filter((_, other) =>
         areSeparatedByRingPartition(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
       )
-      swarm.network.mute(ids([host]), ids(far))
+      cluster.network.mute(ids([host]), ids(far))
     }
-    return () => swarm.network.unmute()
+    return () => cluster.network.unmute()
   },
   flap: (victims) => {
-    let fix = cut(victims)
-    if (!fix) return undefined
+    let repair = partition(victims)
+    if (!repair) return undefined
     let isOver = false
-    const turn = () => {
+    const toggle = () => {
       if (isOver) return
-      if (fix) fix()
-      fix = fix ? undefined : cut(victims)
-      victims.swarm.world.after(turnMs, turn)
+      if (repair) repair()
+      repair = repair ? undefined : partition(victims)
+      victims.cluster.world.after(stepIntervalMs, toggle)
     }
-    victims.swarm.world.after(turnMs, turn)
+    victims.cluster.world.after(stepIntervalMs, toggle)
     return () => {
       isOver = true
-      fix?.()
+      repair?.()
     }
   },
-  'carrier-lost': like('link-flap'),
+  'carrier-lost': simulatorFault('link-flap'),
   'delete-routes': drift,
   'flush-routes': drift,
-  'replace-routes': ({ swarm, hosts: [host] }) => {
+  'replace-routes': ({ cluster, hosts: [host] }) => {
     if (!host) return undefined
     const planted = ownedRoutesOf(host).map(({ prefix, metric }) => {
       const route = { prefix, metric, target: { type: 'unreachable' } as const }
-      swarm.plant(host, route)
+      cluster.addAlienRoute(host, route)
       return route
     })
     return () => {
-      for (const route of planted) swarm.unplant(host, route)
+      for (const route of planted) cluster.removeAlienRoute(host, route)
     }
   },
-  'announce-storm': ({ swarm, hosts: [host] }) => {
+  'announce-storm': ({ cluster, hosts: [host] }) => {
     if (!host?.isRunning) return undefined
     const prefix = prefixOf('10.200.0.0/24')
-    swarm.command(host, { type: 'announce', prefix })
+    cluster.command(host, { type: 'announce', prefix })
     return () => {
-      if (host.isRunning) swarm.command(host, { type: 'withdraw', prefix })
+      if (host.isRunning) cluster.command(host, { type: 'withdraw', prefix })
     }
   },
 }
 
-function play(swarm: SimulatedCluster, { rounds }: ChaosSchedule): void {
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
-  swarm.world.runFor(5_000)
-  const absentees = new Set<FaultName>()
+function replaySchedule(cluster: SimulatedCluster, { rounds }: ChaosSchedule): void {
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
+  cluster.world.runFor(5_000)
+  const skippedFaults = new Set<FaultName>()
   for (const round of rounds) {
-    playRound(swarm, round, absentees)
+    replayRound(cluster, round, skippedFaults)
     const boundMs = Math.max(
-      rightMs,
-      ...round.faults.map(({ name }) => faultDefinitionOf(name).rightWithinMs),
+      minRecoveryTimeoutMs,
+      ...round.faults.map(({ name }) => faultDefinitionOf(name).recoveryLimitMs),
     )
-    swarm.settle(`round ${round.number}`, boundMs)
-    swarm.referee.rest(5_000)
+    cluster.settle(`round ${round.number}`, boundMs)
+    cluster.monitor.runUnmeasured(5_000)
   }
-  if (absentees.size > 0) swarm.remark(`left out: ${[...absentees].join(', ')}`)
+  if (skippedFaults.size > 0) cluster.addRemark(`left out: ${[...skippedFaults].join(', ')}`)
 }
 
 /**
  * Injects and repairs one round of faults at their scheduled times. If the simulator cannot inject a fault, skips it
- * and adds its name to `absentees`.
+ * and adds its name to `skippedFaults`.
  */
-function playRound(
-  swarm: SimulatedCluster,
+function replayRound(
+  cluster: SimulatedCluster,
   { faults, forMs }: FaultRound,
-  absentees: Set<FaultName>,
+  skippedFaults: Set<FaultName>,
 ): void {
-  const { world } = swarm
+  const { world } = cluster
   const from = world.now
   const due: { readonly at: Millis; readonly act: () => void }[] = faults.map((fault) => ({
     at: from + fault.atMs,
     act: () => {
-      const hosts = fault.hosts.flatMap((number) => swarm.hosts[number] ?? [])
-      const fix = plays[fault.name]?.({ swarm, fault, hosts })
-      swarm.mark(fault.name)
+      const hosts = fault.hosts.flatMap((number) => cluster.hosts[number] ?? [])
+      const fix = injectorsByFault[fault.name]?.({ cluster, fault, hosts })
+      cluster.addTimelineMark(fault.name)
       if (fix) due.push({ at: from + fault.atMs + fault.forMs, act: fix })
-      else absentees.add(fault.name)
+      else skippedFaults.add(fault.name)
     },
   }))
   while (due.length > 0) {

@@ -8,7 +8,7 @@ export interface FaultStormCase {
   readonly seed: number
   readonly nodes: number
   /** The faults to inject, as indexes into the list that `pickRandomFaults` returns for the seed. */
-  readonly only: readonly number[]
+  readonly faultIndexes: readonly number[]
 }
 
 /** The most simulations to run while shrinking one failure. */
@@ -17,15 +17,15 @@ const triesMax = 60
 export const stormCaseWithAllFaults = (seed: number, nodes: number): FaultStormCase => ({
   seed,
   nodes,
-  only: pickRandomFaults(seed).map((_, place) => place),
+  faultIndexes: pickRandomFaults(seed).map((_, place) => place),
 })
 
 export const runFaultStorm = (
-  { seed, nodes, only }: FaultStormCase,
+  { seed, nodes, faultIndexes }: FaultStormCase,
   onTrace?: (line: string) => void,
 ): SimulationResult =>
   simulate({
-    scenario: faultStormScenario(seed, new Set(only)),
+    scenario: faultStormScenario(seed, new Set(faultIndexes)),
     nodes,
     seed,
     ...(onTrace && { onTrace }),
@@ -36,9 +36,9 @@ export function shrinkFaultStorm(failing: FaultStormCase): Promise<FaultStormCas
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
     (nodes) => (each: FaultStormCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
   )
-  const fewerFaults = failing.only.map((place) => (each: FaultStormCase) => ({
+  const fewerFaults = failing.faultIndexes.map((place) => (each: FaultStormCase) => ({
     ...each,
-    only: each.only.filter((other) => other !== place),
+    faultIndexes: each.faultIndexes.filter((other) => other !== place),
   }))
   return shrink(failing, [...fewerHosts, ...fewerFaults], {
     fails: (each) => runFaultStorm(each).violations.length > 0,

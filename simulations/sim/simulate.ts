@@ -21,7 +21,7 @@ export interface SimulationOptions {
   readonly times?: number
   readonly onTrace?: (line: string) => void
   /** How often to sample the cluster's statistics, in virtual milliseconds. If undefined, no samples are taken. */
-  readonly sampleMs?: Millis
+  readonly sampleIntervalMs?: Millis
 }
 
 export interface SimulationResult {
@@ -36,50 +36,58 @@ export interface SimulationResult {
   readonly samples: readonly ClusterSample[]
   readonly marks: readonly TimelineMark[]
   readonly virtualMs: number
-  readonly happenings: number
+  readonly eventCount: number
   readonly traceLines: number
   readonly traceHash: string
   /** The `npm run sim` options that reproduce this run. */
-  readonly again: string
+  readonly reproductionFlags: string
 }
 
 export function simulate(options: SimulationOptions): SimulationResult {
   const { scenario, nodes, seed } = options
   const trace = new Trace(options.onTrace)
   const world = new SimulatedWorld(seed, trace)
-  const faults = { ...drawnFaults(world), ...options.faults }
-  const swarm = new SimulatedCluster({
+  const faults = { ...randomNetworkFaults(world), ...options.faults }
+  const cluster = new SimulatedCluster({
     world,
     nodes,
     faults,
     pool: scenario.pool(nodes),
     seeds: scenario.seeds(nodes),
     timing: scenario.timing ?? {},
-    isSigned: scenario.isSigned ?? false,
-    ...(options.sampleMs === undefined ? {} : { sampleMs: options.sampleMs }),
+    isSigned: scenario.requiresCertificates ?? false,
+    ...(options.sampleIntervalMs === undefined
+      ? {}
+      : { sampleIntervalMs: options.sampleIntervalMs }),
   })
-  const bugs = play(scenario, swarm, options.times ?? 1)
+  const bugs = runScenario(scenario, cluster, options.times ?? 1)
   return {
     scenario: scenario.name,
     nodes,
     seed,
     faults,
-    phases: swarm.referee.phases,
-    violations: [...swarm.violations, ...bugs],
-    remarks: swarm.remarks,
-    samples: swarm.samples,
-    marks: swarm.marks,
+    phases: cluster.monitor.phases,
+    violations: [...cluster.violations, ...bugs],
+    remarks: cluster.remarks,
+    samples: cluster.samples,
+    marks: cluster.timeline,
     virtualMs: world.now,
-    happenings: world.happenings,
-    traceLines: trace.lines,
+    eventCount: world.eventCount,
+    traceLines: trace.lineCount,
     traceHash: trace.hash,
-    again: replay(options),
+    reproductionFlags: formatReproductionFlags(options),
   }
 }
 
-function replay({ scenario, nodes, seed, times, faults }: SimulationOptions): string {
+function formatReproductionFlags({
+  scenario,
+  nodes,
+  seed,
+  times,
+  faults,
+}: SimulationOptions): string {
   return [
-    scenario.chosenBy ?? `--scenario ${scenario.name}`,
+    scenario.selectionFlags ?? `--scenario ${scenario.name}`,
     ` --nodes ${nodes} --seed ${seed}`,
     times === undefined || times === 1 ? '' : ` --times ${times}`,
     faults?.lossRate === undefined ? '' : ` --loss ${faults.lossRate}`,
@@ -91,23 +99,23 @@ function replay({ scenario, nodes, seed, times, faults }: SimulationOptions): st
  * Runs the scenario. An agent must never throw, so an exception is returned as a violation, to be reported with the
  * seed.
  */
-function play(scenario: Scenario, swarm: SimulatedCluster, times: number): Violation[] {
+function runScenario(scenario: Scenario, cluster: SimulatedCluster, times: number): Violation[] {
   try {
-    scenario.play(swarm, times)
+    scenario.run(cluster, times)
     return []
   } catch (thrown) {
     // The violations were already recorded.
     if (thrown instanceof ScenarioAborted) return []
-    const what = thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)
-    return [{ checker: 'total', host: 'all', what }]
+    const message = thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)
+    return [{ checker: 'total', host: 'all', message }]
   }
 }
 
 /** Draws random network conditions, ranging from a fast LAN to a poor link. */
-function drawnFaults({ random }: SimulatedWorld): NetworkFaults {
-  const least = random.between(0.05, 5)
+function randomNetworkFaults({ random }: SimulatedWorld): NetworkFaults {
+  const minLatencyMs = random.between(0.05, 5)
   return {
-    latencyMs: [least, least * random.between(1.5, 10)],
+    latencyMs: [minLatencyMs, minLatencyMs * random.between(1.5, 10)],
     lossRate: random.chance(0.5) ? random.between(0, 0.1) : 0,
     duplicateRate: random.chance(0.5) ? random.between(0, 0.05) : 0,
   }

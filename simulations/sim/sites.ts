@@ -17,15 +17,18 @@ const keepaliveMs = 25_000
 
 /**
  * Makes all hosts require encryption, and spreads them over several networks:
- * - The first `open` hosts are not behind NAT. Each gets a global IPv6 address, except the seed.
+ * - The first `publicHostCount` hosts are not behind NAT. Each gets a global IPv6 address, except the seed.
  * - The remaining hosts go behind NAT, in private networks that all use the same addresses.
  */
-export function spreadHostsOverNatSites(swarm: SimulatedCluster, open: number): void {
-  encryptAll(swarm)
-  for (const [index, host] of swarm.hosts.slice(1, open).entries())
-    swarm.place(host, [...uplinkAddressesOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
-  for (const [index, host] of swarm.hosts.slice(open).entries()) {
-    host.readdress(uplinkAddressesOf(Math.floor(index / siteCount), 9))
+export function spreadHostsOverNatSites(cluster: SimulatedCluster, publicHostCount: number): void {
+  encryptAll(cluster)
+  for (const [index, host] of cluster.hosts.slice(1, publicHostCount).entries())
+    cluster.place(host, [
+      ...uplinkAddressesOf(index, 5).slice(0, 1),
+      addressOf(`2a00:1:${index}::1`),
+    ])
+  for (const [index, host] of cluster.hosts.slice(publicHostCount).entries()) {
+    host.setUplinkAddresses(uplinkAddressesOf(Math.floor(index / siteCount), 9))
     host.location = locationBehindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
   }
 }
@@ -34,25 +37,25 @@ export function spreadHostsOverNatSites(swarm: SimulatedCluster, open: number): 
  * Makes all hosts require encryption and puts them behind one router, which forwards ports to the seed. There is no NAT
  * between any two hosts.
  */
-export function placeHostsBehindOneRouter(swarm: SimulatedCluster): void {
+export function placeHostsBehindOneRouter(cluster: SimulatedCluster): void {
   const router = addressOf('198.51.100.1')
-  const office = locationBehindNat(router)
-  encryptAll(swarm)
-  for (const host of swarm.hosts) host.location = office
-  swarm.host(0).location = { site: office.site, publicAddress: router }
+  const sharedLocation = locationBehindNat(router)
+  encryptAll(cluster)
+  for (const host of cluster.hosts) host.location = sharedLocation
+  cluster.host(0).location = { site: sharedLocation.site, publicAddress: router }
 }
 
-function encryptAll(swarm: SimulatedCluster): void {
-  for (const host of swarm.hosts)
-    enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
-  startWireguardKeepalives(swarm)
+function encryptAll(cluster: SimulatedCluster): void {
+  for (const host of cluster.hosts)
+    enableEncryption(host, { isRequired: true, isRelay: true }, cluster.world.random.bytes(32))
+  startWireguardKeepalives(cluster)
 }
 
 /** Starts the WireGuard devices' periodic keepalives, and gives each device its own external NAT port. */
 export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): void {
-  for (const [index, { wireguard }] of hosts.entries()) wireguard.outsidePort = 1 + index
+  for (const [index, { wireguard }] of hosts.entries()) wireguard.externalPort = 1 + index
   const send = () => {
-    for (const { wireguard } of hosts) wireguard.keepAlive()
+    for (const { wireguard } of hosts) wireguard.sendKeepalives()
     world.after(keepaliveMs, send)
   }
   send()
@@ -62,25 +65,26 @@ export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): vo
  * From now on, checks that no host sends plaintext to the subnets that are claimed at this moment. Those subnets stay
  * in the check, whatever later happens to their owners.
  */
-export function startCheckingForPlaintextLeaks(swarm: SimulatedCluster): void {
-  const claims = swarm.hosts.flatMap((host) => swarm.ownEntryOf(host)?.body.claims ?? [])
+export function startCheckingForPlaintextLeaks(cluster: SimulatedCluster): void {
+  const claims = cluster.hosts.flatMap((host) => cluster.ownEntryOf(host)?.body.claims ?? [])
   const prefixes = claims.map(({ prefix }) => prefix)
-  const seen = new Map(
-    swarm.hosts.map((host) => [
+  const subnetsByHost = new Map(
+    cluster.hosts.map((host) => [
       host,
-      Object.groupBy(prefixes, ({ text }) => (text === swarm.subnetOf(host) ? 'own' : 'known')),
+      Object.groupBy(prefixes, ({ text }) => (text === cluster.subnetOf(host) ? 'own' : 'known')),
     ]),
   )
-  swarm.checkKernel = (host) => checkNoPlaintext(host, { known: [], own: [], ...seen.get(host) })
+  cluster.checkKernel = (host) =>
+    checkNoPlaintext(host, { known: [], own: [], ...subnetsByHost.get(host) })
 }
 
 export const natSiteFaults = {
-  'deleted-device': (swarm, hosts) =>
-    breakDevices(swarm, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
-  'downed-device': (swarm, hosts) =>
-    breakDevices(swarm, hosts, (kernel) => kernel.setLink(wireguardDeviceName, 'down')),
-  reboot: (swarm, hosts) =>
-    breakDevices(swarm, hosts, (kernel) => {
+  'deleted-device': (cluster, hosts) =>
+    crashAndDamageKernels(cluster, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
+  'downed-device': (cluster, hosts) =>
+    crashAndDamageKernels(cluster, hosts, (kernel) => kernel.setLink(wireguardDeviceName, 'down')),
+  reboot: (cluster, hosts) =>
+    crashAndDamageKernels(cluster, hosts, (kernel) => {
       for (const link of [wireguardDeviceName, 'starling0']) kernel.removeLink(link)
       for (const route of kernel.routes) if (route.owned) kernel.removeRoute(route)
       kernel.firewall = {}
@@ -92,129 +96,129 @@ export const natSiteFaults = {
       for (const { wireguard } of hosts) wireguard.isBlocked = false
     }
   },
-  'new-key': (swarm, hosts) => {
-    for (const host of hosts) if (host.isRunning) restartWith(swarm, host, 'required')
+  'new-key': (cluster, hosts) => {
+    for (const host of hosts) if (host.isRunning) restartWithEncryption(cluster, host, 'required')
     return noopRepair
   },
   'nat-forgets': ({ world }, hosts) => {
-    for (const { wireguard } of hosts) wireguard.outsidePort = 1_024 + world.random.below(60_000)
+    for (const { wireguard } of hosts) wireguard.externalPort = 1_024 + world.random.below(60_000)
     return noopRepair
   },
 } as const satisfies Record<string, SimulatedFaultInjector>
 
-/** Applies `harm` to the hosts' kernels after killing their agents, so that the agents cannot repair the damage. */
-function breakDevices(
-  swarm: SimulatedCluster,
+/** Applies `damage` to the hosts' kernels after killing their agents, so that the agents cannot repair the damage. */
+function crashAndDamageKernels(
+  cluster: SimulatedCluster,
   hosts: readonly SimulatedHost[],
-  harm: (kernel: FakeKernel) => void,
+  damage: (kernel: FakeKernel) => void,
 ): () => void {
-  const hit = hosts.filter(({ isRunning }) => isRunning)
-  for (const host of hit) {
-    swarm.crash(host)
-    harm(host.kernel)
-    swarm.violations.push(...swarm.checkKernel(host))
+  const affectedHosts = hosts.filter(({ isRunning }) => isRunning)
+  for (const host of affectedHosts) {
+    cluster.crash(host)
+    damage(host.kernel)
+    cluster.violations.push(...cluster.checkKernel(host))
   }
-  return () => startStoppedHosts(swarm, hit)
+  return () => startStoppedHosts(cluster, affectedHosts)
 }
 
-function restartWith(
-  swarm: SimulatedCluster,
+function restartWithEncryption(
+  cluster: SimulatedCluster,
   host: SimulatedHost,
   mode: 'off' | 'on' | 'required',
 ): void {
-  swarm.crash(host)
+  cluster.crash(host)
   if (mode === 'off') host.encryption = undefined
   else
     enableEncryption(
       host,
       { isRequired: mode === 'required', isRelay: true },
-      swarm.world.random.bytes(32),
+      cluster.world.random.bytes(32),
     )
-  startStoppedHosts(swarm, [host])
+  startStoppedHosts(cluster, [host])
 }
 
 export const natSiteScenarios: readonly Scenario[] = [
   {
     name: 'nat-sites',
-    promise:
+    guarantee:
       'sites with equal addresses reach each other, change relays within 15 s, and evict no living host',
     nodesMin: 6,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: natSites,
+    run: natSites,
   },
   {
     name: 'rolling-encryption',
-    promise:
+    guarantee:
       'a cluster goes from off to on to required and back, and each step interrupts traffic for less than 2 s',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: rollingEncryption,
+    run: rollingEncryption,
   },
 ]
 
-function natSites(swarm: SimulatedCluster): void {
-  const { hosts, world } = swarm
+function natSites(cluster: SimulatedCluster): void {
+  const { hosts, world } = cluster
   const forbid = (...codes: readonly LogNote['code'][]) => {
-    swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
+    cluster.onNote = (note) => cluster.expect(!codes.includes(note.code), JSON.stringify(note))
   }
-  spreadHostsOverNatSites(swarm, 2)
+  spreadHostsOverNatSites(cluster, 2)
   forbid('node-down', 'missed-by-others', 'encrypted-path-silent')
-  swarm.start(hosts, 500)
-  swarm.settle('three sites', 30_000)
-  swarm.referee.rest(90_000)
-  startCheckingForPlaintextLeaks(swarm)
+  cluster.start(hosts, 500)
+  cluster.settle('three sites', 30_000)
+  cluster.monitor.runUnmeasured(90_000)
+  startCheckingForPlaintextLeaks(cluster)
 
   forbid('node-evicted', 'eviction-pending', 'encrypted-path-silent')
-  swarm.referee.keepTraffic(() => {
+  cluster.monitor.withTrafficChecks(() => {
     for (const host of hosts.slice(0, 4)) {
-      swarm.crash(host)
+      cluster.crash(host)
       world.runFor(120_000)
-      const states = swarm.running.map(
+      const states = cluster.running.map(
         ({ agent }) =>
           agent?.view().nodes.find(({ record }) => record.name === host.name)?.liveness,
       )
-      swarm.expect(
+      cluster.expect(
         states.every((state) => state === 'agent-down'),
         `a stopped agent is ${states}`,
         host.name,
       )
-      startStoppedHosts(swarm, [host])
-      swarm.referee.rest(30_000)
+      startStoppedHosts(cluster, [host])
+      cluster.monitor.runUnmeasured(30_000)
     }
   })
 
   for (const relay of hosts.slice(0, 2)) {
-    swarm.powerOff(relay)
-    swarm.settle(`without ${relay.name}`, 15_000)
-    swarm.powerOn(relay)
-    swarm.settle(`${relay.name} is back`, 40_000)
-    swarm.referee.rest(30_000)
+    cluster.powerOff(relay)
+    cluster.settle(`without ${relay.name}`, 15_000)
+    cluster.powerOn(relay)
+    cluster.settle(`${relay.name} is back`, 40_000)
+    cluster.monitor.runUnmeasured(30_000)
   }
 
-  natSiteFaults['deleted-device'](swarm, hosts.slice(-1))()
-  swarm.settle('a deleted device', 30_000)
+  natSiteFaults['deleted-device'](cluster, hosts.slice(-1))()
+  cluster.settle('a deleted device', 30_000)
 }
 
-function rollingEncryption(swarm: SimulatedCluster): void {
-  const { hosts, world } = swarm
-  swarm.start(hosts, 500)
-  swarm.settle('off')
-  swarm.onNote = (note) =>
-    swarm.expect(!/^(encrypt|path-|probes-)/.test(note.code), JSON.stringify(note))
+function rollingEncryption(cluster: SimulatedCluster): void {
+  const { hosts, world } = cluster
+  cluster.start(hosts, 500)
+  cluster.settle('off')
+  cluster.onNote = (note) =>
+    cluster.expect(!/^(encrypt|path-|probes-)/.test(note.code), JSON.stringify(note))
   for (const mode of ['on', 'required', 'on', 'off'] as const) {
     for (const some of Map.groupBy(hosts, (_, index) => index % 3).values()) {
       world.runFor(10_000)
-      for (const host of some) restartWith(swarm, host, mode)
+      for (const host of some) restartWithEncryption(cluster, host, mode)
       world.runFor(2_000)
-      swarm.referee.keepTraffic(() => {
-        for (const host of hosts) swarm.referee.called(host, 'tunnel')
+      cluster.monitor.withTrafficChecks(() => {
+        for (const host of hosts) cluster.monitor.onAdapterCall(host, 'tunnel')
       })
     }
-    swarm.settle(mode)
+    cluster.settle(mode)
   }
-  swarm.expect(
+  cluster.expect(
     hosts.every(
       ({ kernel }) => !kernel.linkIndex(wireguardDeviceName) && !kernel.firewall.killSwitch,
     ),

@@ -8,18 +8,23 @@ import type { AsyncResult } from '../../src/ports/async-result.ts'
 import { LeaseTable } from './lease-table.ts'
 import { VirtualTimePromise } from './virtual-promise.ts'
 
-const emptyOwn: OwnNodeState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
+const emptyOwnState: OwnNodeState = {
+  entry: undefined,
+  incarnation: 0,
+  announced: [],
+  gateways: [],
+}
 
 export interface FakeStoreOptions {
   /** Schedules `synced` for when a write completes. `extraMs` is the additional delay of a slow disk. */
-  readonly later: (synced: () => void, extraMs: Millis) => void
+  readonly scheduleSync: (synced: () => void, extraMs: Millis) => void
 }
 
 export class FakeStore {
-  readonly #later: (synced: () => void) => void
+  readonly #scheduleSync: (synced: () => void) => void
   /** Additional delay of each write. */
   delayMs: Millis = 0
-  #own: OwnNodeState = emptyOwn
+  #own: OwnNodeState = emptyOwnState
   #known: readonly SignedEntryWithTtl[] = []
   /**
    * The records most recently passed to `persistKnown`. When a pending write completes, it stores these records, even
@@ -28,23 +33,24 @@ export class FakeStore {
   #newestKnown: readonly SignedEntryWithTtl[] = []
   #lists: readonly StoredContainerLists[] = []
   readonly #leases = new LeaseTable()
-  #boot = 0
+  #crashCount = 0
   #state: 'well' | 'full' | 'hung' = 'well'
   /** Writes that are blocked while the disk hangs. */
-  #hanging: (() => void)[] = []
+  #blockedWrites: (() => void)[] = []
 
   constructor(options: FakeStoreOptions) {
-    this.#later = (synced) => options.later(synced, this.delayMs)
+    this.#scheduleSync = (synced) => options.scheduleSync(synced, this.delayMs)
   }
 
   /** Sets the disk's condition. `full` fails every write, and `hung` blocks writes until the condition changes. */
   set state(state: 'well' | 'full' | 'hung') {
     this.#state = state
-    if (state !== 'hung') for (const write of this.#hanging.splice(0)) this.#later(write)
+    if (state !== 'hung')
+      for (const write of this.#blockedWrites.splice(0)) this.#scheduleSync(write)
   }
 
   /** Loads a saved state, such as a backup or another host's state, onto this simulated disk. */
-  copy({ own, known, lists = [], leases }: StoredState): void {
+  restoreFrom({ own, known, lists = [], leases }: StoredState): void {
     this.#own = own
     this.#known = known
     this.#lists = lists
@@ -54,7 +60,7 @@ export class FakeStore {
 
   load(): StoredState {
     const lists = this.#lists.length > 0 && { lists: this.#lists }
-    return { own: this.#own, known: this.#known, ...lists, leases: this.#leases.stored() }
+    return { own: this.#own, known: this.#known, ...lists, leases: this.#leases.snapshot() }
   }
 
   persistOwn(own: OwnNodeState): AsyncResult<void> {
@@ -81,20 +87,20 @@ export class FakeStore {
   }
 
   crash(): void {
-    this.#boot += 1
-    this.#hanging = []
+    this.#crashCount += 1
+    this.#blockedWrites = []
   }
 
   #write(change: () => void): AsyncResult<void> {
-    const boot = this.#boot
-    const plan = (synced: () => void) => {
+    const boot = this.#crashCount
+    const schedule = (synced: () => void) => {
       const unlessCrashed = () => {
-        if (boot === this.#boot) synced()
+        if (boot === this.#crashCount) synced()
       }
-      if (this.#state === 'hung') this.#hanging.push(unlessCrashed)
-      else this.#later(unlessCrashed)
+      if (this.#state === 'hung') this.#blockedWrites.push(unlessCrashed)
+      else this.#scheduleSync(unlessCrashed)
     }
-    return new VirtualTimePromise(plan, () => {
+    return new VirtualTimePromise(schedule, () => {
       if (this.#state === 'full') throw new Error('ENOSPC')
       change()
     })

@@ -28,18 +28,18 @@ const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...faultsThat
 export interface RandomFault {
   readonly name: keyof typeof allFaults
   readonly atMs: Millis
-  readonly forMs: Millis
+  readonly durationMs: Millis
   /**
-   * Random numbers in [0, 1). `which` selects the first affected host, and `share` determines how many are affected.
+   * Random numbers in [0, 1). `firstHostPosition` selects the first affected host, and `affectedFraction` determines how many are affected.
    */
-  readonly which: number
-  readonly share: number
+  readonly firstHostPosition: number
+  readonly affectedFraction: number
 }
 
 const stormMs = 60_000
 const faultMsMax = 30_000
 /** The time limit for converging after the last fault is repaired. */
-const mendedMs = 60_000
+const recoveryTimeoutMs = 60_000
 /**
  * After a node leaves or is evicted, other nodes may still report it as failed. They withdraw those reports within
  * this time.
@@ -47,7 +47,7 @@ const mendedMs = 60_000
 export const failureReportExpiryMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
-const harmless =
+const harmlessFaultPattern =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
@@ -64,9 +64,9 @@ export function pickRandomFaults(seed: number): RandomFault[] {
     return Array.from({ length: count }, () => ({
       name: names[random.below(names.length)] ?? 'crash',
       atMs: random.between(0, stormMs),
-      forMs: random.between(100, faultMsMax),
-      which: random.next(),
-      share: random.next() ** 2,
+      durationMs: random.between(100, faultMsMax),
+      firstHostPosition: random.next(),
+      affectedFraction: random.next() ** 2,
     })).sort(byTime)
   }
   return faultStormUsesNat(seed)
@@ -88,22 +88,22 @@ export interface FaultStormHooks {
   duringAllFaults(): void
   afterFaults(): void
   /** Called after the cluster has recovered. */
-  atEnd(): void
+  afterRecovery(): void
 }
 
-/** Creates the scenario of random faults for a seed. `only` restricts it to the faults with these indexes. */
+/** Creates the scenario of random faults for a seed. `faultIndexes` restricts it to the faults with these indexes. */
 export const faultStormScenario = (
   seed: number,
-  only?: ReadonlySet<number>,
-  storyOf?: (swarm: SimulatedCluster) => FaultStormHooks,
+  faultIndexes?: ReadonlySet<number>,
+  createHooks?: (cluster: SimulatedCluster) => FaultStormHooks,
 ): Scenario => ({
   name: 'storm',
-  promise: 'whatever happens together, all is right once it is over',
+  guarantee: 'whatever happens together, all is right once it is over',
   nodesMin: 3,
   seeds: firstHostAsSeed,
   pool: defaultScenarioPool,
-  isSigned: seed % 4 === 1,
-  ...(only && { chosenBy: `--scenario storm --only ${[...only].join()}` }),
+  requiresCertificates: seed % 4 === 1,
+  ...(faultIndexes && { selectionFlags: `--scenario storm --only ${[...faultIndexes].join()}` }),
   timing: {
     displacedMs: 5_000,
     tenureMs: 10_000,
@@ -111,72 +111,73 @@ export const faultStormScenario = (
     // A third of the runs use short timeouts, so that absent hosts are evicted and forgotten before they return.
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
-  play: (swarm) => {
-    if (faultStormUsesNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
-    else if (faultStormUsesNat(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
-    else if (seed % 7 < 2) roughen(swarm)
-    play(
-      swarm,
+  run: (cluster) => {
+    if (faultStormUsesNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(cluster)
+    else if (faultStormUsesNat(seed)) spreadHostsOverNatSites(cluster, 13 - (seed % 13))
+    else if (seed % 7 < 2) degradeUnderlay(cluster)
+    runStorm(
+      cluster,
       faultStormUsesNat(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
-        .filter((_, place) => only === undefined || only.has(place))
+        .filter((_, place) => faultIndexes === undefined || faultIndexes.has(place))
         .sort(byTime),
-      storyOf?.(swarm),
+      createHooks?.(cluster),
     )
   },
 })
 
 /** Gives about half of the hosts adverse network conditions, which are never repaired. */
-function roughen(swarm: SimulatedCluster): void {
-  const { random } = swarm.world
-  swarm.isRough = true
-  swarm.acceptsDetours = true
-  for (const { kernel } of swarm.hosts)
+function degradeUnderlay(cluster: SimulatedCluster): void {
+  const { random } = cluster.world
+  cluster.hasBlockedPaths = true
+  cluster.acceptsDetours = true
+  for (const { kernel } of cluster.hosts)
     if (random.chance(0.5)) kernel.conditions = randomUnderlayConditions(random)
 }
 
 /**
- * Spreads the hosts over `lans` LANs, then injects the faults in two passes. The first pass injects only the faults
+ * Spreads the hosts over `lanCount` LANs, then injects the faults in two passes. The first pass injects only the faults
  * that should be harmless to traffic, and checks that traffic keeps flowing. The second pass injects all faults.
  */
-function play(
-  swarm: SimulatedCluster,
-  lans: number,
-  drawn: readonly RandomFault[],
-  story?: FaultStormHooks,
+function runStorm(
+  cluster: SimulatedCluster,
+  lanCount: number,
+  scheduledFaults: readonly RandomFault[],
+  hooks?: FaultStormHooks,
 ): void {
-  const { world } = swarm
-  for (const [index, host] of swarm.hosts.entries()) {
-    if (index % lans > 0) swarm.readdress(host, index % lans)
+  const { world } = cluster
+  for (const [index, host] of cluster.hosts.entries()) {
+    if (index % lanCount > 0) cluster.assignNewAddresses(host, index % lanCount)
   }
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('before')
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('before')
   // Half of the runs start with containers, whose addresses and names must survive the faults.
-  if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
+  if (world.random.chance(0.5))
+    for (const host of cluster.hosts) cluster.allocateWithoutWaiting(host)
   world.runFor(5_000)
-  if (swarm.host(0).encryption) startCheckingForPlaintextLeaks(swarm)
-  swarm.referee.keepTraffic(() => {
+  if (cluster.host(0).encryption) startCheckingForPlaintextLeaks(cluster)
+  cluster.monitor.withTrafficChecks(() => {
     const endsAt = world.now + stormMs + faultMsMax
-    story?.duringHarmlessFaults()
+    hooks?.duringHarmlessFaults()
     injectFaults(
-      swarm,
-      drawn.filter(({ name }) => harmless.test(name)),
+      cluster,
+      scheduledFaults.filter(({ name }) => harmlessFaultPattern.test(name)),
     )
     world.runFor(faultMsMax)
-    if (story) world.runFor(Math.max(0, endsAt - world.now))
-    swarm.settle('after the harmless faults', mendedMs)
+    if (hooks) world.runFor(Math.max(0, endsAt - world.now))
+    cluster.settle('after the harmless faults', recoveryTimeoutMs)
   })
-  story?.duringAllFaults()
-  injectFaults(swarm, drawn)
-  story?.afterFaults()
-  world.after(mendedMs / 2, () => evictRevived(swarm))
-  swarm.settle('after the storm', mendedMs)
+  hooks?.duringAllFaults()
+  injectFaults(cluster, scheduledFaults)
+  hooks?.afterFaults()
+  world.after(recoveryTimeoutMs / 2, () => evictReappearedNodes(cluster))
+  cluster.settle('after the storm', recoveryTimeoutMs)
   // Allow time for replaced nodes to be evicted, and for their peers to stop reporting them as failed.
   world.runFor(failureReportExpiryMs)
-  story?.atEnd()
-  swarm.settle('calm', mendedMs)
-  swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))
-  swarm.violations.push(...compareWithFreshCluster(swarm))
+  hooks?.afterRecovery()
+  cluster.settle('calm', recoveryTimeoutMs)
+  cluster.monitor.withTrafficChecks(() => cluster.monitor.expectNoActivity('calm'))
+  cluster.violations.push(...compareWithFreshCluster(cluster))
 }
 
 /**
@@ -186,9 +187,9 @@ function play(
  * Automatic eviction is not enough, because it requires a majority of all nodes to be alive. An attacker's fake nodes
  * can inflate the total and prevent that majority.
  */
-function evictRevived(swarm: SimulatedCluster): void {
-  const seed = swarm.host(0)
-  const ledger = swarm.referee.ledgers.of(0)
+function evictReappearedNodes(cluster: SimulatedCluster): void {
+  const seed = cluster.host(0)
+  const ledger = cluster.monitor.entryLogs.forGroup(0)
   for (const problem of seed.agent?.view().problems ?? []) {
     if (problem.code !== 'reclaim-held') continue
     for (const node of problem.nodes)
@@ -196,43 +197,46 @@ function evictRevived(swarm: SimulatedCluster): void {
   }
 }
 
-function injectFaults(swarm: SimulatedCluster, drawn: readonly RandomFault[]): void {
-  const { world } = swarm
+function injectFaults(cluster: SimulatedCluster, scheduledFaults: readonly RandomFault[]): void {
+  const { world } = cluster
   const from = world.now
-  const fixes: { readonly at: Millis; readonly mend: () => void }[] = []
-  for (const fault of drawn) {
-    repairDueFaults(swarm, fixes, from + fault.atMs)
+  const repairs: { readonly at: Millis; readonly repair: () => void }[] = []
+  for (const fault of scheduledFaults) {
+    repairDueFaults(cluster, repairs, from + fault.atMs)
     world.trace.add(`${world.now} ${formatRandomFault(fault)}`)
-    swarm.mark(fault.name)
-    const fix = allFaults[fault.name](swarm, hostsOf(swarm, fault))
-    fixes.push({ at: world.now + fault.forMs, mend: fix })
+    cluster.addTimelineMark(fault.name)
+    const fix = allFaults[fault.name](cluster, affectedHosts(cluster, fault))
+    repairs.push({ at: world.now + fault.durationMs, repair: fix })
   }
-  repairDueFaults(swarm, fixes, Number.POSITIVE_INFINITY)
+  repairDueFaults(cluster, repairs, Number.POSITIVE_INFINITY)
 }
 
 /** Runs the simulation up to `until`, and repairs each fault when its time is up. */
 function repairDueFaults(
   { world }: SimulatedCluster,
-  fixes: { readonly at: Millis; readonly mend: () => void }[],
+  repairs: { readonly at: Millis; readonly repair: () => void }[],
   until: Millis,
 ): void {
   for (;;) {
-    fixes.sort((a, b) => a.at - b.at)
-    const [next] = fixes
+    repairs.sort((a, b) => a.at - b.at)
+    const [next] = repairs
     if (!next || next.at > until) break
-    fixes.shift()
+    repairs.shift()
     world.runFor(Math.max(0, next.at - world.now))
-    next.mend()
+    next.repair()
   }
   if (Number.isFinite(until)) world.runFor(Math.max(0, until - world.now))
 }
 
-export const formatRandomFault = ({ name, atMs, forMs }: RandomFault): string =>
-  `${name} at ${(atMs / 1_000).toFixed(1)} s for ${(forMs / 1_000).toFixed(1)} s`
+export const formatRandomFault = ({ name, atMs, durationMs }: RandomFault): string =>
+  `${name} at ${(atMs / 1_000).toFixed(1)} s for ${(durationMs / 1_000).toFixed(1)} s`
 
-function hostsOf({ hosts }: SimulatedCluster, { which, share }: RandomFault): SimulatedHost[] {
-  const count = Math.max(1, Math.floor(share * hosts.length * 0.8))
-  const first = Math.floor(which * hosts.length)
+function affectedHosts(
+  { hosts }: SimulatedCluster,
+  { firstHostPosition, affectedFraction }: RandomFault,
+): SimulatedHost[] {
+  const count = Math.max(1, Math.floor(affectedFraction * hosts.length * 0.8))
+  const first = Math.floor(firstHostPosition * hosts.length)
   return Array.from({ length: count }, (_, step) => hosts[(first + step) % hosts.length]).filter(
     (host) => host !== undefined,
   )

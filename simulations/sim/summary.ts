@@ -11,15 +11,15 @@ import type { SyncMessage } from '../../src/core/sync-message.ts'
 export function summariseForTrace(item: AgentEvent | Effect): string {
   switch (item.type) {
     case 'gossip-received':
-      return `${item.type} ${item.id} ${entryText(item.entry)} from ${item.from.slice(-6)}`
+      return `${item.type} ${item.id} ${formatEntry(item.entry)} from ${item.from.slice(-6)}`
     case 'sync-received':
-      return `${item.type} ${syncText(item.message)} from ${item.peer.slice(-6)}`
+      return `${item.type} ${formatSyncMessage(item.message)} from ${item.peer.slice(-6)}`
     case 'send':
-      return `${item.type} ${syncText(item.message)} to ${item.peer.slice(-6)}`
+      return `${item.type} ${formatSyncMessage(item.message)} to ${item.peer.slice(-6)}`
     case 'publish':
-      return `${item.type} ${entryText(item.entry)}`
+      return `${item.type} ${formatEntry(item.entry)}`
     case 'persist-own':
-      return `${item.type} ${item.own.incarnation} ${item.own.entry ? entryText(item.own.entry) : ''}`
+      return `${item.type} ${item.own.incarnation} ${item.own.entry ? formatEntry(item.own.entry) : ''}`
     case 'persist-known':
       return `${item.type} ${item.known.length}`
     case 'verdict':
@@ -30,13 +30,13 @@ export function summariseForTrace(item: AgentEvent | Effect): string {
     case 'connect':
       return `${item.type} ${item.peers.map(({ id }) => id.slice(-6)).join(' ')}`
     case 'apply-routes':
-      return `${item.type} ${item.changes.map(changeText).join(' ')}`
+      return `${item.type} ${item.changes.map(formatRouteChange).join(' ')}`
     case 'routes-applied':
-      return `${item.type} ${item.results.map(({ change, outcome }) => `${changeText(change)}:${outcome}`).join(' ')}`
+      return `${item.type} ${item.results.map(({ change, outcome }) => `${formatRouteChange(change)}:${outcome}`).join(' ')}`
     case 'kernel-dumped':
       return `${item.type} ${item.dump.routes.map(({ prefix, owned }) => `${owned ? '' : '!'}${prefix.text}`).join(' ')}`
     case 'kernel-changed':
-      return `${item.type} ${item.changes.map(kernelText).join(' ')}`
+      return `${item.type} ${item.changes.map(formatKernelChange).join(' ')}`
     case 'command':
       return `${item.type} ${item.id} ${item.command.type}`
     case 'reply':
@@ -54,10 +54,10 @@ export function summariseForTrace(item: AgentEvent | Effect): string {
   }
 }
 
-const entryText = ({ body, hash }: SignedEntry): string =>
+const formatEntry = ({ body, hash }: SignedEntry): string =>
   `${body.kind} ${body.origin.slice(-6)} ${body.version.incarnation}.${body.version.seqno} ${hash.slice(0, 8)}`
 
-function syncText(message: SyncMessage): string {
+function formatSyncMessage(message: SyncMessage): string {
   switch (message.type) {
     case 'summary':
       return `${message.type} ${message.stamps.length}`
@@ -87,10 +87,10 @@ function syncText(message: SyncMessage): string {
   }
 }
 
-const changeText = (change: RouteChange): string =>
+const formatRouteChange = (change: RouteChange): string =>
   `${change.type === 'add' ? '+' : '-'}${change.key.prefix.text}`
 
-function kernelText(change: KernelChange): string {
+function formatKernelChange(change: KernelChange): string {
   switch (change.type) {
     case 'route-added':
     case 'route-removed':

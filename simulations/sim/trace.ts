@@ -5,19 +5,19 @@ import { createHash } from 'node:crypto'
 export class Trace {
   readonly #hash = createHash('sha256')
   readonly #listener: (line: string) => void
-  #lines = 0
+  #lineCount = 0
   #buffered = ''
 
   constructor(listener: (line: string) => void = () => undefined) {
     this.#listener = listener
   }
 
-  get lines(): number {
-    return this.#lines
+  get lineCount(): number {
+    return this.#lineCount
   }
 
   add(line: string): void {
-    this.#lines += 1
+    this.#lineCount += 1
     this.#buffered += line
     this.#buffered += '\n'
     if (this.#buffered.length > 65_536) this.#flush()

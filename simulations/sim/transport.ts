@@ -14,7 +14,7 @@ export interface SimulatedTransportDeps {
   readonly addresses: readonly string[]
   readonly location?: NetworkLocation
   /** Returns the source multiaddr of outgoing connections. Defaults to the first of `addresses`. */
-  readonly source?: () => string
+  readonly sourceAddress?: () => string
   /** The seeds' multiaddrs. */
   readonly seeds: readonly string[]
   /** True if the agent knows the node as a cluster member. */
@@ -27,11 +27,11 @@ export interface SimulatedTransportDeps {
   /** Returns the certificate to present to peers. */
   readonly certificate?: () => Uint8Array
   /** Returns the reason for rejecting a peer with this certificate, or undefined to admit it. */
-  readonly refusal?: (peer: NodeId, certificate: Uint8Array) => string | undefined
+  readonly refusalReason?: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
 export interface SimulatedDialler {
-  /** Starts a dial. The result is reported through `dialled`. */
+  /** Starts a dial. The result is reported through `handleDialResult`. */
   dial(address: string): void
   after(delayMs: Millis, action: () => void): void
   jitter(): number
@@ -42,17 +42,17 @@ export interface GossipMessage {
   readonly from: NodeId
 }
 
-interface Target {
+interface DialTarget {
   readonly address: string
   failures: number
   state: 'idle' | 'dialling' | 'waiting' | 'self'
 }
 
 /** How long gossipsub remembers message ids. */
-const seenMs = 120_000
+const seenCacheTtlMs = 120_000
 
 /** The minimum number of gossip mesh peers. It matches gossipsub's `Dlo` setting in the real transport. */
-const meshMin = 3
+const meshPeersMin = 3
 
 export class SimulatedTransport {
   location: NetworkLocation
@@ -61,45 +61,48 @@ export class SimulatedTransport {
   addresses: readonly string[]
   readonly deliver: (event: TransportEvent) => void
   readonly #dialler: SimulatedDialler
-  readonly #source: () => string
+  readonly #sourceAddress: () => string
   readonly #seeds: readonly string[]
-  readonly #members: Pick<SimulatedTransportDeps, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
+  readonly #membership: Pick<
+    SimulatedTransportDeps,
+    'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'
+  >
   readonly #certificate: () => Uint8Array
-  readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
+  readonly #refusalReason: (peer: NodeId, certificate: Uint8Array) => string | undefined
   /** The addresses of the seeds that have refused to admit this node. */
-  readonly #closed = new Set<string>()
+  readonly #refusingSeeds = new Set<string>()
   /** The node at each dialled address. */
-  readonly #found = new Map<string, NodeId>()
-  #mine: ReadonlySet<string> = new Set()
-  readonly #targets = new Map<string, Target>()
+  readonly #nodesByAddress = new Map<string, NodeId>()
+  #peerAddressesToDial: ReadonlySet<string> = new Set()
+  readonly #dialTargets = new Map<string, DialTarget>()
   readonly #connections = new Map<NodeId, SimulatedConnection<SimulatedTransport>>()
-  readonly #seen = new Map<string, Millis>()
+  readonly #seenMessages = new Map<string, Millis>()
   readonly #awaitingValidation = new Map<number, GossipMessage>()
-  #gossipIds = 0
+  #lastGossipId = 0
   #running = true
-  #watched: ReadonlySet<NodeId> = new Set()
+  #watchedPeers: ReadonlySet<NodeId> = new Set()
   /** The state digest that this node sends in its heartbeats. */
-  root = '0'.repeat(16)
+  stateDigest = '0'.repeat(16)
   /** True while the process is suspended. Its kernel keeps working. */
   isFrozen = false
   /** True if the process dials peers and accepts connections. */
   #isOnline = false
-  #wanted: readonly string[] = []
-  #reportedSelf = false
+  #wantedAddresses: readonly string[] = []
+  #hasReportedSeedsAreSelf = false
 
-  constructor(attachment: SimulatedTransportDeps, dialler: SimulatedDialler) {
-    this.id = attachment.id
-    this.location = attachment.location ?? publicInternetLocation
-    this.#source = attachment.source ?? (() => this.addresses[0] ?? '')
-    this.addresses = attachment.addresses
-    this.#seeds = attachment.seeds
-    this.#wanted = attachment.seeds
-    this.#members = attachment
-    this.#certificate = attachment.certificate ?? (() => new Uint8Array())
-    this.#refusal = attachment.refusal ?? (() => undefined)
+  constructor(deps: SimulatedTransportDeps, dialler: SimulatedDialler) {
+    this.id = deps.id
+    this.location = deps.location ?? publicInternetLocation
+    this.#sourceAddress = deps.sourceAddress ?? (() => this.addresses[0] ?? '')
+    this.addresses = deps.addresses
+    this.#seeds = deps.seeds
+    this.#wantedAddresses = deps.seeds
+    this.#membership = deps
+    this.#certificate = deps.certificate ?? (() => new Uint8Array())
+    this.#refusalReason = deps.refusalReason ?? (() => undefined)
     this.#dialler = dialler
     this.deliver = (event) => {
-      if (this.#running) attachment.deliver(event)
+      if (this.#running) deps.deliver(event)
     }
   }
 
@@ -108,7 +111,7 @@ export class SimulatedTransport {
   }
 
   watches(peer: NodeId): boolean {
-    return this.#watched.has(peer)
+    return this.#watchedPeers.has(peer)
   }
 
   get isOnline(): boolean {
@@ -117,12 +120,12 @@ export class SimulatedTransport {
 
   set isOnline(isOnline: boolean) {
     this.#isOnline = isOnline
-    this.#aimAt(isOnline ? this.#wanted : [])
+    this.#setDialTargets(isOnline ? this.#wantedAddresses : [])
   }
 
   stop(): void {
     this.#running = false
-    this.#targets.clear()
+    this.#dialTargets.clear()
   }
 
   /** Returns the open connections, oldest first. */
@@ -138,62 +141,70 @@ export class SimulatedTransport {
    * Sets the peers to stay connected to. Of two peers, the one with the lower id dials, unless `mustDial` makes this
    * node dial anyway. Only a peer's first address is dialled. Seeds always remain dial targets.
    */
-  want(peers: readonly WantedPeer[]): void {
-    this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
-    const mine = peers
+  setWantedPeers(peers: readonly WantedPeer[]): void {
+    this.#watchedPeers = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
+    const addressesToDial = peers
       .filter(({ id, mustDial }) => this.id < id || mustDial)
       .flatMap(({ addresses }) => addresses.slice(0, 1))
-    this.#mine = new Set(mine)
-    this.#wanted = [...this.#seeds, ...mine]
-    if (this.#isOnline) this.#aimAt(this.#wanted)
+    this.#peerAddressesToDial = new Set(addressesToDial)
+    this.#wantedAddresses = [...this.#seeds, ...addressesToDial]
+    if (this.#isOnline) this.#setDialTargets(this.#wantedAddresses)
   }
 
   /**
    * Negotiates the cluster key for a connection to `to`. Returns its id, an empty string if neither side has keys, or
    * undefined if no key is acceptable to both.
    */
-  keyFor(to: SimulatedTransport): string | undefined {
-    const ours = this.#members.keyIds?.() ?? []
-    const theirs = to.#members.keyIds?.() ?? []
+  negotiateKey(to: SimulatedTransport): string | undefined {
+    const ours = this.#membership.keyIds?.() ?? []
+    const theirs = to.#membership.keyIds?.() ?? []
     const keyId = ours.length + theirs.length === 0 ? '' : ours.find((id) => theirs.includes(id))
     if (keyId === undefined) return undefined
     const admits = (one: SimulatedTransport, other: SimulatedTransport) =>
-      one.#members.admitsKey?.(other.id, keyId) ?? true
+      one.#membership.admitsKey?.(other.id, keyId) ?? true
     return admits(this, to) && admits(to, this) ? keyId : undefined
   }
 
   /** Connects to a process that has answered a dial, provided that both sides accept a common cluster key. */
   connect(to: SimulatedTransport, address: string): void {
-    const keyId = this.keyFor(to)
+    const keyId = this.negotiateKey(to)
     if (keyId === undefined) return
     // Close any old connection that the other side still holds without knowing that it is dead.
     to.connection(this.id)?.close(to)
     const connection = new SimulatedConnection<SimulatedTransport>(this, to)
-    const { site, outside } = this.location
-    const isTranslated = outside && site !== to.location.site
-    to.opened(connection, isTranslated ? `/ip4/${outside.text}/tcp/1` : this.#source(), keyId)
-    this.opened(connection, address, keyId)
+    const { site, natAddress } = this.location
+    const isTranslated = natAddress && site !== to.location.site
+    to.handleOpened(
+      connection,
+      isTranslated ? `/ip4/${natAddress.text}/tcp/1` : this.#sourceAddress(),
+      keyId,
+    )
+    this.handleOpened(connection, address, keyId)
   }
 
-  opened(connection: SimulatedConnection<SimulatedTransport>, address: string, keyId = ''): void {
-    const peer = connection.other(this).id
-    for (const one of [address, ...connection.other(this).addresses.slice(0, 1)])
-      this.#found.set(one, peer)
+  handleOpened(
+    connection: SimulatedConnection<SimulatedTransport>,
+    address: string,
+    keyId = '',
+  ): void {
+    const peer = connection.otherEnd(this).id
+    for (const one of [address, ...connection.otherEnd(this).addresses.slice(0, 1)])
+      this.#nodesByAddress.set(one, peer)
     this.#connections.set(peer, connection)
-    this.#graft()
+    this.#fillGossipMesh()
     this.deliver({
       type: 'peer-connected',
       peer,
-      address: socketOf(address),
+      address: multiaddrToHostPort(address),
       ...(keyId && { keyId }),
     })
   }
 
   /** Called once when this end of a connection closes. */
-  closed(connection: SimulatedConnection<SimulatedTransport>): void {
-    const peer = connection.other(this)
+  handleClose(connection: SimulatedConnection<SimulatedTransport>): void {
+    const peer = connection.otherEnd(this)
     this.#connections.delete(peer.id)
-    this.#graft()
+    this.#fillGossipMesh()
     this.deliver({ type: 'peer-disconnected', peer: peer.id })
     for (const address of peer.addresses) this.#dialLater(address)
   }
@@ -203,13 +214,14 @@ export class SimulatedTransport {
   }
 
   /**
-   * Adds connections to the gossip mesh until it has `meshMin`. Unlike gossipsub, the simulation never prunes the mesh
+   * Adds connections to the gossip mesh until it has `meshPeersMin`. Unlike gossipsub, the simulation never prunes the mesh
    * or advertises messages outside it.
    */
-  #graft(): void {
-    const lacking = meshMin - this.mesh().length
+  #fillGossipMesh(): void {
+    const lacking = meshPeersMin - this.mesh().length
     if (lacking <= 0) return
-    const load = ({ other }: SimulatedConnection<SimulatedTransport>) => other(this).mesh().length
+    const load = ({ otherEnd }: SimulatedConnection<SimulatedTransport>) =>
+      otherEnd(this).mesh().length
     const others = this.connections().filter(({ isInMesh }) => !isInMesh)
     for (const connection of others.sort((a, b) => load(a) - load(b)).slice(0, lacking))
       connection.isInMesh = true
@@ -219,64 +231,66 @@ export class SimulatedTransport {
    * Checks a peer's certificate. Returns the reason for rejecting it, after notifying the agent, or undefined if
    * the peer is admitted.
    */
-  refuses(peer: SimulatedTransport): string | undefined {
+  checkCertificate(peer: SimulatedTransport): string | undefined {
     const certificate = peer.#certificate()
-    const reason = this.#refusal(peer.id, certificate)
-    const address = socketOf(peer.addresses[0] ?? '')
+    const reason = this.#refusalReason(peer.id, certificate)
+    const address = multiaddrToHostPort(peer.addresses[0] ?? '')
     if (reason) this.deliver({ type: 'peer-refused', peer: peer.id, address, certificate })
     return reason
   }
 
   /** Called when a handshake with the address failed because either side rejected the other. */
-  refused(address: string, reason: string): void {
-    if (this.#seeds.includes(address) && !this.#closed.has(address)) {
-      this.#closed.add(address)
-      this.#reportClosed(address, reason)
+  handleRefusal(address: string, reason: string): void {
+    if (this.#seeds.includes(address) && !this.#refusingSeeds.has(address)) {
+      this.#refusingSeeds.add(address)
+      this.#reportSeedRefusal(address, reason)
     }
-    this.dialled(address, 'failed')
+    this.handleDialResult(address, 'failed')
   }
 
-  #reportClosed(subject: string, reason: string): void {
+  #reportSeedRefusal(subject: string, reason: string): void {
     const report = { code: 'not-admitted', subject, reason, active: reason !== '' } as const
     this.deliver({ type: 'problem-reported', report })
   }
 
-  dialled(address: string, answer: 'connected' | 'failed' | 'self'): void {
-    if (answer === 'connected' && this.#closed.delete(address)) this.#reportClosed(address, '')
-    const target = this.#targets.get(address)
+  handleDialResult(address: string, answer: 'connected' | 'failed' | 'self'): void {
+    if (answer === 'connected' && this.#refusingSeeds.delete(address))
+      this.#reportSeedRefusal(address, '')
+    const target = this.#dialTargets.get(address)
     if (!target) return
     target.state = answer === 'self' ? 'self' : 'idle'
     if (answer === 'connected') target.failures = 0
     if (answer === 'failed') this.#dialLater(address)
     const isAlone =
-      answer === 'self' && this.#seeds.every((seed) => this.#targets.get(seed)?.state === 'self')
-    if (isAlone && !this.#reportedSelf) {
-      this.#reportedSelf = true
+      answer === 'self' &&
+      this.#seeds.every((seed) => this.#dialTargets.get(seed)?.state === 'self')
+    if (isAlone && !this.#hasReportedSeedsAreSelf) {
+      this.#hasReportedSeedsAreSelf = true
       this.deliver({ type: 'seeds-are-self' })
     }
   }
 
   /** Adds a message to the cache of seen messages. Returns false if it was already there. */
-  remember(hash: string, now: Millis): boolean {
-    for (const [old, at] of this.#seen) {
+  markSeen(hash: string, now: Millis): boolean {
+    for (const [old, at] of this.#seenMessages) {
       if (at > now) break
-      this.#seen.delete(old)
+      this.#seenMessages.delete(old)
     }
-    if (this.#seen.has(hash)) return false
-    this.#seen.set(hash, now + seenMs)
+    if (this.#seenMessages.has(hash)) return false
+    this.#seenMessages.set(hash, now + seenCacheTtlMs)
     return true
   }
 
   /**
-   * Passes new gossip to the agent. With `again`, a duplicate is delivered too, as happens after gossipsub's cache is
+   * Passes new gossip to the agent. With `allowDuplicate`, a duplicate is delivered too, as happens after gossipsub's cache is
    * reset.
    */
-  receive(gossip: GossipMessage & { readonly again: boolean }, now: Millis): void {
-    if (!this.remember(gossip.entry.hash, now) && !gossip.again) return
-    this.#gossipIds += 1
-    this.#awaitingValidation.set(this.#gossipIds, gossip)
+  receive(gossip: GossipMessage & { readonly allowDuplicate: boolean }, now: Millis): void {
+    if (!this.markSeen(gossip.entry.hash, now) && !gossip.allowDuplicate) return
+    this.#lastGossipId += 1
+    this.#awaitingValidation.set(this.#lastGossipId, gossip)
     const { entry, from } = gossip
-    this.deliver({ type: 'gossip-received', id: this.#gossipIds, from, entry })
+    this.deliver({ type: 'gossip-received', id: this.#lastGossipId, from, entry })
   }
 
   /** Applies the agent's validation result to a gossip message. Returns the message if it is to be forwarded. */
@@ -286,26 +300,26 @@ export class SimulatedTransport {
     return verdict === 'accept' ? gossip : undefined
   }
 
-  #aimAt(addresses: readonly string[]): void {
+  #setDialTargets(addresses: readonly string[]): void {
     const wanted = new Set(addresses)
-    for (const address of this.#targets.keys()) {
-      if (!wanted.has(address)) this.#targets.delete(address)
+    for (const address of this.#dialTargets.keys()) {
+      if (!wanted.has(address)) this.#dialTargets.delete(address)
     }
     for (const address of wanted) {
-      if (this.#targets.has(address)) continue
-      this.#targets.set(address, { address, failures: 0, state: 'idle' })
+      if (this.#dialTargets.has(address)) continue
+      this.#dialTargets.set(address, { address, failures: 0, state: 'idle' })
       this.#dial(address)
     }
   }
 
   #dial(address: string): void {
-    const target = this.#targets.get(address)
+    const target = this.#dialTargets.get(address)
     if (target?.state !== 'idle') return
-    if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
+    if (this.#isConnectedAt(address)) return this.handleDialResult(address, 'connected')
     // Do not dial a seed that is a known cluster member, because its neighbours in the overlay ring will dial it.
     // Check again later.
-    if (this.#isLooseSeed(address)) {
-      if (this.#closed.delete(address)) this.#reportClosed(address, '')
+    if (this.#isSkippableSeed(address)) {
+      if (this.#refusingSeeds.delete(address)) this.#reportSeedRefusal(address, '')
       return this.#dialLater(address)
     }
     target.state = 'dialling'
@@ -313,30 +327,30 @@ export class SimulatedTransport {
   }
 
   #dialLater(address: string): void {
-    const target = this.#targets.get(address)
+    const target = this.#dialTargets.get(address)
     if (target?.state !== 'idle') return
     target.state = 'waiting'
     target.failures += 1
     const delayMs = backoffMs(dialBackoff, target.failures) * this.#dialler.jitter()
     this.#dialler.after(delayMs, () => {
-      if (this.#targets.get(address) !== target) return
+      if (this.#dialTargets.get(address) !== target) return
       target.state = 'idle'
       this.#dial(address)
     })
   }
 
-  #isLooseSeed(address: string): boolean {
-    if (this.#connections.size === 0 || this.#mine.has(address)) return false
-    const found = this.#found.get(address) ?? this.#members.memberAt?.(address)
-    return found !== undefined && this.#members.hasMember(found)
+  #isSkippableSeed(address: string): boolean {
+    if (this.#connections.size === 0 || this.#peerAddressesToDial.has(address)) return false
+    const found = this.#nodesByAddress.get(address) ?? this.#membership.memberAt?.(address)
+    return found !== undefined && this.#membership.hasMember(found)
   }
 
   #isConnectedAt(address: string): boolean {
     return this.connections().some((connection) =>
-      connection.other(this).addresses.includes(address),
+      connection.otherEnd(this).addresses.includes(address),
     )
   }
 }
 
-const socketOf = (multiaddr: string): string =>
+const multiaddrToHostPort = (multiaddr: string): string =>
   multiaddr.replace(/^.ip4.(.*).tcp./, '$1:').replace(/^.ip6.(.*).tcp./, '[$1]:')

@@ -11,7 +11,7 @@ import type { SimulatedHost } from './host.ts'
 import { uplinkIfindex } from './kernel.ts'
 import { locationBehindNat, type NetworkLocation } from './location.ts'
 
-const home = locationBehindNat(addressOf('203.0.113.77'))
+const homeNetwork = locationBehindNat(addressOf('203.0.113.77'))
 /**
  * When a fault moves a host to another network, the host stays there for at least this long. That gives its agent time
  * to detect the new network's NAT.
@@ -40,74 +40,78 @@ export const networkFaults = {
   },
   // Gives each host a second interface on a private network, and makes the host connect through it. When the fault is
   // repaired, only half of the hosts lose the interface again.
-  'second-interface': (swarm, hosts) => {
+  'second-interface': (cluster, hosts) => {
     for (const host of hosts)
-      swarm.connectPrivately(host, addressOf(`10.77.0.${1 + swarm.hosts.indexOf(host)}`))
+      cluster.setPrivateAddress(host, addressOf(`10.77.0.${1 + cluster.hosts.indexOf(host)}`))
     return () => {
       for (const host of hosts.filter((_, at) => at % 2 === 1))
-        swarm.connectPrivately(host, undefined)
+        cluster.setPrivateAddress(host, undefined)
     }
   },
   // Restarts a host and delays its first connection, so that the initial sync cannot finish before the join timeout.
-  'late-seed': (swarm, hosts) => {
-    const { network, world } = swarm
+  'late-seed': (cluster, hosts) => {
+    const { network, world } = cluster
     const host = hosts.at(-1)
-    if (!host?.isRunning || host === swarm.host(0)) return noopRepair
+    if (!host?.isRunning || host === cluster.host(0)) return noopRepair
     const { self } = host.config
-    swarm.crash(host)
+    cluster.crash(host)
     network.mute(
       [self],
-      swarm.hosts.map(({ config }) => config.self),
+      cluster.hosts.map(({ config }) => config.self),
     )
-    startStoppedHosts(swarm, [host])
+    startStoppedHosts(cluster, [host])
     world.runFor(defaultTiming.joinTimeoutMs - 200)
     network.unmute()
-    network.clog(self, 500)
-    host.connectNow(swarm.host(0))
+    network.setExtraLatency(self, 500)
+    host.connectNow(cluster.host(0))
     world.runFor(1_000)
-    network.clog(self, 0)
+    network.setExtraLatency(self, 0)
     return noopRepair
   },
 } as const satisfies Record<string, SimulatedFaultInjector>
 
 export const faultsThatMoveHosts = {
-  travel: (swarm, hosts) => visit(swarm, hosts, () => home),
+  travel: (cluster, hosts) => relocateTemporarily(cluster, hosts, () => homeNetwork),
   // Moves a host to a home network, then brings it back and reinstalls it under a new identity. Peers believe that the
   // old identity is still on the home network, until the operator evicts it.
-  'return-set-up-anew': (swarm, hosts) => {
-    const host = hosts.findLast(({ location }) => location.outside)
+  'return-set-up-anew': (cluster, hosts) => {
+    const host = hosts.findLast(({ location }) => location.natAddress)
     if (!host) return noopRepair
-    const { location, place } = host
-    swarm.relocate(host, home)
-    swarm.world.runFor(visitMsMin)
-    swarm.relocate(host, location, place)
-    return faults['set-up-anew'](swarm, [host])
+    const { location, uplinkAddresses } = host
+    cluster.relocate(host, homeNetwork)
+    cluster.world.runFor(visitMsMin)
+    cluster.relocate(host, location, uplinkAddresses)
+    return faults['set-up-anew'](cluster, [host])
   },
-  'visit-a-site': (swarm, hosts) =>
-    visit(
-      swarm,
+  'visit-a-site': (cluster, hosts) =>
+    relocateTemporarily(
+      cluster,
       hosts,
       ({ site }) =>
-        swarm.hosts.findLast(({ location }) => location.outside && location.site !== site)
+        cluster.hosts.findLast(({ location }) => location.natAddress && location.site !== site)
           ?.location,
     ),
-  'guest-network': (swarm, hosts) => {
+  'guest-network': (cluster, hosts) => {
     // This fault moves hosts to a separate "guest" LAN behind the same NAT. From there, a host keeps retesting direct
-    // paths to its peers through temporary routes. `isRough` tells the checkers to ignore those routes.
-    swarm.isRough = true
-    return visit(swarm, hosts, ({ outside }) => outside && locationBehindNat(outside, 'guests'))
+    // paths to its peers through temporary routes. `hasBlockedPaths` tells the checkers to ignore those routes.
+    cluster.hasBlockedPaths = true
+    return relocateTemporarily(
+      cluster,
+      hosts,
+      ({ natAddress }) => natAddress && locationBehindNat(natAddress, 'guests'),
+    )
   },
   // Makes dial-backs fail. A dial-back is a connection that a peer opens to test whether a host is reachable. The
   // hosts' agents are restarted to trigger dial-backs during the fault.
-  'lost-dial-backs': (swarm, hosts) => {
+  'lost-dial-backs': (cluster, hosts) => {
     const hit = hosts.filter(({ isRunning }) => isRunning)
     for (const host of hit) {
-      swarm.network.losesDialBacks.add(host.config.self)
-      swarm.crash(host)
+      cluster.network.nodesLosingDialBacks.add(host.config.self)
+      cluster.crash(host)
     }
-    startStoppedHosts(swarm, hit)
+    startStoppedHosts(cluster, hit)
     return () => {
-      for (const { config } of hit) swarm.network.losesDialBacks.delete(config.self)
+      for (const { config } of hit) cluster.network.nodesLosingDialBacks.delete(config.self)
     }
   },
 } as const satisfies Record<string, SimulatedFaultInjector>
@@ -116,19 +120,20 @@ export const faultsThatMoveHosts = {
  * Picks one host that is behind NAT, and moves it to the location that `destination` returns. Returns a repair
  * function, which usually restores the host's previous location and addresses.
  */
-function visit(
-  swarm: SimulatedCluster,
+function relocateTemporarily(
+  cluster: SimulatedCluster,
   hosts: readonly SimulatedHost[],
   destination: (from: NetworkLocation) => NetworkLocation | undefined,
 ): () => void {
-  const { random } = swarm.world
-  const host = hosts.findLast(({ location }) => location.outside)
+  const { random } = cluster.world
+  const host = hosts.findLast(({ location }) => location.natAddress)
   const to = host && destination(host.location)
   if (!host || !to) return noopRepair
-  const { location: from, place } = host
-  swarm.relocate(host, to)
-  swarm.world.runFor(visitMsMin)
+  const { location: from, uplinkAddresses } = host
+  cluster.relocate(host, to)
+  cluster.world.runFor(visitMsMin)
   return () => {
-    if (swarm.hosts.includes(host) && random.chance(0.7)) swarm.relocate(host, from, place)
+    if (cluster.hosts.includes(host) && random.chance(0.7))
+      cluster.relocate(host, from, uplinkAddresses)
   }
 }

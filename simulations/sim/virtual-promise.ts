@@ -3,28 +3,28 @@
 import type { AsyncResult } from '../../src/ports/async-result.ts'
 
 export class VirtualTimePromise<T> implements AsyncResult<T> {
-  readonly #plan: (callback: () => void) => void
-  readonly #value: () => T
+  readonly #schedule: (callback: () => void) => void
+  readonly #computeResult: () => T
 
   /**
-   * `plan` schedules the delivery, and `value` computes the result at that time. If `value` throws, the result is a
+   * `schedule` schedules the delivery, and `computeResult` computes the result at that time. If `computeResult` throws, the result is a
    * rejection.
    */
-  constructor(plan: (callback: () => void) => void, value: () => T) {
-    this.#plan = plan
-    this.#value = value
+  constructor(schedule: (callback: () => void) => void, computeResult: () => T) {
+    this.#schedule = schedule
+    this.#computeResult = computeResult
   }
 
   // biome-ignore lint/suspicious/noThenProperty: whoever asks a port waits for its answer by this.
-  then(answered: (value: T) => void, failed: (error: unknown) => void): void {
-    this.#plan(() => {
+  then(onFulfilled: (value: T) => void, onRejected: (error: unknown) => void): void {
+    this.#schedule(() => {
       let value: T
       try {
-        value = this.#value()
+        value = this.#computeResult()
       } catch (error) {
-        return failed(error)
+        return onRejected(error)
       }
-      answered(value)
+      onFulfilled(value)
     })
   }
 }

@@ -35,21 +35,21 @@ interface Packet {
 }
 
 /** How long NAT remembers a UDP flow. */
-const flowMs = 30_000
+const udpFlowTimeoutMs = 30_000
 
 export class FakeWireguard {
   location = publicInternetLocation
   /** The external port that the NAT maps this device to. */
-  outsidePort = 1
+  externalPort = 1
   isBlocked = false
   /**
    * Gives this device the current time, and the WireGuard devices of the hosts that it can reach. The simulated host
    * replaces these defaults.
    */
-  around = { now: (): Millis => 0, reached: (): readonly FakeWireguard[] => [] }
+  deps = { now: (): Millis => 0, reachableDevices: (): readonly FakeWireguard[] => [] }
   readonly kernel: FakeKernel
   readonly #peers = new Map<string, Peer>()
-  #allowed = new PrefixTrie<{ readonly prefix: Prefix; readonly key: string }>()
+  #allowedIps = new PrefixTrie<{ readonly prefix: Prefix; readonly key: string }>()
   readonly #sentAt = new Map<FakeWireguard, Millis>()
   #publicKey = ''
   #port = 0
@@ -59,83 +59,87 @@ export class FakeWireguard {
   }
 
   /** Returns a function that configures this simulated WireGuard device. Each agent process gets its own. */
-  adapter(
+  createReconciler(
     publicKey: string,
   ): (wanted: DesiredWireguardState | undefined) => ResourceReconcileResult {
-    const changes = new WireguardPeerPlanner()
+    const planner = new WireguardPeerPlanner()
     return (wanted) => {
       if (this.kernel.linkIndex(wireguardDeviceName) === undefined) {
         this.#peers.clear()
-        this.#allowed = new PrefixTrie()
+        this.#allowedIps = new PrefixTrie()
       }
       this.kernel.configureTunnel(wanted, wireguardDeviceName)
       this.#publicKey = publicKey
       this.#port = wanted?.port ?? 0
-      const byKey = Map.groupBy(this.#allowed.values(), ({ key }) => key)
+      const byKey = Map.groupBy(this.#allowedIps.values(), ({ key }) => key)
       const found = [...this.#peers].map(([key, peer]) => ({
         ...peer,
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
-      for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
+      for (const change of planner.planChanges(wanted?.peers ?? [], found))
+        this.#applyPeerChange(change)
       return { counters: bytesReceivedFromKeepalivePeers(wanted?.peers ?? [], found) }
     }
   }
 
   /** Sends the persistent keepalives. Must be called every 25 s. */
-  keepAlive(): void {
+  sendKeepalives(): void {
     for (const peer of this.#peers.values())
-      if (peer.keepaliveSeconds > 0) this.#reach(peer, 'send')
+      if (peer.keepaliveSeconds > 0) this.#contactPeer(peer, 'send')
   }
 
   /**
    * Follows a packet through WireGuard, via a relay host if needed, and returns the kernel that finally receives it.
-   * If `how` is `look`, this only inspects the path, without changing NAT state, peer endpoints or counters.
+   * If `mode` is `look`, this only inspects the path, without changing NAT state, peer endpoints or counters.
    */
-  carry(packet: Packet, how: 'send' | 'look', relaysLeft = 1): FakeKernel | undefined {
+  routePacket(packet: Packet, mode: 'send' | 'look', relaysLeft = 1): FakeKernel | undefined {
     const peer = this.#peerFor(packet.to)
-    const other = peer && this.#reach(peer, how)
+    const other = peer && this.#contactPeer(peer, mode)
     if (!other || other.#peerFor(packet.from)?.publicKey !== this.#publicKey) return undefined
     if (other.kernel.routeTo(packet.to)?.type !== 'encrypted') return other.kernel
-    return relaysLeft > 0 && other.kernel.forwards
-      ? other.carry(packet, how, relaysLeft - 1)
+    return relaysLeft > 0 && other.kernel.isForwarding
+      ? other.routePacket(packet, mode, relaysLeft - 1)
       : undefined
   }
 
-  #reach({ endpoint, publicKey }: Peer, how: 'send' | 'look'): FakeWireguard | undefined {
-    const other = endpoint && this.around.reached().find((each) => each.#isAt(endpoint, this))
+  #contactPeer({ endpoint, publicKey }: Peer, mode: 'send' | 'look'): FakeWireguard | undefined {
+    const other =
+      endpoint && this.deps.reachableDevices().find((each) => each.#isReachableAt(endpoint, this))
     if (!other || !this.#isUp) return undefined
-    if (how === 'send') this.#sentAt.set(other, this.around.now())
-    const back = other.#peers.get(this.#publicKey)
-    if (!back || !other.#isUp || other.#publicKey !== publicKey) return undefined
-    if (how === 'look') return other
+    if (mode === 'send') this.#sentAt.set(other, this.deps.now())
+    const senderPeer = other.#peers.get(this.#publicKey)
+    if (!senderPeer || !other.#isUp || other.#publicKey !== publicKey) return undefined
+    if (mode === 'look') return other
     const address = this.kernel
       .locateUplink()
       .nextHops.find(({ family }) => family === endpoint.address.family)
-    back.endpoint =
-      this.#isBeside(other) || !this.#outside
+    senderPeer.endpoint =
+      this.#isOnSameSite(other) || !this.#externalEndpoint
         ? address && { address, port: this.#port }
-        : this.#outside
-    back.receivedBytes += 1
+        : this.#externalEndpoint
+    senderPeer.receivedBytes += 1
     return other
   }
 
-  #isAt(endpoint: PeerEndpoint, sender: FakeWireguard): boolean {
+  #isReachableAt(endpoint: PeerEndpoint, sender: FakeWireguard): boolean {
     const isOwn =
-      this.kernel.has(endpoint.address) || isEqual(endpoint.address, this.location.publicAddress)
-    if (!this.#outside || this.#isBeside(sender)) return endpoint.port === this.#port && isOwn
+      this.kernel.hasAddress(endpoint.address) ||
+      isEqual(endpoint.address, this.location.publicAddress)
+    if (!this.#externalEndpoint || this.#isOnSameSite(sender))
+      return endpoint.port === this.#port && isOwn
     return (
-      isEqual(endpoint, this.#outside) &&
-      this.around.now() < (this.#sentAt.get(sender) ?? -flowMs) + flowMs
+      isEqual(endpoint, this.#externalEndpoint) &&
+      this.deps.now() < (this.#sentAt.get(sender) ?? -udpFlowTimeoutMs) + udpFlowTimeoutMs
     )
   }
 
-  #isBeside(other: FakeWireguard): boolean {
+  #isOnSameSite(other: FakeWireguard): boolean {
     return this.location.site === other.location.site
   }
 
-  get #outside(): PeerEndpoint | undefined {
-    const { outside: address } = this.location
-    return address && { address, port: this.outsidePort }
+  get #externalEndpoint(): PeerEndpoint | undefined {
+    const { natAddress: address } = this.location
+    return address && { address, port: this.externalPort }
   }
 
   get #isUp(): boolean {
@@ -143,13 +147,13 @@ export class FakeWireguard {
   }
 
   #peerFor(address: Address): Peer | undefined {
-    const [longest] = [...this.#allowed.covering(singleAddressPrefix(address))].sort(
+    const [longest] = [...this.#allowedIps.valuesContaining(singleAddressPrefix(address))].sort(
       (a, b) => b.prefix.length - a.prefix.length,
     )
     return longest && this.#peers.get(longest.key)
   }
 
-  #apply({
+  #applyPeerChange({
     publicKey: key,
     isRemoved,
     added = [],
@@ -158,8 +162,8 @@ export class FakeWireguard {
   }: WireguardPeerChange): void {
     const before = this.#peers.get(key)
     if (isRemoved) {
-      for (const one of [...this.#allowed.values()])
-        if (one.key === key) this.#allowed.delete(one.prefix)
+      for (const one of [...this.#allowedIps.values()])
+        if (one.key === key) this.#allowedIps.delete(one.prefix)
       return void this.#peers.delete(key)
     }
     const peer = {
@@ -170,7 +174,7 @@ export class FakeWireguard {
       keepaliveSeconds,
     }
     this.#peers.set(key, peer)
-    for (const prefix of added) this.#allowed.set(prefix, { prefix, key })
-    if (keepaliveSeconds > (before?.keepaliveSeconds ?? 0)) this.#reach(peer, 'send')
+    for (const prefix of added) this.#allowedIps.set(prefix, { prefix, key })
+    if (keepaliveSeconds > (before?.keepaliveSeconds ?? 0)) this.#contactPeer(peer, 'send')
   }
 }

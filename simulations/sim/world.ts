@@ -12,7 +12,7 @@ const scheduledEventsMax = 200_000_000
 export class SimulatedWorld {
   readonly random: Random
   readonly trace: Trace
-  readonly #agenda = new EventHeap()
+  readonly #eventQueue = new EventHeap()
   #now: Millis = 0
   #seq = 0
 
@@ -26,15 +26,15 @@ export class SimulatedWorld {
   }
 
   /** The number of events scheduled so far. */
-  get happenings(): number {
+  get eventCount(): number {
     return this.#seq
   }
 
   /** Schedules an action. The time is rounded up to whole microseconds, so that it prints the same on every machine. */
-  plan(at: Millis, action: () => void): void {
+  scheduleAt(at: Millis, action: () => void): void {
     this.#seq += 1
     invariant(this.#seq < scheduledEventsMax, 'a simulation comes to an end')
-    this.#agenda.add({
+    this.#eventQueue.add({
       at: Math.max(this.#now, Math.ceil(at * 1000) / 1000),
       seq: this.#seq,
       action,
@@ -42,13 +42,13 @@ export class SimulatedWorld {
   }
 
   after(delayMs: Millis, action: () => void): void {
-    this.plan(this.#now + delayMs, action)
+    this.scheduleAt(this.#now + delayMs, action)
   }
 
   runFor(durationMs: Millis): void {
     const end = this.#now + durationMs
-    for (let next = this.#agenda.first; next && next.at <= end; next = this.#agenda.first) {
-      this.#agenda.take()
+    for (let next = this.#eventQueue.first; next && next.at <= end; next = this.#eventQueue.first) {
+      this.#eventQueue.pop()
       this.#now = next.at
       next.action()
     }

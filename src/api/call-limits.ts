@@ -5,7 +5,7 @@ import { type Clock, sleep } from '../ports/clock.ts'
 import { CallRefusedError, toGrpcError } from './grpc-handlers.ts'
 
 /** How many long-running calls, such as `status --wait` and `watch`, may be open at once. Further calls are refused. */
-const longRunningCallsMax = 64
+const maxLongRunningCalls = 64
 
 export class LongRunningCalls {
   readonly #controllers = new Set<AbortController>()
@@ -14,8 +14,8 @@ export class LongRunningCalls {
    * Registers a call, and returns a controller that aborts when the caller disconnects or the server stops. Throws a
    * `CallRefusedError` if too many calls are open.
    */
-  start(call: EventEmitter): AbortController {
-    if (this.#controllers.size >= longRunningCallsMax) {
+  register(call: EventEmitter): AbortController {
+    if (this.#controllers.size >= maxLongRunningCalls) {
       throw new CallRefusedError('too-many-callers', 'too many callers wait')
     }
     const controller = new AbortController()
@@ -26,12 +26,12 @@ export class LongRunningCalls {
   }
 
   /** Serves a stream until the caller disconnects, the server stops, or `serve` aborts the controller. */
-  stream<Call extends EventEmitter & { end(): unknown }>(
+  createStreamHandler<Call extends EventEmitter & { end(): unknown }>(
     serve: (call: Call, controller: AbortController) => void,
   ): (call: Call) => void {
     return (call) => {
       try {
-        const controller = this.start(call)
+        const controller = this.register(call)
         serve(call, controller)
         controller.signal.addEventListener('abort', () => call.end())
       } catch (thrown) {
@@ -40,7 +40,7 @@ export class LongRunningCalls {
     }
   }
 
-  release(): void {
+  abortAll(): void {
     for (const controller of this.#controllers) controller.abort()
   }
 }
@@ -59,18 +59,18 @@ export function createRateLimiter(
   { burst, perSecond, waiting }: CallRateLimit,
   clock: Clock,
 ): () => Promise<void> {
-  let left = burst
-  let at = clock.now()
+  let tokens = burst
+  let lastRefillAt = clock.now()
   return () => {
     const now = clock.now()
-    left = Math.min(burst, left + ((now - at) / 1_000) * perSecond)
-    at = now
-    if (left - 1 < -waiting)
-      return Promise.reject(new CallRefusedError('too-many-callers', tooMany))
-    left -= 1
-    if (left >= 0) return Promise.resolve()
-    return sleep(clock, (-left / perSecond) * 1_000)
+    tokens = Math.min(burst, tokens + ((now - lastRefillAt) / 1_000) * perSecond)
+    lastRefillAt = now
+    if (tokens - 1 < -waiting)
+      return Promise.reject(new CallRefusedError('too-many-callers', rateLimitedMessage))
+    tokens -= 1
+    if (tokens >= 0) return Promise.resolve()
+    return sleep(clock, (-tokens / perSecond) * 1_000)
   }
 }
 
-const tooMany = 'too many questions at once: ask again in a few seconds'
+const rateLimitedMessage = 'too many questions at once: ask again in a few seconds'

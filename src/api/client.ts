@@ -18,11 +18,11 @@ export interface ApiClient {
     request: Calls[Name][0],
     timeoutMs: number,
   ): Promise<Calls[Name][1]>
-  /** Streams the agent's events to `event` until `signal` aborts. Rejects if the agent ends the stream first. */
+  /** Streams the agent's events to `onEvent` until `signal` aborts. Rejects if the agent ends the stream first. */
   watch(
     signal: AbortSignal,
-    started: () => void,
-    event: (event: EventInfo) => void,
+    onStarted: () => void,
+    onEvent: (event: EventInfo) => void,
     request?: WatchRequest,
   ): Promise<void>
   close(): void
@@ -31,11 +31,11 @@ export interface ApiClient {
 /** A failed API call. The code is `unreachable` if no agent responded. All other codes come from the agent. */
 export class ApiError extends CodedError<FailureCode> {
   /** True if no agent is running, so starting an agent would help. */
-  readonly isAbsence: boolean
+  readonly isAgentNotRunning: boolean
 
-  constructor(code: FailureCode, message: string, isAbsence = false) {
+  constructor(code: FailureCode, message: string, isAgentNotRunning = false) {
     super(code, message)
-    this.isAbsence = isAbsence
+    this.isAgentNotRunning = isAgentNotRunning
   }
 }
 
@@ -50,7 +50,7 @@ export async function connectApi(
   // Try a plain connection first: it fails faster than grpc does, and with a more precise error.
   const error = await tryConnect(socket)
   if (error)
-    throw new ApiError('unreachable', unreachableText(error, socket), isNoListenerError(error))
+    throw new ApiError('unreachable', describeConnectError(error, socket), isNoListenerError(error))
   const service = buildOperatorGrpcService(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // Leave ample room for large clusters: a response that lists a thousand nodes takes about 0.5 MB.
@@ -66,7 +66,7 @@ export async function connectApi(
         } = findGrpcMethodOrThrow(service, name)
         const deadline = Date.now() + timeoutMs
         client.makeUnaryRequest(path, write, read, request, { deadline }, (error, response) => {
-          if (error) reject(apiError(error, socket))
+          if (error) reject(toApiError(error, socket))
           else resolve(response)
         })
       }),
@@ -82,7 +82,7 @@ export async function connectApi(
         stream.on('metadata', started)
         stream.on('data', event)
         stream.on('error', (error: ServiceError) =>
-          signal.aborted ? resolve() : reject(apiError(error, socket)),
+          signal.aborted ? resolve() : reject(toApiError(error, socket)),
         )
         stream.on('end', () => {
           if (!signal.aborted) reject(new ApiError('unreachable', 'the agent ended'))
@@ -93,18 +93,18 @@ export async function connectApi(
 }
 
 /**
- * Connects to the agent, runs `talk` and disconnects. Returns the result of `talk`, or the ApiError if the agent
+ * Connects to the agent, runs `useClient` and disconnects. Returns the result of `useClient`, or the ApiError if the agent
  * refused or could not be reached.
  */
 export async function withApiClient<T>(
   socket: string,
-  talk: (agent: ApiClient) => Promise<T>,
+  useClient: (agent: ApiClient) => Promise<T>,
   protos: readonly FeatureProtoDefinition[] = [],
 ): Promise<T | ApiError> {
   try {
     const agent = await connectApi(socket, protos)
     try {
-      return await talk(agent)
+      return await useClient(agent)
     } finally {
       agent.close()
     }
@@ -114,7 +114,10 @@ export async function withApiClient<T>(
   }
 }
 
-function unreachableText({ code = '', message }: NodeJS.ErrnoException, socket: string): string {
+function describeConnectError(
+  { code = '', message }: NodeJS.ErrnoException,
+  socket: string,
+): string {
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no agent listens on ${socket}: start one (starling agent), or name its socket (--socket)`,
     ECONNREFUSED: `the agent of ${socket} is gone: start it again (starling agent)`,
@@ -123,7 +126,7 @@ function unreachableText({ code = '', message }: NodeJS.ErrnoException, socket: 
   return texts[code] ?? `cannot connect to ${socket}: ${message}`
 }
 
-function apiError(error: ServiceError, socket: string): ApiError {
+function toApiError(error: ServiceError, socket: string): ApiError {
   const [code] = error.metadata.get(errorCodeMetadataKey)
   // The cast is unchecked: a newer agent may send codes that this version does not know.
   if (typeof code === 'string') return new ApiError(code as FailureCode, error.details)

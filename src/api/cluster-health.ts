@@ -6,10 +6,12 @@ import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthInfo } from '../wire/proto/starling.ts'
 import { unwrapCommandResult } from './grpc-handlers.ts'
 
-const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
+const statesWorstFirst = ['unknown', 'not-converged', 'problems', 'ok']
 
-export async function queryClusterHealth(operator: AgentControl): Promise<ClusterHealthResponse> {
-  const { health = [] } = unwrapCommandResult(await operator.command({ type: 'survey' }))
+export async function queryClusterHealth(
+  agentControl: AgentControl,
+): Promise<ClusterHealthResponse> {
+  const { health = [] } = unwrapCommandResult(await agentControl.command({ type: 'survey' }))
   return toClusterHealthResponse(health)
 }
 
@@ -20,7 +22,7 @@ export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterH
     .map(toHostHealthInfo)
     .sort(
       (a, b) =>
-        worstFirst.indexOf(a.state) - worstFirst.indexOf(b.state) ||
+        statesWorstFirst.indexOf(a.state) - statesWorstFirst.indexOf(b.state) ||
         Number(hasError(b)) - Number(hasError(a)) ||
         byName(a.name, b.name),
     )
@@ -29,7 +31,13 @@ export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterH
 
 function toHostHealthInfo({ report, ...host }: NodeHealth): HostHealthInfo {
   if (typeof report === 'string')
-    return { ...host, state: 'unknown', reason: reasons[report], problems: [], problemCount: 0 }
+    return {
+      ...host,
+      state: 'unknown',
+      reason: missingReportReasons[report],
+      problems: [],
+      problemCount: 0,
+    }
   const { convergence, problemCount } = report
   const problems = report.problems.map(({ fix, ...problem }) => ({
     ...problem,
@@ -42,7 +50,7 @@ function toHostHealthInfo({ report, ...host }: NodeHealth): HostHealthInfo {
   return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
 }
 
-const reasons: Readonly<Record<ReasonForMissingHealthReport, string>> = {
+const missingReportReasons: Readonly<Record<ReasonForMissingHealthReport, string>> = {
   'agent-down': 'its agent does not answer',
   'host-down': 'the host does not answer',
   displaced: 'another node has its address',

@@ -5,10 +5,10 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
-const itemsPerTurn = 128
+const itemsPerBatch = 128
 
 export async function toArrayWithoutBlocking<T>(items: Iterable<T>): Promise<T[]> {
   const all: T[] = []
-  for (const item of items) if (all.push(item) % itemsPerTurn === 0) await nextTurn()
+  for (const item of items) if (all.push(item) % itemsPerBatch === 0) await nextTurn()
   return all
 }

@@ -15,68 +15,72 @@ import { type LinkNamesByIndex, toClaimInfo, toPeerInfo, toRouteInfo } from './v
  * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the
  * cluster.
  */
-const listedMax = 64
-const idsMax = 8
+const maxListLength = 64
+const maxIdsInErrorMessage = 8
 
 export function explainPrefix(
-  live: AgentView,
+  liveView: AgentView,
   prefix: Prefix,
   links: LinkNamesByIndex,
 ): api.ExplainPrefixResponse {
-  const view = { ...live }
+  const view = { ...liveView }
   const claims = view.claims
     .filter(({ claim }) => overlaps(claim.prefix, prefix))
     .sort(compareClaimsWinnerFirst)
-  const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerInfo[] =>
+  const findOverlapping = (
+    selectPrefixes: (record: NodeRecord) => readonly Prefix[],
+  ): api.AnnouncerInfo[] =>
     allNodeRecords(view).flatMap((record) =>
-      those(record)
+      selectPrefixes(record)
         .filter((each) => overlaps(each, prefix))
         .map(({ text }) => ({ prefix: text, name: record.name, node: record.origin })),
     )
-  const announcers = of(({ extras }) => extras)
-  const excludedBy = of(({ exclusions }) =>
+  const announcers = findOverlapping(({ extras }) => extras)
+  const excludedBy = findOverlapping(({ exclusions }) =>
     exclusionsThatApplyToAnyPool(view.own.pools, exclusions),
   )
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,
-    claims: claims.slice(0, listedMax).map(toClaimInfo),
-    announcers: announcers.slice(0, listedMax),
-    routes: routes.slice(0, listedMax).map((route) => toRouteInfo(route, view.phase, links)),
-    excludedBy: excludedBy.slice(0, listedMax),
+    claims: claims.slice(0, maxListLength).map(toClaimInfo),
+    announcers: announcers.slice(0, maxListLength),
+    routes: routes.slice(0, maxListLength).map((route) => toRouteInfo(route, view.phase, links)),
+    excludedBy: excludedBy.slice(0, maxListLength),
     leftOut: [claims, announcers, routes, excludedBy].reduce(
-      (sum, { length }) => sum + Math.max(0, length - listedMax),
+      (sum, { length }) => sum + Math.max(0, length - maxListLength),
       0,
     ),
   }
 }
 
 export function explainNode(
-  live: AgentView,
-  named: string,
+  liveView: AgentView,
+  nameOrId: string,
   links: LinkNamesByIndex,
 ): api.ExplainNodeResponse {
-  const view = { ...live }
-  const node = nodeNamed(view, named)
+  const view = { ...liveView }
+  const node = findNodeByNameOrId(view, nameOrId)
   const { record } = node
   return {
     peer: toPeerInfo(node),
     claims: view.claims.filter(({ origin }) => origin === record.origin).map(toClaimInfo),
     routes: view.routes
       .filter(({ origin }) => origin === record.origin)
-      .slice(0, listedMax)
+      .slice(0, maxListLength)
       .map((route) => toRouteInfo(route, view.phase, links)),
     incarnation: record.version.incarnation,
     started: formatTimestamp(record.bootedAtMs),
     pools: record.pools.map(poolText),
-    exclusions: record.exclusions.slice(0, listedMax).map(({ text }) => text),
-    differences: differences(node, view),
+    exclusions: record.exclusions.slice(0, maxListLength).map(({ text }) => text),
+    differences: differencesFromLocalNode(node, view),
   }
 }
 
-function nodeNamed(view: AgentView, named: string): NodeView {
+function findNodeByNameOrId(view: AgentView, named: string): NodeView {
   // Add the local node if it is missing. `view.nodes` includes it only once it has published its first node record.
-  const nodes = view.nodes.some(({ self }) => self) ? view.nodes : [selfOf(view), ...view.nodes]
+  const nodes = view.nodes.some(({ self }) => self)
+    ? view.nodes
+    : [localNodeView(view), ...view.nodes]
   const byId = nodes.find(({ record }) => record.origin === named)
   if (byId) return byId
   const [match, ...more] = nodes.filter(({ record }) => record.name === shortenNodeName(named))
@@ -86,12 +90,12 @@ function nodeNamed(view: AgentView, named: string): NodeView {
   }
   if (more.length === 0) return match
   const ids = [match, ...more].map(({ record }) => record.origin)
-  const shown = ids.slice(0, idsMax).join(', ')
-  const message = `${ids.length} nodes are named ${named}: name one by its id (${shown}${ids.length > idsMax ? ', ...' : ''})`
+  const shown = ids.slice(0, maxIdsInErrorMessage).join(', ')
+  const message = `${ids.length} nodes are named ${named}: name one by its id (${shown}${ids.length > maxIdsInErrorMessage ? ', ...' : ''})`
   throw new CallRefusedError('ambiguous-node', message)
 }
 
-const selfOf = ({ own }: AgentView): NodeView => ({
+const localNodeView = ({ own }: AgentView): NodeView => ({
   record: own,
   self: true,
   connected: false,
@@ -103,7 +107,10 @@ const selfOf = ({ own }: AgentView): NodeView => ({
   paths: [],
 })
 
-function differences({ record, self, digestEqual }: NodeView, { own }: AgentView): string[] {
+function differencesFromLocalNode(
+  { record, self, digestEqual }: NodeView,
+  { own }: AgentView,
+): string[] {
   if (self) return []
   const [theirs, ours] = [record, own].map(({ pools }) => pools.map(poolText).join(', '))
   return [

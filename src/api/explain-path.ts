@@ -14,13 +14,13 @@ import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
  * Asks a node's agent, possibly the local one, how its host would handle a flow's packets and their replies. Rejects
  * with a `CallRefusedError` on failure.
  */
-export type FlowInspector = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
+export type FlowInspector = (node: NodeRecord, flow: InspectedFlow) => Promise<InspectResponse>
 
 /**
  * How many backends are traced when the destination is a service address. Each backend costs a rate-limited query to
  * its host.
  */
-const targetsMax = 4
+const maxTracedBackends = 4
 
 /**
  * Traces a flow in both directions. The destination may be a service address that DNAT maps to several backends. In
@@ -28,57 +28,59 @@ const targetsMax = 4
  */
 export async function explainPath(
   view: AgentView,
-  ends: InspectedFlow,
-  ask: FlowInspector,
+  flow: InspectedFlow,
+  inspectFlow: FlowInspector,
 ): Promise<ExplainPathResponse> {
-  const translation = view.translationOf?.(ends.to)
-  if (!translation) return follow(view, ends, ask)
+  const translation = view.translationOf?.(flow.to)
+  if (!translation) return traceBothDirections(view, flow, inspectFlow)
   const { text, targets, fix } = translation
-  const followed = targets.slice(0, targetsMax)
-  const paths = await Promise.all(followed.map((to) => follow(view, { ...ends, to }, ask)))
+  const followed = targets.slice(0, maxTracedBackends)
+  const paths = await Promise.all(
+    followed.map((to) => traceBothDirections(view, { ...flow, to }, inspectFlow)),
+  )
   const path = paths.find(({ verdict }) => verdict !== 'ok') ?? paths[0]
-  const message = `${ends.to.text} is ${text}`
+  const message = `${flow.to.text} is ${text}`
   const first = path
     ? makeTraceStep('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
     : makeTraceStep('nat', 'wrong', message, fix)
   const here = { name: view.name, node: view.self, unanswered: '', steps: [first] }
   const hop = { direction: 'there', ...here } as const
-  const addresses = { from: ends.from.text, to: ends.to.text }
+  const addresses = { from: flow.from.text, to: flow.to.text }
   return { ...(path ?? concludeTrace([hop])), ...addresses, hops: [hop, ...(path?.hops ?? [])] }
 }
 
-async function follow(
+async function traceBothDirections(
   view: AgentView,
-  ends: InspectedFlow,
+  flow: InspectedFlow,
   ask: FlowInspector,
 ): Promise<ExplainPathResponse> {
-  const { from, to } = ends
-  const near = findAddressOwner(view, from)
-  const far = findAddressOwner(view, to)
-  if (!near && !far) {
+  const { from, to } = flow
+  const sourceNode = findAddressOwner(view, from)
+  const destinationNode = findAddressOwner(view, to)
+  if (!sourceNode && !destinationNode) {
     const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`
     throw new CallRefusedError('unknown-address', message)
   }
-  const isOne = near !== undefined && near.origin === far?.origin
+  const isSameNode = sourceNode !== undefined && sourceNode.origin === destinationNode?.origin
   const answers = await Promise.all([
-    answerOf(near, from, (node) => ask(node, ends)),
-    ...(isOne ? [] : [answerOf(far, to, (node) => ask(node, ends))]),
+    fetchHostTrace(sourceNode, from, (node) => ask(node, flow)),
+    ...(isSameNode ? [] : [fetchHostTrace(destinationNode, to, (node) => ask(node, flow))]),
   ])
-  const hops = [...hopsOf(answers, 'there'), ...hopsOf(answers.toReversed(), 'back')]
+  const hops = [...collectHops(answers, 'there'), ...collectHops(answers.toReversed(), 'back')]
   return { from: from.text, to: to.text, hops, ...concludeTrace(hops) }
 }
 
-interface HostAnswer extends InspectResponse {
+interface HostTrace extends InspectResponse {
   readonly name: string
   readonly node: string
   readonly unanswered: string
 }
 
-async function answerOf(
+async function fetchHostTrace(
   node: NodeRecord | undefined,
   address: Address,
   ask: (node: NodeRecord) => Promise<InspectResponse>,
-): Promise<HostAnswer> {
+): Promise<HostTrace> {
   const nothing = { there: [], back: [] }
   if (!node) {
     const unanswered = `no node of the cluster has ${address.text}: starling cannot check its network`
@@ -104,16 +106,17 @@ async function answerOf(
  * probe is reported. The other may have failed merely because the container has no route to the probing host's
  * address.
  */
-function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
+function collectHops(hosts: readonly HostTrace[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
   const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
-  const counts = (step: TraceStepInfo) => step.code !== 'reply' || !answered || step === answered
+  const shouldReport = (step: TraceStepInfo) =>
+    step.code !== 'reply' || !answered || step === answered
   return hosts.map(({ name, node, unanswered, [direction]: steps }) => ({
     direction,
     name,
     node,
     unanswered,
-    steps: steps.filter(counts).map(verdictOf),
+    steps: steps.filter(shouldReport).map(normalizeVerdict),
   }))
 }
 
@@ -122,19 +125,19 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
  * unrecognized verdicts to `unknown`.
  */
 export function sanitizeTraceSteps(steps: readonly TraceStepInfo[]): TraceStepInfo[] {
-  return steps.slice(0, stepsMax).map((step) => ({
-    code: step.code.slice(0, wordMax),
-    verdict: verdictOf(step).verdict,
-    message: step.message.slice(0, textMax),
-    mend: step.mend.slice(0, textMax),
+  return steps.slice(0, maxTraceSteps).map((step) => ({
+    code: step.code.slice(0, maxStepCodeLength),
+    verdict: normalizeVerdict(step).verdict,
+    message: step.message.slice(0, maxStepTextLength),
+    mend: step.mend.slice(0, maxStepTextLength),
   }))
 }
 
-const stepsMax = 16
-const wordMax = 32
-const textMax = 512
+const maxTraceSteps = 16
+const maxStepCodeLength = 32
+const maxStepTextLength = 512
 
-function verdictOf<S extends TraceStepInfo>(step: S) {
+function normalizeVerdict<S extends TraceStepInfo>(step: S) {
   const { verdict } = step
   const known = verdict === 'ok' || verdict === 'wrong' ? verdict : 'unknown'
   return { ...step, verdict: known } as const

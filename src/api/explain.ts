@@ -27,31 +27,34 @@ import { toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
  */
 export type RemoteLeaseLookup = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
-type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
+type AddressLeaseState = Pick<
+  ExplainResponse,
+  'state' | 'lease' | 'last' | 'released' | 'unanswered'
+>
 
 export async function explainAddress(
-  operator: AgentControl,
+  agentControl: AgentControl,
   address: Address,
   /**
    * Used to query peers and the kernel. Undefined if the call was forwarded by another agent, in which case neither is
    * queried.
    */
-  asks: { readonly askLease: RemoteLeaseLookup; readonly inspection: HostInspector } | undefined,
+  lookups: { readonly askLease: RemoteLeaseLookup; readonly inspector: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
-  const view = { ...operator.view() }
+  const view = { ...agentControl.view() }
   const claims = view.claims
     .filter(({ claim }) => containsAddress(claim.prefix, address))
     .sort(compareClaimsWinnerFirst)
-  const [winner] = claims
+  const [winningClaim] = claims
   const route = longestMatchingRoute(view.routes, address)
-  const held = await findLeaseState(view, {
+  const leaseState = await findLeaseState(view, {
     address,
-    winner,
+    winningClaim,
     // A container may keep its address after its subnet has passed to another node. The address then has a `kept`
     // route, and its lease is on the container's node (`route.origin`).
-    keeper: route?.kind === 'kept' ? route.origin : undefined,
-    askLease: asks?.askLease,
+    keptByNode: route?.kind === 'kept' ? route.origin : undefined,
+    askLease: lookups?.askLease,
   })
   const origin = findAddressOwner(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
@@ -59,11 +62,11 @@ export async function explainAddress(
   // Look up the kernel's route. If the address is on-link but no container has leased it, skip ARP/NDP resolution,
   // which would take seconds and find nothing.
   const kernel =
-    asks && translation === ''
+    lookups && translation === ''
       ? await describeKernelRouteLookup(
-          asks.inspection,
+          lookups.inspector,
           address,
-          ({ isLink }) => !isLink || held.lease !== null,
+          ({ isLink }) => !isLink || leaseState.lease !== null,
         )
       : null
   return {
@@ -75,7 +78,7 @@ export async function explainAddress(
         .map(({ text: prefix }) => ({ prefix, name, node })),
     ),
     route: route ? toRouteInfo(route, view.phase, links) : null,
-    ...held,
+    ...leaseState,
     ...(translation && { state: 'translated' }),
     translation,
     owner: owner ? toPeerInfo(owner) : null,
@@ -83,24 +86,24 @@ export async function explainAddress(
   }
 }
 
-interface HoldingRequest {
+interface LeaseStateQuery {
   readonly address: Address
-  readonly winner: SubnetClaimView | undefined
-  readonly keeper: NodeId | undefined
+  readonly winningClaim: SubnetClaimView | undefined
+  readonly keptByNode: NodeId | undefined
   readonly askLease: RemoteLeaseLookup | undefined
 }
 
 async function findLeaseState(
   view: AgentView,
-  { address, winner, keeper, askLease }: HoldingRequest,
-): Promise<Holding> {
+  { address, winningClaim, keptByNode, askLease }: LeaseStateQuery,
+): Promise<AddressLeaseState> {
   const nothing = { lease: null, last: null, released: '', unanswered: '' }
   const own = localLeaseState(view, address)
-  if (own && (keeper === undefined || own.lease)) return own
-  if (!winner) return { ...nothing, state: 'outside' }
-  const fixed = fixedState(winner.claim.prefix, address)
+  if (own && (keptByNode === undefined || own.lease)) return own
+  if (!winningClaim) return { ...nothing, state: 'outside' }
+  const fixed = specialAddressRole(winningClaim.claim.prefix, address)
   if (fixed) return { ...nothing, state: fixed }
-  const queried = keeper ?? winner.origin
+  const queried = keptByNode ?? winningClaim.origin
   const record = allNodeRecords(view).find(({ origin }) => origin === queried)
   if (queried === view.self || !record || !askLease) return { ...nothing, state: 'unknown' }
   try {
@@ -115,26 +118,29 @@ async function findLeaseState(
  * The state of an address in the local IPAM. Undefined if the address has no lease here and is outside this node's
  * subnets.
  */
-function localLeaseState(view: AgentView, address: Address): Holding | undefined {
+function localLeaseState(view: AgentView, address: Address): AddressLeaseState | undefined {
   const { ipam } = view
   const lease = ipam.at(address)
   const last = ipam.lastAt(address)
   const facts = {
-    lease: messageOf(lease, view),
-    last: messageOf(last?.lease, view),
+    lease: toLeaseInfoOrNull(lease, view),
+    last: toLeaseInfoOrNull(last?.lease, view),
     released: last ? formatTimestamp(last.releasedAtMs) : '',
     unanswered: '',
   }
   if (lease) return { ...facts, state: 'leased' }
   const subnet = ipam.subnets.find(({ prefix }) => containsAddress(prefix, address))
   if (!subnet) return undefined
-  return { ...facts, state: fixedState(subnet.prefix, address) ?? (last ? 'resting' : 'free') }
+  return {
+    ...facts,
+    state: specialAddressRole(subnet.prefix, address) ?? (last ? 'resting' : 'free'),
+  }
 }
 
-const messageOf = (lease: Lease | undefined, view: AgentView): LeaseInfo | null =>
+const toLeaseInfoOrNull = (lease: Lease | undefined, view: AgentView): LeaseInfo | null =>
   toLeaseInfoList(lease ? [lease] : [], view)[0] ?? null
 
-function fixedState(subnet: Prefix, { value }: Address): string | undefined {
+function specialAddressRole(subnet: Prefix, { value }: Address): string | undefined {
   if (value === subnet.first) return 'network'
   if (value === gatewayOf(subnet).value) return 'gateway'
   return subnet.family === 4 && value === subnet.last ? 'broadcast' : undefined

@@ -11,7 +11,7 @@ export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
   readonly proto: FeatureProtoDefinition
   rpcHandlers(agent: {
-    readonly operator: AgentControl
+    readonly agentControl: AgentControl
     readonly offers: ApisOfferedByFeatures
   }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */

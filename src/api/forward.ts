@@ -28,14 +28,14 @@ import {
 const operatorService = buildOperatorGrpcService([])
 
 export const createRemoteLeaseLookup =
-  (remote: PeerRpc): RemoteLeaseLookup =>
+  (peerRpc: PeerRpc): RemoteLeaseLookup =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
-    return (await forwardCall(remote, node, call)) as api.ExplainResponse
+    return (await forwardCall(peerRpc, node, call)) as api.ExplainResponse
   }
 
 export const createFlowInspector =
-  (remote: PeerRpc): FlowInspector =>
+  (peerRpc: PeerRpc): FlowInspector =>
   async (node, { from, to, port }) => {
     const request: api.ExplainPathRequest = {
       from: from.text,
@@ -44,48 +44,50 @@ export const createFlowInspector =
       protocol: port?.protocol ?? '',
     }
     const call = { service: operatorService, method: 'Inspect', request }
-    const { there, back } = (await forwardCall(remote, node, call)) as api.InspectResponse
+    const { there, back } = (await forwardCall(peerRpc, node, call)) as api.InspectResponse
     return { there: sanitizeTraceSteps(there), back: sanitizeTraceSteps(back) }
   }
 
 export async function forwardCall(
-  remote: PeerRpc,
+  peerRpc: PeerRpc,
   node: NodeRecord,
   { service, method, request }: { service: ServiceDefinition; method: string; request: object },
 ): Promise<object> {
   const { requestSerialize, responseDeserialize } = findGrpcMethodOrThrow(service, method)
   const bytes = Buffer.concat([Buffer.from(`${method}\n`), requestSerialize(request)])
-  const answered = Buffer.from(await callNode(remote, node, bytes))
-  const rest = answered.subarray(1)
-  if (answered[0] !== success) throw parsePeerFailure(node, rest.toString())
+  const responseBytes = Buffer.from(await callNode(peerRpc, node, bytes))
+  const rest = responseBytes.subarray(1)
+  if (responseBytes[0] !== successMarker) throw parsePeerFailure(node, rest.toString())
   return responseDeserialize(rest)
 }
 
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
 export function serveForwardedCalls(
-  remote: PeerRpc,
+  peerRpc: PeerRpc,
   services: readonly FeatureGrpcService[],
   {
-    operator,
-    inspection,
+    agentControl,
+    inspector,
     clock,
-  }: { operator: AgentControl; inspection: HostInspector; clock: Clock },
+  }: { agentControl: AgentControl; inspector: HostInspector; clock: Clock },
 ): void {
-  const turn = createRateLimiter(inspections, clock)
+  const waitForRateLimit = createRateLimiter(inspectRateLimit, clock)
   const explain = ({ address }: api.ExplainRequest) =>
-    explainAddress(operator, parseAddressFromRequest(address), undefined)
+    explainAddress(agentControl, parseAddressFromRequest(address), undefined)
   const inspect = async (request: api.ExplainPathRequest) => {
-    await turn()
-    return traceFlowOnThisHost(operator.view(), inspection, parseFlow(request))
+    await waitForRateLimit()
+    return traceFlowOnThisHost(agentControl.view(), inspector, parseFlow(request))
   }
   const calls = new Map<string, readonly [ServiceDefinition, UnaryHandler]>([
-    ...services.flatMap(({ definition, forwarded }) =>
-      Object.entries(forwarded).map(([name, perform]) => [name, [definition, perform]] as const),
+    ...services.flatMap(({ definition, forwardableCalls }) =>
+      Object.entries(forwardableCalls).map(
+        ([name, perform]) => [name, [definition, perform]] as const,
+      ),
     ),
     ['Explain', [operatorService, explain]],
     ['Inspect', [operatorService, inspect]],
   ])
-  remote.answerCalls(async (request) => {
+  peerRpc.setCallHandler(async (request) => {
     try {
       const end = request.indexOf(10)
       const name = Buffer.from(request.subarray(0, end)).toString()
@@ -96,7 +98,7 @@ export function serveForwardedCalls(
       const response = await perform(
         requestDeserialize(Buffer.from(request.subarray(end + 1))) as never,
       )
-      return Buffer.concat([Buffer.from([success]), responseSerialize(response)])
+      return Buffer.concat([Buffer.from([successMarker]), responseSerialize(response)])
     } catch (thrown) {
       const { status, code, message } = toCallRefusedError(thrown)
       return Buffer.from(`-${JSON.stringify([status, code, message])}`)
@@ -105,7 +107,7 @@ export function serveForwardedCalls(
 }
 
 /** The rate limit for `Inspect` calls from peers. Each inspection spawns several processes. */
-const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
+const inspectRateLimit = { burst: 4, perSecond: 2, waiting: 3 } as const
 
 export function parseFlow(request: api.ExplainPathRequest): InspectedFlow {
   const from = parseAddressFromRequest(request.from)
@@ -122,15 +124,15 @@ export function parseFlow(request: api.ExplainPathRequest): InspectedFlow {
     : { from, to }
 }
 
-const success = '+'.charCodeAt(0)
+const successMarker = '+'.charCodeAt(0)
 
 async function callNode(
-  remote: PeerRpc,
+  peerRpc: PeerRpc,
   node: NodeRecord,
   request: Uint8Array,
 ): Promise<Uint8Array> {
   try {
-    return await remote.call(node.origin, node.addresses, request)
+    return await peerRpc.call(node.origin, node.addresses, request)
   } catch (thrown) {
     const message = `node ${node.name}, whose subnet it is, does not answer: ${node.nat ? 'it is behind NAT, and not connected' : errorMessageOf(thrown)}`
     throw new CallRefusedError('node-unreachable', message)

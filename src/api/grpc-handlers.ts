@@ -17,7 +17,7 @@ export class CallRefusedError extends CodedError<FailureCode> {
   constructor(
     code: FailureCode,
     message: string,
-    status = statuses.get(code) ?? grpc.status.FAILED_PRECONDITION,
+    status = grpcStatusByFailureCode.get(code) ?? grpc.status.FAILED_PRECONDITION,
   ) {
     super(code, message)
     this.status = status
@@ -69,7 +69,10 @@ export function toGrpcError(thrown: unknown): Partial<grpc.ServiceError> & Error
 }
 
 /** The gRPC status for each failure code. Codes that are not listed map to FAILED_PRECONDITION. */
-const statuses: ReadonlyMap<FailureCode, grpc.status> = new Map<FailureCode, grpc.status>([
+const grpcStatusByFailureCode: ReadonlyMap<FailureCode, grpc.status> = new Map<
+  FailureCode,
+  grpc.status
+>([
   ['address-outside', grpc.status.INVALID_ARGUMENT],
   ['address-unusable', grpc.status.INVALID_ARGUMENT],
   ['ambiguous-node', grpc.status.INVALID_ARGUMENT],

@@ -41,15 +41,15 @@ import { createConvergenceWaiter } from './wait.ts'
 import { streamLogNotes } from './watchers.ts'
 
 export interface HandlerDeps {
-  readonly operator: AgentControl
-  readonly remote: PeerRpc
-  readonly inspection: HostInspector
+  readonly agentControl: AgentControl
+  readonly peerRpc: PeerRpc
+  readonly inspector: HostInspector
   readonly clock: Clock
-  readonly inabilities: () => Promise<readonly api.MissingPrivilegeInfo[]>
+  readonly listMissingPrivileges: () => Promise<readonly api.MissingPrivilegeInfo[]>
   /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingInfo[]
   /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
-  readonly recent: (count: number) => readonly TimestampedLogNote[]
+  readonly recentNotes: (count: number) => readonly TimestampedLogNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
   readonly describe: LogNoteFormatter
@@ -59,122 +59,134 @@ export interface HandlerDeps {
 
 export function operatorServiceHandlers(
   deps: HandlerDeps,
-  lasting: LongRunningCalls,
+  longRunningCalls: LongRunningCalls,
   access: 'all' | 'read-only',
 ): UntypedServiceImplementation {
-  const { operator, clock, inabilities, settings, recent, describe, features } = deps
-  const converged = createConvergenceWaiter(operator, clock)
+  const { agentControl, clock, listMissingPrivileges, settings, recentNotes, describe, features } =
+    deps
+  const waitForConvergence = createConvergenceWaiter(agentControl, clock)
   const status: CallHandlers['Status'] = async ({ wait, timeoutMs }, call) => {
-    if (wait && !operator.view().convergence.converged) {
-      const controller = lasting.start(call)
-      await converged(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
+    if (wait && !agentControl.view().convergence.converged) {
+      const controller = longRunningCalls.register(call)
+      await waitForConvergence(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
       controller.abort()
     }
-    const view = await snapshotForStatus(operator.view())
-    const [links, lacks] = await Promise.all([
+    const view = await snapshotForStatus(agentControl.view())
+    const [links, missingPrivileges] = await Promise.all([
       // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe
       // routes that differ.
       view.convergence.kernelEqual ? (new Map() as LinkNamesByIndex) : readLinkNames(),
-      inabilities(),
+      listMissingPrivileges(),
     ])
     const base = {
       ...toStatusResponse(view, process.uptime() * 1_000, links, describe),
-      inabilities: lacks,
+      inabilities: missingPrivileges,
     }
     return Object.assign(base, ...features.map((feature) => feature.buildStatusFields(view)))
   }
-  const command = async (wanted: AgentCommand): Promise<api.CommandResponse> => {
-    const { message, isUnconfirmed = false } = unwrapCommandResult(await operator.command(wanted))
+  const runCommand = async (wanted: AgentCommand): Promise<api.CommandResponse> => {
+    const { message, isUnconfirmed = false } = unwrapCommandResult(
+      await agentControl.command(wanted),
+    )
     return { message, unconfirmed: isUnconfirmed }
   }
 
-  const watch = lasting.stream(
+  const watch = longRunningCalls.createStreamHandler(
     (call: ServerWritableStream<api.WatchRequest, api.EventInfo>, { signal }) => {
       // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
-      signal.addEventListener('abort', streamLogNotes(deps, call, recent(call.request.last)))
+      signal.addEventListener('abort', streamLogNotes(deps, call, recentNotes(call.request.last)))
     },
   )
 
   const handlers: CallHandlers = {
-    ...leaseHandlers(operator),
+    ...leaseHandlers(agentControl),
     ...explainHandlers(deps),
     Status: status,
-    ClusterHealth: () => queryClusterHealth(operator),
-    Claims: async () => ({ claims: operator.view().claims.map(toClaimInfo) }),
+    ClusterHealth: () => queryClusterHealth(agentControl),
+    Claims: async () => ({ claims: agentControl.view().claims.map(toClaimInfo) }),
     Routes: async () => {
       const links = await readLinkNames()
-      const { routes, phase } = operator.view()
+      const { routes, phase } = agentControl.view()
       return { routes: routes.map((route) => toRouteInfo(route, phase, links)) }
     },
-    Peers: async () => ({ peers: operator.view().nodes.map(toPeerInfo) }),
+    Peers: async () => ({ peers: agentControl.view().nodes.map(toPeerInfo) }),
     Announce: async (request) =>
-      command({ type: 'announce', prefix: parsePrefixFromRequest(request) }),
+      runCommand({ type: 'announce', prefix: parsePrefixFromRequest(request) }),
     Withdraw: async (request) =>
-      command({ type: 'withdraw', prefix: parsePrefixFromRequest(request) }),
-    Leave: ({ force }) => command({ type: 'leave', force }),
-    Evict: ({ node }) => command({ type: 'evict', node }),
+      runCommand({ type: 'withdraw', prefix: parsePrefixFromRequest(request) }),
+    Leave: ({ force }) => runCommand({ type: 'leave', force }),
+    Evict: ({ node }) => runCommand({ type: 'evict', node }),
     InstallCertificate: ({ papers: credentials }) =>
-      command({
+      runCommand({
         type: 'install',
-        credentials: credentials.slice(0, credentialsMax).map((bytes) => new Uint8Array(bytes)),
+        credentials: credentials
+          .slice(0, maxCredentialsPerCall)
+          .map((bytes) => new Uint8Array(bytes)),
       }),
     ReloadKey: async () => {
       const keyring = deps.readKeyring()
       if (typeof keyring === 'string') throw new CallRefusedError('unreadable', keyring)
-      return command({ type: 'switch-key', keyring })
+      return runCommand({ type: 'switch-key', keyring })
     },
-    Purge: () => command({ type: 'purge' }),
-    Resync: () => command({ type: 'resync' }),
+    Purge: () => runCommand({ type: 'purge' }),
+    Resync: () => runCommand({ type: 'resync' }),
     Events: async ({ last }) => ({
-      events: recent(last || Number.POSITIVE_INFINITY).map((noted) => toEventInfo(noted, describe)),
+      events: recentNotes(last || Number.POSITIVE_INFINITY).map((noted) =>
+        toEventInfo(noted, describe),
+      ),
     }),
     Settings: async () => ({ settings }),
   }
-  const permitted = Object.entries(handlers).map(([name, handle]) => [
+  const baseHandlers = Object.entries(handlers).map(([name, handle]) => [
     name,
-    access === 'all' || readOnlyCalls.has(name) ? handle : refuse,
+    access === 'all' || readOnlyCalls.has(name) ? handle : refuseOnReadOnlySocket,
   ])
-  const added = features.flatMap(({ rpcHandlers, mutatingCalls = [] }) =>
+  const featureHandlers = features.flatMap(({ rpcHandlers, mutatingCalls = [] }) =>
     Object.entries(rpcHandlers(deps)).map(([name, handle]) => [
       name,
-      access === 'all' || !mutatingCalls.some((each) => each === name) ? handle : refuse,
+      access === 'all' || !mutatingCalls.some((each) => each === name)
+        ? handle
+        : refuseOnReadOnlySocket,
     ]),
   )
-  return { ...toGrpcHandlers(Object.fromEntries([...permitted, ...added])), Watch: watch }
+  return {
+    ...toGrpcHandlers(Object.fromEntries([...baseHandlers, ...featureHandlers])),
+    Watch: watch,
+  }
 }
 
 /** The maximum number of credentials per call, because each credential requires a signature check. */
-const credentialsMax = 64
+const maxCredentialsPerCall = 64
 
 /** The rate limit for local explain calls, which may spawn processes and wait for neighbour resolution. */
 const explainRateLimit = { burst: 8, perSecond: 4, waiting: 8 } as const
 
-function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
-  const askLease = createRemoteLeaseLookup(remote)
-  const askHost = createFlowInspector(remote)
-  const turn = createRateLimiter(explainRateLimit, clock)
-  const ask: FlowInspector = (node, ends) => {
-    const view = operator.view()
+function explainHandlers({ agentControl, peerRpc, inspector, clock }: HandlerDeps) {
+  const askLease = createRemoteLeaseLookup(peerRpc)
+  const inspectRemoteFlow = createFlowInspector(peerRpc)
+  const waitForRateLimit = createRateLimiter(explainRateLimit, clock)
+  const inspectFlow: FlowInspector = (node, flow) => {
+    const view = agentControl.view()
     return node.origin === view.self
-      ? traceFlowOnThisHost(view, inspection, ends)
-      : askHost(node, ends)
+      ? traceFlowOnThisHost(view, inspector, flow)
+      : inspectRemoteFlow(node, flow)
   }
   return {
     Explain: async ({ address }) => {
-      await turn()
-      return explainAddress(operator, parseAddressFromRequest(address), { askLease, inspection })
+      await waitForRateLimit()
+      return explainAddress(agentControl, parseAddressFromRequest(address), { askLease, inspector })
     },
     ExplainPrefix: async (request) =>
-      explainPrefix(operator.view(), parsePrefixFromRequest(request), await readLinkNames()),
-    ExplainNode: async ({ node }) => explainNode(operator.view(), node, await readLinkNames()),
+      explainPrefix(agentControl.view(), parsePrefixFromRequest(request), await readLinkNames()),
+    ExplainNode: async ({ node }) => explainNode(agentControl.view(), node, await readLinkNames()),
     ExplainPath: async (request) => {
-      await turn()
-      return explainPath(operator.view(), parseFlow(request), ask)
+      await waitForRateLimit()
+      return explainPath(agentControl.view(), parseFlow(request), inspectFlow)
     },
     Inspect: async (request) => {
-      await turn()
-      return traceFlowOnThisHost(operator.view(), inspection, parseFlow(request))
+      await waitForRateLimit()
+      return traceFlowOnThisHost(agentControl.view(), inspector, parseFlow(request))
     },
   } satisfies Partial<CallHandlers>
 }
@@ -188,7 +200,7 @@ const readOnlyCalls: ReadonlySet<string> = new Set([
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
 ])
 
-async function refuse(): Promise<never> {
+async function refuseOnReadOnlySocket(): Promise<never> {
   const message = 'this socket is read-only: use the main socket, as root or in socketGroup'
   throw new CallRefusedError('read-only', message)
 }

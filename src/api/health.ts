@@ -7,21 +7,21 @@ import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/g
 import type { LongRunningCalls } from './call-limits.ts'
 import { CallRefusedError, toGrpcHandlers } from './grpc-handlers.ts'
 
-interface Request {
+interface HealthCheckRequest {
   readonly service: string
 }
 
-interface Response {
+interface HealthCheckResponse {
   readonly status: 'SERVING' | 'SERVICE_UNKNOWN'
 }
 
 /** Creates the handlers. `services` lists the names that can be queried. The empty name means the whole server. */
 export function healthHandlers(
   services: readonly string[],
-  lasting: LongRunningCalls,
+  longRunningCalls: LongRunningCalls,
 ): UntypedServiceImplementation {
   const isServed = (service: string) => service === '' || services.includes(service)
-  const check = async ({ service }: Request): Promise<Response> => {
+  const check = async ({ service }: HealthCheckRequest): Promise<HealthCheckResponse> => {
     if (isServed(service)) return { status: 'SERVING' }
     throw new CallRefusedError(
       'unknown-service',
@@ -31,8 +31,9 @@ export function healthHandlers(
   return {
     ...toGrpcHandlers({ Check: check }),
     // Sends the health status once. It never changes, so the stream then stays open and silent until the agent stops.
-    Watch: lasting.stream((call: ServerWritableStream<Request, Response>) =>
-      call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),
+    Watch: longRunningCalls.createStreamHandler(
+      (call: ServerWritableStream<HealthCheckRequest, HealthCheckResponse>) =>
+        call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),
     ),
   }
 }

@@ -28,28 +28,28 @@ import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
 import { toRouteInfo } from './views.ts'
 
-type Ends = Pick<InspectedFlow, 'from' | 'to'>
+type FlowEndpoints = Pick<InspectedFlow, 'from' | 'to'>
 
 /**
  * Traces a flow through this host. Returns the steps checked for its packets (`there`) and for their replies (`back`).
  */
 export async function traceFlowOnThisHost(
-  live: AgentView,
-  inspection: HostInspector,
+  liveView: AgentView,
+  inspector: HostInspector,
   flow: InspectedFlow,
 ): Promise<{ there: TraceStep[]; back: TraceStep[] }> {
   const { from, to } = flow
   // Take a snapshot, because the live view recomputes each property on every read.
-  const view = { ...live }
-  const source = arrivingSource(view, { from, to })
+  const view = { ...liveView }
+  const source = sourceAddressOnArrival(view, { from, to })
   const [there, back] = await Promise.all([
-    inspectDirection(view, inspection, { from: source, to, isReply: false }),
-    inspectDirection(view, inspection, { from: to, to: source, isReply: true }),
+    inspectDirection(view, inspector, { from: source, to, isReply: false }),
+    inspectDirection(view, inspector, { from: to, to: source, isReply: true }),
   ])
-  const added = (inspection.evaluators ?? []).map((evaluate) =>
+  const featureSteps = (inspector.traceHooks ?? []).map((evaluate) =>
     evaluate({ ...flow, from: source }, view),
   )
-  const steps = (end: 'leaving' | 'arriving') => added.flatMap((each) => each[end] ?? [])
+  const steps = (end: 'leaving' | 'arriving') => featureSteps.flatMap((each) => each[end] ?? [])
   return { there: [...steps('leaving'), ...there, ...steps('arriving')], back }
 }
 
@@ -57,7 +57,7 @@ export async function traceFlowOnThisHost(
  * Returns the packet's source address as this host sees it, which may differ from `from`. The sending host rewrites
  * the source of a tunnelled packet if the source or the destination is a host rather than a container.
  */
-function arrivingSource(view: AgentView, { from, to }: Ends): Address {
+function sourceAddressOnArrival(view: AgentView, { from, to }: FlowEndpoints): Address {
   const sender = findAddressOwner(view, from)
   if (!sender || sender.origin === view.self) return from
   const subnet = sender.claims.find(({ prefix }) => prefix.family === from.family)?.prefix
@@ -72,39 +72,39 @@ function arrivingSource(view: AgentView, { from, to }: Ends): Address {
 
 async function inspectDirection(
   view: AgentView,
-  inspection: HostInspector,
-  { from, to, isReply }: Ends & { readonly isReply: boolean },
+  inspector: HostInspector,
+  { from, to, isReply }: FlowEndpoints & { readonly isReply: boolean },
 ): Promise<TraceStep[]> {
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
-  const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
+  const isOnThisHost = { from: sender?.origin === view.self, to: owner?.origin === view.self }
   // Find the interface on which the packet arrives, by looking up the route back to the sending host. Use that host's
   // own address rather than the packet's source address, because the route to the source may be misconfigured.
-  const isWrapped = isEncapsulating(longestMatchingRoute(view.routes, from)?.wanted)
+  const isTunnelled = isEncapsulating(longestMatchingRoute(view.routes, from)?.wanted)
   const hop =
-    ends.from || isWrapped
+    isOnThisHost.from || isTunnelled
       ? undefined
       : sender?.nextHops.find(({ family }) => family === from.family)
   const [back, ahead, routing] = await Promise.all([
-    inspection.lookUp(hop ?? from),
-    inspection.lookUp(to),
-    routingOf(view, to),
+    inspector.lookUpRoute(hop ?? from),
+    inspector.lookUpRoute(to),
+    diagnoseRoute(view, to),
   ])
   const iif = back.interface
   const oif = ahead.interface
   const known = {
     from,
     to,
-    ends,
+    isOnThisHost,
     back,
     ahead,
     routing,
     subnet: view.ipam.subnets.find(({ prefix }) => containsAddress(prefix, to))?.prefix.text ?? '',
     isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
-    lease: leaseText(view, to),
+    lease: describeLeaseHolder(view, to),
     isPathSilent: longestMatchingRoute(view.routes, to)?.path?.state === 'silent',
     tables: {
-      ...inspection.tables?.(),
+      ...inspector.lastWrittenTables?.(),
       isReply,
       leavesCluster:
         !owner && view.ipam.subnets.some(({ prefix }) => containsAddress(prefix, from)),
@@ -115,15 +115,15 @@ async function inspectDirection(
   const stepCodes = tracePacketOnHost({ ...known, ...placeholderFacts }).map(({ code }) => code)
   const isForwarded = stepCodes.includes('firewall')
   const [input, forwarding, firewall, neighbour, reply] = await Promise.all([
-    isForwarded ? inspection.lookUpIncoming({ from, to, ifindex: back.ifindex }) : undefined,
-    isForwarded ? inspection.forwarding(from.family, iif) : placeholderFacts.forwarding,
+    isForwarded ? inspector.lookUpIncomingRoute({ from, to, ifindex: back.ifindex }) : undefined,
+    isForwarded ? inspector.forwardingState(from.family, iif) : placeholderFacts.forwarding,
     isForwarded
-      ? inspection.firewall({ family: from.family, from, to, iif, oif, isReply })
+      ? inspector.firewallVerdict({ family: from.family, from, to, iif, oif, isReply })
       : placeholderFacts.firewall,
     stepCodes.includes('neighbour') && ahead.type !== 'tunnel'
-      ? inspection.neighbour(ahead.nextHop ?? to, ahead.ifindex)
+      ? inspector.neighbourState(ahead.nextHop ?? to, ahead.ifindex)
       : placeholderFacts.neighbour,
-    stepCodes.includes('neighbour') ? probeReply(view, inspection, { from, to }) : undefined,
+    stepCodes.includes('neighbour') ? probeReply(view, inspector, { from, to }) : undefined,
   ])
   return tracePacketOnHost({ ...known, input, forwarding, firewall, neighbour, reply })
 }
@@ -136,23 +136,25 @@ async function inspectDirection(
  */
 async function probeReply(
   view: AgentView,
-  inspection: HostInspector,
-  { from, to }: Ends,
+  inspector: HostInspector,
+  { from, to }: FlowEndpoints,
 ): Promise<ContainerProbeResult | undefined> {
   const subnet = view.ipam.subnets.find(({ prefix }) => prefix.family === to.family)?.prefix
-  const far = findAddressOwner(view, to)?.claims.find(({ prefix }) =>
+  const destinationSubnet = findAddressOwner(view, to)?.claims.find(({ prefix }) =>
     containsAddress(prefix, to),
   )?.prefix
-  if (!subnet || !far || containsAddress(far, from)) return undefined
+  if (!subnet || !destinationSubnet || containsAddress(destinationSubnet, from)) return undefined
   const gateway = gatewayOf(subnet)
   const hop = view.own.nextHops.find((each) => each.family === to.family && !isLinkLocal(each))
   if (!containsAddress(subnet, to)) {
     const asker = containsAddress(subnet, from) ? gateway : from
-    return (await inspection.answers({ from: asker, to })) ? { type: 'answered', asker } : undefined
+    return (await inspector.isReachable({ from: asker, to }))
+      ? { type: 'answered', asker }
+      : undefined
   }
   if (!hop) return undefined
   const [answersHop, answersGateway] = await Promise.all(
-    [hop, gateway].map((asker) => inspection.answers({ from: asker, to })),
+    [hop, gateway].map((asker) => inspector.isReachable({ from: asker, to })),
   )
   if (answersHop) return { type: 'answered', asker: hop }
   const pool = view.own.pools.find(({ prefix }) => containsAddress(prefix, from))?.prefix
@@ -170,7 +172,7 @@ const placeholderFacts: Pick<
   neighbour: 'unknown' satisfies NeighbourState,
 }
 
-function leaseText(view: AgentView, address: Address): string {
+function describeLeaseHolder(view: AgentView, address: Address): string {
   const kept = view.kept.find(({ lease }) => lease.address.text === address.text)
   const lease = view.ipam.at(address) ?? kept?.lease
   return lease ? `${address.text} is held by ${formatAttachment(lease.attachment)}` : ''
@@ -180,7 +182,7 @@ function leaseText(view: AgentView, address: Address): string {
  * Returns why the agent's route to `to` does not work, and a fix. If the agent deliberately made the route
  * `unreachable`, this describes the cause, such as a host that is down.
  */
-async function routingOf(view: AgentView, to: Address): Promise<PacketTraceContext['routing']> {
+async function diagnoseRoute(view: AgentView, to: Address): Promise<PacketTraceContext['routing']> {
   const route = longestMatchingRoute(view.routes, to)
   if (!route) return { reason: '', mend: '' }
   const cause =
@@ -207,17 +209,17 @@ function blocksRouteTo(problem: Problem, node: NodeId | undefined): boolean {
 }
 
 /**
- * Describes how the kernel routes packets to an address. If `asks` returns true, also tests whether the next hop
+ * Describes how the kernel routes packets to an address. If `shouldProbeNeighbour` returns true, also tests whether the next hop
  * answers ARP/NDP.
  */
 export async function describeKernelRouteLookup(
-  inspection: HostInspector,
+  inspector: HostInspector,
   address: Address,
-  asks: (lookup: { isLink: boolean }) => boolean,
+  shouldProbeNeighbour: (lookup: { isLink: boolean }) => boolean,
 ) {
-  const lookup = await inspection.lookUp(address)
+  const lookup = await inspector.lookUpRoute(address)
   const hasNeighbour = isRouteUsable(lookup) && lookup.type !== 'own' && lookup.type !== 'tunnel'
-  const isAsked = hasNeighbour && asks({ isLink: lookup.type === 'link' })
+  const shouldProbe = hasNeighbour && shouldProbeNeighbour({ isLink: lookup.type === 'link' })
   return {
     route: lookup.route,
     owned: lookup.isOwned,
@@ -225,8 +227,8 @@ export async function describeKernelRouteLookup(
     error: lookup.error,
     nextHop: lookup.nextHop?.text ?? '',
     interface: lookup.interface,
-    neighbour: isAsked
-      ? await inspection.neighbour(lookup.nextHop ?? address, lookup.ifindex)
+    neighbour: shouldProbe
+      ? await inspector.neighbourState(lookup.nextHop ?? address, lookup.ifindex)
       : 'unknown',
   }
 }

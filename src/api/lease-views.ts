@@ -5,9 +5,12 @@ import { containsAddress } from '../core/ip/prefix.ts'
 import type { AgentView, SubnetView } from '../core/view.ts'
 import type { AddressesInLostSubnetInfo, LeaseInfo, SubnetUseInfo } from '../wire/proto/starling.ts'
 
-type Keeping = Pick<AgentView, 'kept'>
+type ViewWithKeptLeases = Pick<AgentView, 'kept'>
 
-export function toLeaseInfoList(leases: readonly Lease[], { kept }: Keeping): LeaseInfo[] {
+export function toLeaseInfoList(
+  leases: readonly Lease[],
+  { kept }: ViewWithKeptLeases,
+): LeaseInfo[] {
   const lostTo = new Map(kept.map((each) => [each.lease.address.text, each.lostTo]))
   return leases.map((lease) => toLeaseInfo(lease, lostTo.get(lease.address.text)))
 }
@@ -36,7 +39,7 @@ const toLeaseInfo = (lease: Lease, lostTo: string | undefined): LeaseInfo => ({
 export function summarizeAddressesInLostSubnets({
   kept,
   claims,
-}: Keeping & Pick<AgentView, 'claims'>): AddressesInLostSubnetInfo[] {
+}: ViewWithKeptLeases & Pick<AgentView, 'claims'>): AddressesInLostSubnetInfo[] {
   const subnets = [...new Set(kept.map(({ lease }) => lease.subnet.text))]
   return subnets.map((prefix) => {
     const inside = kept.filter(({ lease }) => lease.subnet.text === prefix)
@@ -59,14 +62,15 @@ export function summarizeAddressesInLostSubnets({
 export const toSubnetUseInfo = (view: SubnetView): SubnetUseInfo => ({
   prefix: view.prefix.text,
   gateway: view.gateway.text,
-  size: rounded(view.size),
+  size: clampToSafeInteger(view.size),
   used: view.used,
   resting: view.resting,
-  free: rounded(view.free),
+  free: clampToSafeInteger(view.free),
   withheld: view.withheld,
 })
 
-const rounded = (count: bigint): number => Math.min(Number(count), Number.MAX_SAFE_INTEGER)
+const clampToSafeInteger = (count: bigint): number =>
+  Math.min(Number(count), Number.MAX_SAFE_INTEGER)
 
 /**
  * Formats a timestamp as ISO 8601. Returns an empty string if it is out of range, as a broken node's timestamp may be.

@@ -9,17 +9,17 @@ import type { LeaseInfo, LeaseResponse, ReleaseLeaseRequest } from '../wire/prot
 import { type CallHandlers, CallRefusedError, unwrapCommandResult } from './grpc-handlers.ts'
 import { toLeaseInfoList, toSubnetUseInfo } from './lease-views.ts'
 
-const idBytesMax = 1_024
-const grantors: readonly LeaseSource[] = ['cni', 'docker', 'grpc', 'manual']
+const maxIdBytes = 1_024
+const leaseSources: readonly LeaseSource[] = ['cni', 'docker', 'grpc', 'manual']
 
-export function leaseHandlers(operator: AgentControl) {
+export function leaseHandlers(agentControl: AgentControl) {
   const respond = (result: CommandResult): LeaseResponse => {
     const { message, leases = [] } = unwrapCommandResult(result)
-    return { message, leases: toLeaseInfoList(leases, operator.view()) }
+    return { message, leases: toLeaseInfoList(leases, agentControl.view()) }
   }
   return {
     Leases: async () => {
-      const view = operator.view()
+      const view = agentControl.view()
       return {
         subnets: view.ipam.subnets.map(toSubnetUseInfo),
         leases: toLeaseInfoList(view.ipam.leases(), view),
@@ -27,62 +27,67 @@ export function leaseHandlers(operator: AgentControl) {
     },
     AllocateLease: async ({ id, name, addresses, families }) =>
       respond(
-        await operator.command({
+        await agentControl.command({
           type: 'allocate',
           request: {
-            attachment: manual(id),
+            attachment: manualAttachment(id),
             name,
             naming: toDnsNames([name]),
             addresses: addresses.map(parseAddressFromRequest),
-            families: families.length === 0 ? 'served' : families.map(familyOf),
-            ...unwitnessed,
+            families: families.length === 0 ? 'served' : families.map(parseFamilyFromRequest),
+            ...emptyWitnessAndMac,
           },
         }),
       ),
     ReleaseLease: async (request) =>
-      respond(await operator.command({ type: 'release', ...released(request, operator) })),
+      respond(
+        await agentControl.command({
+          type: 'release',
+          ...resolveReleaseTarget(request, agentControl),
+        }),
+      ),
     AdoptLeases: async ({ leases }) =>
-      respond(await operator.command({ type: 'adopt', held: leases.map(heldOf) })),
+      respond(await agentControl.command({ type: 'adopt', held: leases.map(toAddressInUse) })),
   } satisfies Partial<CallHandlers>
 }
 
-const unwitnessed = { witness: { bootId: '', path: '', inode: '' }, mac: '' } as const
+const emptyWitnessAndMac = { witness: { bootId: '', path: '', inode: '' }, mac: '' } as const
 
-function manual(id: string): ContainerAttachment {
+function manualAttachment(id: string): ContainerAttachment {
   if (id === '')
     throw new CallRefusedError(
       'invalid-id',
       'the id is empty: give a name for the holder of the address',
     )
-  if (Buffer.byteLength(id) > idBytesMax)
+  if (Buffer.byteLength(id) > maxIdBytes)
     throw new CallRefusedError('invalid-id', 'the id is too long')
   return { door: 'manual', network: '', id, ifname: '' }
 }
 
-function released(
+function resolveReleaseTarget(
   { id, address }: ReleaseLeaseRequest,
-  operator: AgentControl,
+  agentControl: AgentControl,
 ): { attachment: ContainerAttachment; address: Address | undefined } {
-  if (address === '') return { attachment: manual(id), address: undefined }
+  if (address === '') return { attachment: manualAttachment(id), address: undefined }
   const requested = parseAddressFromRequest(address)
-  const lease = operator.view().ipam.at(requested)
+  const lease = agentControl.view().ipam.at(requested)
   // If the address is not leased, use a placeholder for the container (`attachment`). Releasing an unused address must
   // succeed.
-  return { attachment: lease?.attachment ?? manual('nobody'), address: requested }
+  return { attachment: lease?.attachment ?? manualAttachment('nobody'), address: requested }
 }
 
-function heldOf(lease: LeaseInfo): AddressInUse {
-  const door = grantors.find((each) => each === lease.door)
+function toAddressInUse(lease: LeaseInfo): AddressInUse {
+  const door = leaseSources.find((each) => each === lease.door)
   if (!door)
     throw new CallRefusedError(
       'invalid-door',
-      `${JSON.stringify(lease.door)} is not one of ${grantors.join(', ')}`,
+      `${JSON.stringify(lease.door)} is not one of ${leaseSources.join(', ')}`,
     )
   return {
     attachment: { door, network: lease.network, id: lease.id, ifname: lease.interface },
     address: parseAddressFromRequest(lease.address),
     name: lease.name,
-    witness: unwitnessed.witness,
+    witness: emptyWitnessAndMac.witness,
     mac: lease.mac,
   }
 }
@@ -97,7 +102,7 @@ export function parseAddressFromRequest(text: string): Address {
   )
 }
 
-function familyOf(number: number): Family {
+function parseFamilyFromRequest(number: number): Family {
   if (number === 4 || number === 6) return number
   throw new CallRefusedError('invalid-family', `${number} is not an address family: give 4 or 6`)
 }

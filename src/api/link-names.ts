@@ -9,8 +9,8 @@ import type { LinkNamesByIndex } from './views.ts'
  */
 export async function readLinkNames(): Promise<LinkNamesByIndex> {
   const [ipv4, ipv6] = await Promise.all([
-    readLines('/proc/self/net/igmp'),
-    readLines('/proc/self/net/if_inet6'),
+    readLinesOrEmpty('/proc/self/net/igmp'),
+    readLinesOrEmpty('/proc/self/net/if_inet6'),
   ])
   const names = new Map<number, string>()
   for (const line of ipv4) {
@@ -28,5 +28,5 @@ export async function readLinkNames(): Promise<LinkNamesByIndex> {
  * Treats an unreadable file as empty. The file is missing if the kernel lacks the address family, and interfaces are
  * then shown by index.
  */
-const readLines = async (path: string): Promise<readonly string[]> =>
+const readLinesOrEmpty = async (path: string): Promise<readonly string[]> =>
   (await readFile(path, 'utf8').catch(() => '')).split('\n')

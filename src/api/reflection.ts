@@ -5,30 +5,34 @@ import protobuf from 'protobufjs/light.js'
 import type { LongRunningCalls } from './call-limits.ts'
 import type { ProtoFile } from './service.ts'
 
-interface Request {
+interface ReflectionRequest {
   readonly host: string
   readonly messageRequest?: string
   readonly fileByFilename?: string
   readonly fileContainingSymbol?: string
 }
 
-type Call = ServerDuplexStream<Request, object>
+type ReflectionCall = ServerDuplexStream<ReflectionRequest, object>
 
 export function reflectionHandlers(
   services: readonly string[],
   files: readonly ProtoFile[],
-  lasting: LongRunningCalls,
+  longRunningCalls: LongRunningCalls,
 ): UntypedServiceImplementation {
   return {
-    ServerReflectionInfo: lasting.stream((call: Call, controller) => {
-      call.on('data', (request: Request) => call.write(answerTo(request, services, files)))
-      call.on('end', () => controller.abort())
-    }),
+    ServerReflectionInfo: longRunningCalls.createStreamHandler(
+      (call: ReflectionCall, controller) => {
+        call.on('data', (request: ReflectionRequest) =>
+          call.write(buildReflectionResponse(request, services, files)),
+        )
+        call.on('end', () => controller.abort())
+      },
+    ),
   }
 }
 
-function answerTo(
-  request: Request,
+function buildReflectionResponse(
+  request: ReflectionRequest,
   services: readonly string[],
   files: readonly ProtoFile[],
 ): object {
@@ -39,21 +43,25 @@ function answerTo(
       return { ...envelope, listServicesResponse: { service } }
     }
     case 'fileByFilename':
-      return { ...envelope, ...fileAnswer(files, request.fileByFilename) }
+      return { ...envelope, ...buildFileResponse(files, request.fileByFilename) }
     case 'fileContainingSymbol': {
       const symbol = request.fileContainingSymbol ?? ''
       const file = files.find((each) => symbol.startsWith(`${each.package}.`))
-      return { ...envelope, ...fileAnswer(files, file?.name) }
+      return { ...envelope, ...buildFileResponse(files, file?.name) }
     }
     default:
-      return { ...envelope, ...failure(grpc.status.NOT_FOUND, 'there are no extensions') }
+      return {
+        ...envelope,
+        ...buildErrorResponse(grpc.status.NOT_FOUND, 'there are no extensions'),
+      }
   }
 }
 
 /** Responds with a file's descriptor and the descriptors of its imports, which saves the client further requests. */
-function fileAnswer(files: readonly ProtoFile[], name: string | undefined): object {
+function buildFileResponse(files: readonly ProtoFile[], name: string | undefined): object {
   const file = files.find((each) => each.name === name)
-  if (!file) return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
+  if (!file)
+    return buildErrorResponse(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
   const fileDescriptorProto = [file.name, ...file.imports].map((wanted) =>
     mergeProtoFiles(files.filter((each) => each.name === wanted)),
   )
@@ -61,7 +69,7 @@ function fileAnswer(files: readonly ProtoFile[], name: string | undefined): obje
 }
 
 /** The field numbers of `message_type` and `service` in a FileDescriptorProto. */
-const namedFields = [4, 6]
+const messageAndServiceFields = [4, 6]
 
 /**
  * Merges the parts of a .proto file, such as the base API and the features' additions, into one FileDescriptorProto. If
@@ -76,7 +84,7 @@ export function mergeProtoFiles(parts: readonly ProtoFile[]): Buffer {
     while (reader.pos < reader.len) {
       const tag = reader.uint32()
       const bytes = reader.bytes()
-      const isNamed = namedFields.includes(tag >>> 3)
+      const isNamed = messageAndServiceFields.includes(tag >>> 3)
       // Key each message or service descriptor by its name. The name is the descriptor's first field, so it follows a
       // one-byte tag.
       const key = `${tag} ${isNamed ? protobuf.Reader.create(bytes).skip(1).string() : bytes}`
@@ -89,6 +97,6 @@ export function mergeProtoFiles(parts: readonly ProtoFile[]): Buffer {
   return Buffer.from(writer.finish())
 }
 
-const failure = (errorCode: grpc.status, errorMessage: string): object => ({
+const buildErrorResponse = (errorCode: grpc.status, errorMessage: string): object => ({
   errorResponse: { errorCode, errorMessage },
 })

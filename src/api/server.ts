@@ -29,9 +29,9 @@ import {
   withGracefulClose,
 } from './socket.ts'
 
-const reflection = readProto(new URL('../wire/proto/reflection.proto', import.meta.url))
+const reflectionDescriptor = readProto(new URL('../wire/proto/reflection.proto', import.meta.url))
 
-const health = readProto(new URL('../wire/proto/health.proto', import.meta.url))
+const healthDescriptor = readProto(new URL('../wire/proto/health.proto', import.meta.url))
 
 export interface AgentApiServer extends ClosableListener {
   explain(address: Address): Promise<ExplainResponse>
@@ -40,13 +40,13 @@ export interface AgentApiServer extends ClosableListener {
 export interface ApiOptions extends HandlerDeps {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
-  readonly group?: string | undefined
+  readonly socketGroup?: string | undefined
   /** The group that may use a separate, read-only socket. If undefined, that socket is not created. */
-  readonly readGroup?: string | undefined
+  readonly readOnlySocketGroup?: string | undefined
   readonly services?: readonly FeatureGrpcService[]
 }
 
-type Offer = readonly [
+type ServiceRegistration = readonly [
   name: string,
   service: grpc.ServiceDefinition,
   handlers: grpc.UntypedServiceImplementation,
@@ -57,15 +57,18 @@ type Offer = readonly [
  * the socket.
  */
 export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
-  const { operator, remote, inspection, clock, socket, services = [] } = options
-  serveForwardedCalls(remote, services, options)
-  const askLease = createRemoteLeaseLookup(remote)
-  const lasting = new LongRunningCalls()
+  const { agentControl, peerRpc, inspector, clock, socket, services = [] } = options
+  serveForwardedCalls(peerRpc, services, options)
+  const askLease = createRemoteLeaseLookup(peerRpc)
+  const longRunningCalls = new LongRunningCalls()
   // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
   // limit.
-  const readersLasting = new LongRunningCalls()
+  const readOnlyLongRunningCalls = new LongRunningCalls()
   const protos = options.features.map(({ proto }) => proto)
-  const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
+  const operatorRegistration = (
+    calls: LongRunningCalls,
+    access: 'all' | 'read-only',
+  ): ServiceRegistration => [
     grpcServiceNames.operator,
     buildOperatorGrpcService(protos),
     operatorServiceHandlers(options, calls, access),
@@ -75,19 +78,19 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
 
     ...[...protos, ...services].flatMap(({ files }) => files),
   ]
-  const group = resolveGroupId(options.group, '--socket-group')
-  const readGroup = resolveGroupId(options.readGroup, '--socket-read-group')
+  const group = resolveGroupId(options.socketGroup, '--socket-group')
+  const readGroup = resolveGroupId(options.readOnlySocketGroup, '--socket-read-group')
   const listeners: ClosableListener[] = []
-  const open = (
-    offers: readonly Offer[],
+  const createListener = (
+    registrations: readonly ServiceRegistration[],
     calls: LongRunningCalls,
-    credentials = insecure,
+    credentials = insecureCredentials,
   ): Server => {
-    const server = serverOf(offers, files, calls)
+    const server = createGrpcServer(registrations, files, calls)
     const injector = server.createConnectionInjector(credentials)
     // Use our own listener: grpc would create the socket with the wrong file mode and no connection limit.
     const listening = createServer((connection) => injector.injectConnection(connection))
-    listening.maxConnections = connectionsMax
+    listening.maxConnections = maxConnectionsPerListener
     const { close } = withGracefulClose(listening, clock)
     listeners.push({
       close() {
@@ -99,70 +102,95 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   }
   try {
     await listenOnSocket(
-      open([operatorOffer(lasting, 'all'), ...services.map(offerOf)], lasting),
+      createListener(
+        [operatorRegistration(longRunningCalls, 'all'), ...services.map(toServiceRegistration)],
+        longRunningCalls,
+      ),
       socket,
     )
     if (group !== undefined) setSocketGroup(socket, group)
     if (readGroup !== undefined) {
-      const readers = open([operatorOffer(readersLasting, 'read-only')], readersLasting)
-      await listenOnSocket(readers, readOnlySocketPath(socket))
+      const readOnlyListener = createListener(
+        [operatorRegistration(readOnlyLongRunningCalls, 'read-only')],
+        readOnlyLongRunningCalls,
+      )
+      await listenOnSocket(readOnlyListener, readOnlySocketPath(socket))
       setSocketGroup(readOnlySocketPath(socket), readGroup)
     }
     for (const service of services) {
-      const tcp = service.tcp?.()
-      await tcp?.listen(open([offerOf(service)], lasting, tcp.credentials))
+      const tcp = service.createTcpListener?.()
+      await tcp?.listen(
+        createListener([toServiceRegistration(service)], longRunningCalls, tcp.credentials),
+      )
     }
   } catch (thrown) {
     await Promise.all(listeners.map((listener) => listener.close()))
     throw thrown
   }
   return {
-    explain: (address) => explainAddress(operator, address, { askLease, inspection }),
+    explain: (address) => explainAddress(agentControl, address, { askLease, inspector }),
     close: async () => {
-      lasting.release()
-      readersLasting.release()
+      longRunningCalls.abortAll()
+      readOnlyLongRunningCalls.abortAll()
       await Promise.all(listeners.map((listener) => listener.close()))
     },
   }
 }
 
-const insecure = grpc.ServerCredentials.createInsecure()
+const insecureCredentials = grpc.ServerCredentials.createInsecure()
 
 export const readOnlySocketPath = (socket: string): string =>
   socket.replace(/(\.sock)?$/, '-read.sock')
 
 /** Creates a gRPC server with the given services, plus health and reflection. */
-function serverOf(
-  offers: readonly Offer[],
+function createGrpcServer(
+  registrations: readonly ServiceRegistration[],
   files: readonly ProtoFile[],
-  lasting: LongRunningCalls,
+  longRunningCalls: LongRunningCalls,
 ): grpc.Server {
-  const { health: healthName, reflection: current, reflectionAlpha: former } = grpcServiceNames
-  const names = [...offers.map(([name]) => name), healthName, current, former]
-  const reflecting = reflectionHandlers(names, files, lasting)
-  const standard: readonly Offer[] = [
-    [healthName, buildGrpcServiceDefinition(health, healthName), healthHandlers(names, lasting)],
-    [current, buildGrpcServiceDefinition(reflection, current), reflecting],
+  const {
+    health: healthName,
+    reflection: reflectionName,
+    reflectionAlpha: alphaReflectionName,
+  } = grpcServiceNames
+  const names = [
+    ...registrations.map(([name]) => name),
+    healthName,
+    reflectionName,
+    alphaReflectionName,
+  ]
+  const reflecting = reflectionHandlers(names, files, longRunningCalls)
+  const standard: readonly ServiceRegistration[] = [
+    [
+      healthName,
+      buildGrpcServiceDefinition(healthDescriptor, healthName),
+      healthHandlers(names, longRunningCalls),
+    ],
+    [reflectionName, buildGrpcServiceDefinition(reflectionDescriptor, reflectionName), reflecting],
     // Also serve reflection under its older v1alpha name, the only one that the clients Evans, grpcui and Postman
     // support.
-    [former, buildGrpcServiceDefinition(reflection, current, former), reflecting],
+    [
+      alphaReflectionName,
+      buildGrpcServiceDefinition(reflectionDescriptor, reflectionName, alphaReflectionName),
+      reflecting,
+    ],
   ]
   const server = new grpc.Server({
     'grpc.max_receive_message_length': 65_536,
     // Channelz is not served, so do not collect its statistics.
     'grpc.enable_channelz': 0,
   })
-  for (const [, definition, handlers] of [...offers, ...standard]) {
+  for (const [, definition, handlers] of [...registrations, ...standard]) {
     server.addService(definition, handlers)
   }
   return server
 }
 
-const offerOf = ({ name, definition, calls }: FeatureGrpcService): Offer => [
+const toServiceRegistration = ({
   name,
   definition,
-  toGrpcHandlers(calls),
-]
+  calls,
+}: FeatureGrpcService): ServiceRegistration => [name, definition, toGrpcHandlers(calls)]
 
 /** The limit on simultaneous connections per listener. Node.js closes any further ones. */
-const connectionsMax = 256
+const maxConnectionsPerListener = 256

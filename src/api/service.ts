@@ -6,7 +6,7 @@ import protobuf from 'protobufjs/light.js'
 import { invariant } from '../core/step/invariant.ts'
 import { readProto } from './read-proto.ts'
 
-const descriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
+const baseApiDescriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
 
 /** A gRPC service that a feature serves in addition to the Operator service. All its calls are unary. */
 export interface FeatureGrpcService {
@@ -16,12 +16,12 @@ export interface FeatureGrpcService {
   readonly files: readonly ProtoFile[]
   readonly calls: Readonly<Record<string, UnaryHandler>>
   /** The calls that other agents may forward to this agent. */
-  readonly forwarded: Readonly<Record<string, UnaryHandler>>
+  readonly forwardableCalls: Readonly<Record<string, UnaryHandler>>
   /**
    * If set, the service is also served on TCP, with the credentials and listen function that this returns. May throw a
    * SocketError.
    */
-  readonly tcp?: (() => GrpcTcpListener) | undefined
+  readonly createTcpListener?: (() => GrpcTcpListener) | undefined
 }
 
 /** Handles a unary call. Rejects with a `CallRefusedError` on failure. */
@@ -58,7 +58,7 @@ export function buildGrpcServiceDefinition(
   servedAs = name,
 ): ServiceDefinition {
   let messages: protobuf.Namespace | undefined
-  const type = (typeName: string): (() => protobuf.Type) => {
+  const lazyMessageType = (typeName: string): (() => protobuf.Type) => {
     let found: protobuf.Type | undefined
     // Look up the protobuf message type lazily, because most gRPC services are never called.
     return () => {
@@ -69,19 +69,19 @@ export function buildGrpcServiceDefinition(
     }
   }
   return Object.fromEntries(
-    Object.entries(methodsOf(descriptor, name)).map(([called, method]) => {
-      const request = type(method.requestType)
-      const response = type(method.responseType)
+    Object.entries(methodsOf(descriptor, name)).map(([methodName, method]) => {
+      const request = lazyMessageType(method.requestType)
+      const response = lazyMessageType(method.responseType)
       const definition = {
-        path: `/${servedAs}/${called}`,
+        path: `/${servedAs}/${methodName}`,
         requestStream: method.requestStream === true,
         responseStream: method.responseStream === true,
-        requestSerialize: writer(request),
-        requestDeserialize: reader(request),
-        responseSerialize: writer(response),
-        responseDeserialize: reader(response),
+        requestSerialize: createMessageEncoder(request),
+        requestDeserialize: createMessageDecoder(request),
+        responseSerialize: createMessageEncoder(response),
+        responseDeserialize: createMessageDecoder(response),
       }
-      return [called, definition]
+      return [methodName, definition]
     }),
   )
 }
@@ -103,13 +103,13 @@ function methodsOf(descriptor: unknown, name: string): Record<string, protobuf.I
   return service.methods
 }
 
-const writer =
+const createMessageEncoder =
   (type: () => protobuf.Type) =>
   (value: object): Buffer =>
     Buffer.from(type().encode(type().fromObject(value)).finish())
 
 /** Creates a decoder for a message type. Missing fields get their default values. */
-const reader =
+const createMessageDecoder =
   (type: () => protobuf.Type) =>
   (bytes: Uint8Array): object =>
     type().toObject(type().decode(bytes), { defaults: true, longs: Number, oneofs: true })
@@ -125,18 +125,18 @@ export const grpcServiceNames = {
 } as const
 
 export const buildOperatorGrpcService = (
-  parts: readonly FeatureProtoDefinition[],
+  featureProtos: readonly FeatureProtoDefinition[],
 ): ServiceDefinition =>
-  buildGrpcServiceDefinition(mergeProtoDescriptors(parts), grpcServiceNames.operator)
+  buildGrpcServiceDefinition(mergeProtoDescriptors(featureProtos), grpcServiceNames.operator)
 
-export const mergeProtoDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
-  parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)
+export const mergeProtoDescriptors = (featureProtos: readonly FeatureProtoDefinition[]): unknown =>
+  featureProtos.map((part) => part.descriptor).reduce<unknown>(deepMerge, baseApiDescriptor)
 
-function merged(base: unknown, added: unknown): unknown {
+function deepMerge(base: unknown, added: unknown): unknown {
   if (typeof base !== 'object' || !base) return added
   const entries = Object.entries(added as object).map(([key, value]) => [
     key,
-    merged(Reflect.get(base, key), value),
+    deepMerge(Reflect.get(base, key), value),
   ])
   return { ...base, ...Object.fromEntries(entries) }
 }

@@ -36,7 +36,7 @@ export async function listenOnSocket(
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })
     await removeStaleSocket(path)
-    await listen(server, path, mode)
+    await listenWithMode(server, path, mode)
   } catch (thrown) {
     if (thrown instanceof SocketError) throw thrown
     throw new SocketError(
@@ -85,14 +85,14 @@ export async function tryConnect(path: string): Promise<Error | undefined> {
   return error
 }
 
-async function listen(server: Server, path: string, mode: number): Promise<void> {
+async function listenWithMode(server: Server, path: string, mode: number): Promise<void> {
   // Set the mode through the umask, so that the socket never exists with wider permissions. `listen` binds
   // synchronously, so the umask is restored before other code can create a file.
-  const before = process.umask(0o777 & ~mode)
+  const previousUmask = process.umask(0o777 & ~mode)
   try {
     server.listen(path)
   } finally {
-    process.umask(before)
+    process.umask(previousUmask)
   }
   await once(server, 'listening')
 }

@@ -79,12 +79,12 @@ export function toStatusResponse(
     kept: summarizeAddressesInLostSubnets(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
-    ...disagreement(nodes),
+    ...summarizeDigestMismatches(nodes),
     openRoutes: convergence.kernelEqual
       ? []
       : routes
           .filter(({ state }) => state !== 'installed' && state !== 'refused')
-          .slice(0, openRoutesMax)
+          .slice(0, maxUnresolvedRoutesListed)
           .map((route) => toRouteInfo(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
     encryption: toEncryptionInfo(own, nodes),
@@ -112,17 +112,17 @@ function toEncryptionInfo(
   }
 }
 
-const differingMax = 3
-const openRoutesMax = 5
+const maxDifferingPeersListed = 3
+const maxUnresolvedRoutesListed = 5
 
-function disagreement(
+function summarizeDigestMismatches(
   nodes: readonly NodeView[],
 ): Pick<api.StatusResponse, 'differing' | 'differingPeers'> {
   const differing = nodes.filter(
     ({ connected, self, digestEqual }) => connected && !self && digestEqual !== true,
   )
   return {
-    differing: differing.slice(0, differingMax).map(({ record, digestEqual }) => ({
+    differing: differing.slice(0, maxDifferingPeersListed).map(({ record, digestEqual }) => ({
       name: record.name,
       node: record.origin,
       digest: formatDigestMatch(digestEqual),
@@ -136,10 +136,10 @@ function versionCounts(own: string, nodes: readonly NodeView[]): api.StatusRespo
   return [...Map.groupBy([own, ...others], (software) => software)]
     .map(([software, { length }]) => ({ software, nodes: length }))
     .sort((a, b) => b.nodes - a.nodes || (a.software < b.software ? -1 : 1))
-    .slice(0, versionsMax)
+    .slice(0, maxVersionsListed)
 }
 
-const versionsMax = 8
+const maxVersionsListed = 8
 
 export const formatDigestMatch = (equal: boolean | undefined): string =>
   equal === undefined ? 'unknown' : equal ? 'equal' : 'different'
@@ -174,7 +174,7 @@ export function toRouteInfo(
   phase: AgentView['phase'],
   links: LinkNamesByIndex,
 ): api.RouteInfo {
-  const { message, fix } = explain(route, phase)
+  const { message, fix } = explainRouteState(route, phase)
   return {
     prefix: route.prefix.text,
     name: route.name,
@@ -294,15 +294,15 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsInfo {
 
 type Explanation = Pick<DiagnosticMessage, 'message' | 'fix'>
 
-const nothingWrong: Explanation = { message: '', fix: '' }
+const emptyExplanation: Explanation = { message: '', fix: '' }
 
 /** Explains why a route is not installed, in the same words as the corresponding log message. */
-function explain(route: RouteView, phase: AgentView['phase']): Explanation {
+function explainRouteState(route: RouteView, phase: AgentView['phase']): Explanation {
   const { origin, refusal, refusedFor: by, kind } = route
   const prefix = route.prefix.text
   switch (route.state) {
     case 'installed':
-      return nothingWrong
+      return emptyExplanation
     case 'missing':
       return phase === 'purged'
         ? { message: 'routes are purged until starling resync', fix: 'starling resync' }
@@ -313,12 +313,14 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin ? describeBuiltInLogNote({ code: 'route-alien', prefix, origin }) : nothingWrong
+      return origin
+        ? describeBuiltInLogNote({ code: 'route-alien', prefix, origin })
+        : emptyExplanation
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
         ? describeBuiltInLogNote({ code: 'route-off-link', prefix, origin, ...offLink })
-        : nothingWrong
+        : emptyExplanation
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
@@ -330,10 +332,10 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
             why: refusal,
             by,
           })
-        : nothingWrong
+        : emptyExplanation
     case 'shadowed':
     case 'dead':
-      return bypassText(route)
+      return explainShadowedOrDeadRoute(route)
     case 'failed':
       return describeBuiltInLogNote({ code: 'route-failed', prefix, error: route.error })
     default:
@@ -341,7 +343,7 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
   }
 }
 
-function bypassText({ prefix, shadow }: RouteView): Explanation {
+function explainShadowedOrDeadRoute({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed')
     return describeBuiltInLogNote({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow

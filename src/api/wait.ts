@@ -10,14 +10,14 @@ import type { Clock } from '../ports/clock.ts'
  * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. While it waits, it
  * makes the agent compare state digests with its peers. Concurrent callers share these comparisons.
  */
-export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
-  const probe = limitedProbe(operator, clock)
+export function createConvergenceWaiter(agentControl: AgentControl, clock: Clock) {
+  const compareDigests = throttledDigestComparison(agentControl, clock)
   return (timeoutMs: number, signal: AbortSignal): Promise<void> =>
     new Promise((resolve) => {
       const endsAt = clock.now() + timeoutMs
       let cancelTick = (): void => {}
       let tickAt = Number.POSITIVE_INFINITY
-      const tickIn = (delayMs: number): void => {
+      const scheduleTick = (delayMs: number): void => {
         const at = Math.min(clock.now() + delayMs, endsAt)
         if (at >= tickAt) return
         cancelTick()
@@ -26,9 +26,9 @@ export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
       }
       const tick = (): void => {
         tickAt = Number.POSITIVE_INFINITY
-        if (operator.view().convergence.converged || clock.now() >= endsAt) return finish()
-        probe()
-        tickIn(probeEveryMs)
+        if (agentControl.view().convergence.converged || clock.now() >= endsAt) return finish()
+        compareDigests()
+        scheduleTick(digestComparisonIntervalMs)
       }
       const finish = (): void => {
         cancelTick()
@@ -38,28 +38,28 @@ export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
       }
       // Recheck convergence shortly after the agent logs an event. The delay merges a burst of events into one check,
       // because reading the agent's state is expensive in a large cluster.
-      const unwatch = operator.watch(() => tickIn(noteDelayMs))
+      const unwatch = agentControl.watch(() => scheduleTick(recheckDelayMs))
       signal.addEventListener('abort', finish)
       if (signal.aborted) finish()
       else tick()
     })
 }
 
-const probeEveryMs = 250
-const noteDelayMs = 20
+const digestComparisonIntervalMs = 250
+const recheckDelayMs = 20
 
 /**
  * Returns a function that makes the agent compare state digests with its peers. However often it is called, comparisons
- * never overlap, and at most one starts per `probeEveryMs`.
+ * never overlap, and at most one starts per `digestComparisonIntervalMs`.
  */
-function limitedProbe(operator: AgentControl, clock: Clock): () => void {
+function throttledDigestComparison(agentControl: AgentControl, clock: Clock): () => void {
   let lastAt = Number.NEGATIVE_INFINITY
   let running = false
   return () => {
-    if (running || clock.now() - lastAt < probeEveryMs) return
+    if (running || clock.now() - lastAt < digestComparisonIntervalMs) return
     lastAt = clock.now()
     running = true
-    void operator.command({ type: 'probe' }).finally(() => {
+    void agentControl.command({ type: 'probe' }).finally(() => {
       running = false
     })
   }

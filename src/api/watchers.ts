@@ -13,17 +13,20 @@ export interface EventStream extends EventEmitter {
 }
 
 /**
- * Writes the past events in `earlier` to the stream, and then every new event, until the returned function is called.
+ * Writes the past events in `pastNotes` to the stream, and then every new event, until the returned function is called.
  */
 export function streamLogNotes(
-  { operator, describe }: { readonly operator: AgentControl; readonly describe: LogNoteFormatter },
+  {
+    agentControl,
+    describe,
+  }: { readonly agentControl: AgentControl; readonly describe: LogNoteFormatter },
   stream: EventStream,
-  earlier: readonly TimestampedLogNote[] = [],
+  pastNotes: readonly TimestampedLogNote[] = [],
 ): () => void {
   // Events waiting to be sent. When the queue is full, the oldest is dropped, and the next message reports how many
   // were lost.
-  const queue = [...earlier]
-  const lengthMax = queue.length + queueLengthMax
+  const queue = [...pastNotes]
+  const queueCapacity = queue.length + maxQueuedEvents
   let dropped = 0
   let writable = true
   const flush = (): void => {
@@ -39,8 +42,8 @@ export function streamLogNotes(
     flush()
   })
   flush()
-  return operator.watch((note) => {
-    if (queue.length >= lengthMax) {
+  return agentControl.watch((note) => {
+    if (queue.length >= queueCapacity) {
       queue.shift()
       dropped += 1
     }
@@ -49,4 +52,4 @@ export function streamLogNotes(
   })
 }
 
-const queueLengthMax = 256
+const maxQueuedEvents = 256

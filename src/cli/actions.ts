@@ -9,17 +9,17 @@ import {
   reportFailure,
 } from './session.ts'
 
-export const announcePrefixCommand = changing('Announce')
-export const withdrawPrefixCommand = changing('Withdraw')
+export const announcePrefixCommand = createPrefixCommand('Announce')
+export const withdrawPrefixCommand = createPrefixCommand('Withdraw')
 
 export const leaveCommand = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
   callAndPrint(options, 'Leave', { force: options.force === true }, printableMessageOf)
 
-export const evictCommand = (node: string, shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Evict', { node }, printableMessageOf)
+export const evictCommand = (node: string, options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Evict', { node }, printableMessageOf)
 
-export async function purgeCommand(shared: CommonOptions): Promise<number> {
-  const code = await callAndPrint(shared, 'Purge', {}, printableMessageOf)
+export async function purgeCommand(options: CommonOptions): Promise<number> {
+  const code = await callAndPrint(options, 'Purge', {}, printableMessageOf)
   if (code === exitCode.unreachable) {
     // No agent is reachable, so show how to remove its routes with `ip`.
     console.error('without an agent, remove its routes by hand:')
@@ -32,16 +32,16 @@ export async function purgeCommand(shared: CommonOptions): Promise<number> {
   return code
 }
 
-export const resyncCommand = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Resync', {}, printableMessageOf)
+export const resyncCommand = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Resync', {}, printableMessageOf)
 
-function changing(name: 'Announce' | 'Withdraw') {
-  return async (prefix: string, shared: CommonOptions): Promise<number> => {
-    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, printableMessageOf)
+function createPrefixCommand(name: 'Announce' | 'Withdraw') {
+  return async (prefix: string, options: CommonOptions): Promise<number> => {
+    if (parsePrefix(prefix)) return callAndPrint(options, name, { prefix }, printableMessageOf)
     const canonical = parseInterfaceAddress(prefix)?.prefix.text
     const message = canonical
       ? `${prefix} has host bits set: write ${canonical}`
       : `${JSON.stringify(prefix)} is not a prefix: write address/length, such as 10.9.0.0/16`
-    return reportFailure(shared, 'usage', message)
+    return reportFailure(options, 'usage', message)
   }
 }

@@ -36,28 +36,28 @@ import {
   reportFailure,
 } from './session.ts'
 
-interface Offline {
+interface OfflineCommandOptions {
   readonly json?: true
 }
 
-interface Signing extends Offline {
+interface SigningOptions extends OfflineCommandOptions {
   readonly dir: string
   readonly out?: string
 }
 
-export interface InitOperatorKeyOptions extends Offline {
+export interface InitOperatorKeyOptions extends OfflineCommandOptions {
   readonly dir: string
   readonly cluster: string
 }
 
-export interface AdmitNodeOptions extends Signing {
+export interface AdmitNodeOptions extends SigningOptions {
   readonly name: string
   readonly prefix?: readonly string[]
   readonly announce?: readonly string[]
   readonly until?: string
 }
 
-export interface JoinTokenOptions extends Signing {
+export interface JoinTokenOptions extends SigningOptions {
   readonly count: number
   readonly until?: string
   readonly namePattern: string
@@ -67,19 +67,22 @@ const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
 export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<number> {
   const { dir, cluster } = options
-  if (!namePattern.test(cluster)) throw usage(`${cluster} is not a cluster name`)
+  if (!namePattern.test(cluster)) throw usageError(`${cluster} is not a cluster name`)
   const seed = randomBytes(32)
   const key = formatOperatorKey(keyPairFromSeed(seed).publicKey)
   const file = join(dir, 'key')
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 })
-    await writeFile(file, printKey({ cluster, key, seed }), { flag: 'wx', mode: 0o600 })
+    await writeFile(file, formatOperatorKeyFile({ cluster, key, seed }), {
+      flag: 'wx',
+      mode: 0o600,
+    })
   } catch (thrown) {
-    const isThere = (thrown as NodeJS.ErrnoException).code === 'EEXIST'
-    const message = isThere
+    const alreadyExists = (thrown as NodeJS.ErrnoException).code === 'EEXIST'
+    const message = alreadyExists
       ? `${dir} already has an operator key, which is kept: name another directory with --dir`
       : `cannot write ${file}: ${String(thrown)}`
-    return reportFailure(options, isThere ? 'exists' : 'unwritable', message)
+    return reportFailure(options, alreadyExists ? 'exists' : 'unwritable', message)
   }
   if (options.json)
     printJson({
@@ -95,31 +98,35 @@ export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<
     console.log('keep it off the hosts of the cluster, and keep a copy. Configure on every host:')
     console.log(`  operatorKey: ${key}`)
   }
-  return exitCode.fine
+  return exitCode.success
 }
 
-const printKey = (of: { cluster: string; key: string; seed: Uint8Array }): string =>
+const formatOperatorKeyFile = (keyFile: {
+  cluster: string
+  key: string
+  seed: Uint8Array
+}): string =>
   [
     'starling operator key 1',
     "# The private key of the cluster's operator. Keep it off the hosts of the cluster.",
-    `cluster ${of.cluster}`,
-    `public ${of.key}`,
-    `seed ${Buffer.from(of.seed).toString('hex')}`,
+    `cluster ${keyFile.cluster}`,
+    `public ${keyFile.key}`,
+    `seed ${Buffer.from(keyFile.seed).toString('hex')}`,
     '',
   ].join('\n')
 
 export async function admitNode(node: string, options: AdmitNodeOptions): Promise<number> {
-  if (!isNodeId(node)) throw usage(`${node} is not a node id`)
+  if (!isNodeId(node)) throw usageError(`${node} is not a node id`)
   const { name } = options
-  if (!namePattern.test(name)) throw usage(`${name} is not a node name`)
-  const pinned = prefixesOf(options.prefix)
-  const announce = prefixesOf(options.announce)
+  if (!namePattern.test(name)) throw usageError(`${name} is not a node name`)
+  const pinned = parsePrefixArguments(options.prefix)
+  const announce = parsePrefixArguments(options.announce)
   if (new Set(pinned.map(({ family }) => family)).size < pinned.length) {
-    throw usage('a node has one subnet per family: give --prefix once for each')
+    throw usageError('a node has one subnet per family: give --prefix once for each')
   }
   if (announce.length > credentialLimits.announce)
-    throw usage(`a certificate holds at most ${credentialLimits.announce} prefixes`)
-  return signing(options, (operator, serial, notAfterMs) => {
+    throw usageError(`a certificate holds at most ${credentialLimits.announce} prefixes`)
+  return runSigningCommand(options, (operator, serial, notAfterMs) => {
     const { cluster, keys } = operator
     const content = { cluster, serial, node, name, pinned, announce, notAfterMs }
     const bytes = signCertificate(content, keys)
@@ -148,9 +155,9 @@ export async function admitNode(node: string, options: AdmitNodeOptions): Promis
   })
 }
 
-export async function revokeCredential(id: string, options: Signing): Promise<number> {
-  if (!isNodeId(id)) throw usage(`${id} is not the id of a node or a token`)
-  return signing(options, ({ cluster, keys }, serial) => {
+export async function revokeCredential(id: string, options: SigningOptions): Promise<number> {
+  if (!isNodeId(id)) throw usageError(`${id} is not the id of a node or a token`)
+  return runSigningCommand(options, ({ cluster, keys }, serial) => {
     const bytes = signRevocation({ cluster, serial, subject: id }, keys)
     const lines = [`# revocation of ${id}, cluster ${cluster}`, formatCredential(bytes)]
     return {
@@ -175,18 +182,20 @@ export async function revokeCredential(id: string, options: Signing): Promise<nu
 export async function createJoinTokens(options: JoinTokenOptions): Promise<number> {
   const { count, namePattern: names } = options
   if (!/^[A-Za-z0-9._*-]{1,64}$/.test(names))
-    throw usage(`${names} is not a name pattern: use letters, digits, . _ - and *`)
-  return signing(options, ({ cluster, keys }, serial, notAfterMs) => {
+    throw usageError(`${names} is not a name pattern: use letters, digits, . _ - and *`)
+  return runSigningCommand(options, ({ cluster, keys }, serial, notAfterMs) => {
     const grant = { cluster, serial, names, notAfterMs }
-    const made = Array.from({ length: count }, () => createJoinToken(grant, keys, randomBytes(32)))
-    const json = made.map((each) => ({
+    const joinTokens = Array.from({ length: count }, () =>
+      createJoinToken(grant, keys, randomBytes(32)),
+    )
+    const json = joinTokens.map((each) => ({
       /** Id of the token, for `starling admin revoke`. */
       id: nodeIdOf(each.keys.publicKey),
       /** The token itself, which is secret. */
       token: formatJoinToken(each),
     }))
     return {
-      lines: made.map(formatJoinToken),
+      lines: joinTokens.map(formatJoinToken),
       json: {
         /** Always `tokens`. */
         kind: 'tokens',
@@ -202,18 +211,21 @@ export async function createJoinTokens(options: JoinTokenOptions): Promise<numbe
   })
 }
 
-export async function showCredentials(file: string, options: Offline): Promise<number> {
-  const lines = await linesIn(file)
+export async function showCredentials(
+  file: string,
+  options: OfflineCommandOptions,
+): Promise<number> {
+  const lines = await readCredentialLines(file)
   if (lines.length === 0) return reportFailure(options, 'malformed', `${file} is empty`)
-  const shown: Shown[] = []
-  const read = createCredentialVerifier([])
+  const shown: CredentialSummary[] = []
+  const verifyCredential = createCredentialVerifier([])
   for (const line of lines) {
     if (line.startsWith('#')) continue
-    const made = parseJoinToken(line)
+    const joinToken = parseJoinToken(line)
     const [bytes] = parseCredentials(line) ?? []
-    const credential = bytes && read(bytes)
-    if (made) shown.push(shownToken(made))
-    else if (typeof credential === 'object') shown.push(shownCredential(credential))
+    const credential = bytes && verifyCredential(bytes)
+    if (joinToken) shown.push(summarizeJoinToken(joinToken))
+    else if (typeof credential === 'object') shown.push(summarizeCredential(credential))
     else {
       const why =
         credential === undefined ? 'is neither a certificate, a revocation nor a token' : credential
@@ -225,21 +237,21 @@ export async function showCredentials(file: string, options: Offline): Promise<n
       /** The credentials in the file, in order. */
       papers: shown,
     })
-  else for (const each of shown) console.log(shownText(each))
-  return exitCode.fine
+  else for (const each of shown) console.log(formatCredentialSummary(each))
+  return exitCode.success
 }
 
-export async function installCredentials(file: string, shared: CommonOptions): Promise<number> {
-  const lines = await linesIn(file)
+export async function installCredentials(file: string, options: CommonOptions): Promise<number> {
+  const lines = await readCredentialLines(file)
   const credentials = parseCredentials(lines.join('\n'))
   if (!credentials || credentials.length === 0)
-    throw usage(
+    throw usageError(
       `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
     )
-  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, printableMessageOf)
+  return callAndPrint(options, 'InstallCertificate', { papers: credentials }, printableMessageOf)
 }
 
-interface Shown {
+interface CredentialSummary {
   /** `certificate`, `revocation` or `token`. */
   readonly kind: 'certificate' | 'revocation' | 'token'
   /** Cluster that the credential is valid for. */
@@ -260,11 +272,12 @@ interface Shown {
   readonly token: string
 }
 
-const plain = { name: '', prefixes: [], announce: [], until: '', token: '' } as const
+const emptySummaryFields = { name: '', prefixes: [], announce: [], until: '', token: '' } as const
 
-function shownCredential(credential: Certificate | Revocation): Shown {
+function summarizeCredential(credential: Certificate | Revocation): CredentialSummary {
   const { kind, cluster, serial } = credential
-  if (kind === 'revocation') return { ...plain, kind, cluster, serial, id: credential.subject }
+  if (kind === 'revocation')
+    return { ...emptySummaryFields, kind, cluster, serial, id: credential.subject }
   const { node: id, name, pinned, announce, notAfterMs, token: by = '' } = credential
   return {
     kind,
@@ -274,18 +287,26 @@ function shownCredential(credential: Certificate | Revocation): Shown {
     name,
     prefixes: pinned.map((prefix) => prefix.text),
     announce: announce.map((prefix) => prefix.text),
-    until: timeText(notAfterMs),
+    until: formatExpiry(notAfterMs),
     token: by,
   }
 }
 
-function shownToken({ keys, grant }: JoinToken): Shown {
+function summarizeJoinToken({ keys, grant }: JoinToken): CredentialSummary {
   const { cluster, serial, names: name, notAfterMs } = grant
-  const until = timeText(notAfterMs)
-  return { ...plain, kind: 'token', cluster, serial, id: nodeIdOf(keys.publicKey), name, until }
+  const until = formatExpiry(notAfterMs)
+  return {
+    ...emptySummaryFields,
+    kind: 'token',
+    cluster,
+    serial,
+    id: nodeIdOf(keys.publicKey),
+    name,
+    until,
+  }
 }
 
-function shownText(shown: Shown): string {
+function formatCredentialSummary(shown: CredentialSummary): string {
   const facts: readonly (readonly [string, string])[] = [
     [shown.kind, shown.id],
     ['name', shown.name],
@@ -302,15 +323,15 @@ function shownText(shown: Shown): string {
     .join('\n')
 }
 
-function timeText(ms: number | undefined): string {
+function formatExpiry(ms: number | undefined): string {
   if (ms === undefined) return ''
   const time = new Date(ms)
   return Number.isNaN(time.getTime()) ? `${ms}` : time.toISOString()
 }
 
-async function signing(
-  options: Signing & { readonly until?: string },
-  make: (
+async function runSigningCommand(
+  options: SigningOptions & { readonly until?: string },
+  sign: (
     operator: OperatorSigningKey,
     serial: number,
     notAfterMs: number | undefined,
@@ -318,12 +339,12 @@ async function signing(
 ): Promise<number> {
   const notAfterMs = options.until === undefined ? undefined : parseFutureTime(options.until)
   if (options.until !== undefined && notAfterMs === undefined)
-    throw usage(
+    throw usageError(
       `${options.until} is not a time in the future: write a date (2027-01-31) or a time from now (12h, 90d)`,
     )
   const operator = await loadOperatorKey(options.dir)
   if (typeof operator === 'string') return reportFailure(options, 'no-operator-key', operator)
-  const { lines, json } = make(operator, await operator.nextSerial(), notAfterMs)
+  const { lines, json } = sign(operator, await operator.allocateSerial(), notAfterMs)
   const printed = options.json ? `${JSON.stringify(json, null, 2)}\n` : `${lines.join('\n')}\n`
   if (options.out === undefined) process.stdout.write(printed)
   else {
@@ -334,21 +355,21 @@ async function signing(
       return reportFailure(options, 'unwritable', `cannot write ${options.out}: ${String(thrown)}`)
     }
   }
-  return exitCode.fine
+  return exitCode.success
 }
 
-const prefixesOf = (written: readonly string[] = []): readonly Prefix[] =>
+const parsePrefixArguments = (written: readonly string[] = []): readonly Prefix[] =>
   written
     .flatMap((part) => part.split(','))
     .map((each) => {
       const prefix = parsePrefix(each)
       if (prefix) return prefix
-      throw usage(`${each} is not a prefix: write address/length, such as 10.9.0.0/16`)
+      throw usageError(`${each} is not a prefix: write address/length, such as 10.9.0.0/16`)
     })
 
-const usage = (message: string): CommandError => new CommandError('usage', message)
+const usageError = (message: string): CommandError => new CommandError('usage', message)
 
-async function linesIn(file: string): Promise<readonly string[]> {
+async function readCredentialLines(file: string): Promise<readonly string[]> {
   try {
     return parseCredentialFileLines(
       file === '-' ? await buffer(process.stdin) : await readFile(file),

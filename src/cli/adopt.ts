@@ -22,7 +22,11 @@ export async function readCniResults(
     const files = entries.filter((entry) => !entry.isDirectory())
     const found: CachedCniLease[] = []
     for (const { name } of files) {
-      found.push(...leasesOf(parseObjectOrEmpty(decodeText(await readFile(join(directory, name))))))
+      found.push(
+        ...leasesFromCacheEntry(
+          parseObjectOrEmpty(decodeText(await readFile(join(directory, name)))),
+        ),
+      )
     }
     return found
   } catch (thrown) {
@@ -30,10 +34,10 @@ export async function readCniResults(
   }
 }
 
-function leasesOf(cached: JsonObject): CachedCniLease[] {
+function leasesFromCacheEntry(cached: JsonObject): CachedCniLease[] {
   const { containerId: id, ifName, networkName: network, result } = cached
   if (typeof id !== 'string' || typeof ifName !== 'string' || typeof network !== 'string') return []
-  return addressesOf(objectOrEmpty(result)).map((address) => ({
+  return addressesFromCniResult(objectOrEmpty(result)).map((address) => ({
     address,
     door: 'cni',
     network,
@@ -43,7 +47,7 @@ function leasesOf(cached: JsonObject): CachedCniLease[] {
 }
 
 /** Extracts the addresses from a CNI result of any version: either the `ips` list, or `ip4` and `ip6`. */
-function addressesOf({ ips, ip4, ip6 }: JsonObject): string[] {
+function addressesFromCniResult({ ips, ip4, ip6 }: JsonObject): string[] {
   const texts = [
     ...(Array.isArray(ips) ? ips.map((each) => objectOrEmpty(each).address) : []),
     objectOrEmpty(ip4).ip,

@@ -38,7 +38,7 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
     return (await import('./config.ts')).showConfig(rest, features)
   if (command === 'doctor' && !asksForHelp)
     return (await import('./doctor/doctor.ts')).doctorCommand(rest, features)
-  const outcome = { code: exitCode.fine as number }
+  const outcome = { code: exitCode.success as number }
   const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args
   if (commandsWithOwnFlagParsing.includes(subject)) {
@@ -53,7 +53,7 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   } catch (thrown) {
     if (!(thrown instanceof CommanderError)) throw thrown
     // Commander has already printed its message. Requested help is not an error.
-    return thrown.exitCode === 0 ? exitCode.fine : exitCode.usage
+    return thrown.exitCode === 0 ? exitCode.success : exitCode.usage
   }
   return outcome.code
 }
@@ -126,14 +126,14 @@ export async function createProgram(
       const module = await load()
       outcome.code = await module[name](...(given as never[]))
     }
-  const means = { program, features, run }
+  const registrationContext = { program, features, run }
   const featureCommands = await loadFeatureCommands(features)
-  addReadOnlyCommands(means)
-  addMutatingCommands(means)
-  addIpCommands(means)
-  for (const { addCommands } of featureCommands) addCommands(means)
-  addAdminCommands(means)
-  addHelpCommands(means)
+  addReadOnlyCommands(registrationContext)
+  addMutatingCommands(registrationContext)
+  addIpCommands(registrationContext)
+  for (const { addCommands } of featureCommands) addCommands(registrationContext)
+  addAdminCommands(registrationContext)
+  addHelpCommands(registrationContext)
   addExamples(program, parseExamples(featureCommands))
   return program
 }
@@ -141,7 +141,7 @@ export async function createProgram(
 /** Exits quietly on EPIPE, so that `starling routes | head` does not print an error. */
 function exitQuietlyOnBrokenPipe(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'EPIPE') process.exit(exitCode.fine)
+    if (error.code === 'EPIPE') process.exit(exitCode.success)
     throw error
   })
 }

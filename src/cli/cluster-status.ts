@@ -21,11 +21,11 @@ import {
 export const clusterStatusCommand = (options: CommonOptions): Promise<number> =>
   withAgentClient(options, async (agent) => {
     const health = await agent.call('ClusterHealth', {}, mutatingCallTimeoutMs)
-    printResult(options, health, () => clusterText(health).join('\n'))
-    return health.well ? exitCode.fine : exitCode.failed
+    printResult(options, health, () => formatClusterHealth(health).join('\n'))
+    return health.well ? exitCode.success : exitCode.failed
   })
 
-function clusterText(health: ClusterHealthResponse): string[] {
+function formatClusterHealth(health: ClusterHealthResponse): string[] {
   const [titles = '', ...rows] = formatTable(health.hosts, columns)
   return [
     ...formatStatusSummary(summarizeClusterHealth(health)),
@@ -40,7 +40,7 @@ const columns: readonly TableColumn<HostHealthInfo>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
-    text: ({ state }) => displayStyleForHostState(state).word,
+    text: ({ state }) => displayStyleForHostState(state).label,
     format: ({ state }) => severityColours[displayStyleForHostState(state).tone],
   },
   { title: 'VERSION', text: ({ software }) => software, shorten: { to: 12, keep: 'start' } },
@@ -55,14 +55,14 @@ function problemsText({ problems, problemCount, reason }: HostHealthInfo): strin
 }
 
 /** How many problem codes are explained. The advice must fit on one screen, even with a thousand hosts. */
-const explainedMax = 8
+const maxExplainedProblemCodes = 8
 
 /** Explains each problem code once, using the message of the first host that reports it. */
 function adviceLines({ hosts }: ClusterHealthResponse): string[] {
   const all = hosts.flatMap(({ name, problems }) => problems.map((each) => ({ name, ...each })))
   const lines = [...Map.groupBy(all, ({ code }) => code).values()]
     .flatMap((alike) => alike.slice(0, 1))
-    .slice(0, explainedMax)
+    .slice(0, maxExplainedProblemCodes)
     .flatMap(({ name, code, message, mend: fix }) => {
       const start = `  on ${toPrintable(name)}: `
       const advice = fix === '' ? [] : wrapText(`${' '.repeat(start.length)}-> `, fix)

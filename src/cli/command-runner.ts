@@ -18,21 +18,20 @@ export const commandsWithOwnFlagParsing: readonly string[] = [
 ]
 
 /** Adds the description, `--socket` and `--json` to a command that calls the agent. */
-export const withSocketAndJsonOptions = (command: Command, about: string): Command =>
-  withSocketOption(command.option('--json', 'print JSON'), about)
+export const withSocketAndJsonOptions = (command: Command, description: string): Command =>
+  withSocketOption(command.option('--json', 'print JSON'), description)
 
 /** Adds a description and the `--socket` option to a command that has no JSON output. */
-export const withSocketOption = (command: Command, about: string): Command =>
+export const withSocketOption = (command: Command, description: string): Command =>
   command
-    .description(about)
+    .description(description)
     .addOption(
       new Option('--socket <path>', 'unix socket of the agent (STARLING_SOCKET)').default(
         socketFromEnvironment(),
       ),
     )
 
-export const parserForCountOption = (least: number) => (text: string) => {
-  if (/^[0-9]{1,4}$/.test(text) && Number(text) >= least && Number(text) <= 1_000)
-    return Number(text)
-  throw new InvalidArgumentError(`Give a whole number from ${least} to 1000.`)
+export const parserForCountOption = (min: number) => (text: string) => {
+  if (/^[0-9]{1,4}$/.test(text) && Number(text) >= min && Number(text) <= 1_000) return Number(text)
+  throw new InvalidArgumentError(`Give a whole number from ${min} to 1000.`)
 }

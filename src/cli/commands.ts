@@ -8,18 +8,21 @@ import {
   withSocketOption,
 } from './command-runner.ts'
 
-const lists = () => import('./lists.ts')
+const importListCommands = () => import('./lists.ts')
 
 export function addReadOnlyCommands({ program, run }: CommandRegistrationContext): void {
-  const see = (name: string, about: string): Command =>
+  const addReadOnlyCommand = (name: string, about: string): Command =>
     withSocketAndJsonOptions(program.command(name), about).helpGroup('See:')
 
-  see('status', 'Show whether all is well, and what to do if it is not. Exits with 0 if it is.')
+  addReadOnlyCommand(
+    'status',
+    'Show whether all is well, and what to do if it is not. Exits with 0 if it is.',
+  )
     .option(
       '--wait',
       'wait until this host has converged; at the timeout exit with 1, or 3 without an agent',
     )
-    .option('--timeout <seconds>', 'with --wait: the longest time to wait', seconds, 30)
+    .option('--timeout <seconds>', 'with --wait: the longest time to wait', parseSecondsOption, 30)
     .addOption(
       new Option(
         '--cluster',
@@ -31,21 +34,28 @@ export function addReadOnlyCommands({ program, run }: CommandRegistrationContext
     .helpGroup('See:')
     .option('--once', 'print one frame and exit, as on a pipe')
     .action(run(() => import('./top.ts'), 'topCommand'))
-  see('claims', 'List the subnets and the nodes that claim them.').action(run(lists, 'listClaims'))
-  see('routes', 'Compare the wanted routes with those in the kernel.').action(
-    run(lists, 'listRoutes'),
+  addReadOnlyCommand('claims', 'List the subnets and the nodes that claim them.').action(
+    run(importListCommands, 'listClaims'),
   )
-  see('peers', 'List the nodes of the cluster.').action(run(lists, 'listPeers'))
-  see('explain', 'Show everything about an address, a prefix, a node or a container.')
+  addReadOnlyCommand('routes', 'Compare the wanted routes with those in the kernel.').action(
+    run(importListCommands, 'listRoutes'),
+  )
+  addReadOnlyCommand('peers', 'List the nodes of the cluster.').action(
+    run(importListCommands, 'listPeers'),
+  )
+  addReadOnlyCommand(
+    'explain',
+    'Show everything about an address, a prefix, a node or a container.',
+  )
     .argument('<subject>', 'address, prefix, name or id of a node, or name of a container')
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
     .option(
       '--port <port>',
       'with a destination: check this port against network policy, such as 5432 or 53/udp',
-      port,
+      parsePortOption,
     )
     .action(run(() => import('./explain.ts'), 'explainCommand'))
-  see('watch', 'Print events as they happen.')
+  addReadOnlyCommand('watch', 'Print events as they happen.')
     .option(
       '--last <count>',
       'start with this many past events, at most 1000',
@@ -55,59 +65,60 @@ export function addReadOnlyCommands({ program, run }: CommandRegistrationContext
     .action(run(() => import('./watch.ts'), 'watchCommand'))
 }
 
-function port(text: string): { port: number; protocol: string } {
+function parsePortOption(text: string): { port: number; protocol: string } {
   const [, number, protocol = 'tcp'] = /^([0-9]{1,5})(?:\/(tcp|udp|sctp))?$/i.exec(text) ?? []
   const value = Number(number)
   if (value >= 1 && value <= 65_535) return { port: value, protocol: protocol.toLowerCase() }
   throw new InvalidArgumentError('Give a port from 1 to 65535, alone or with /tcp, /udp or /sctp.')
 }
 
-function seconds(text: string): number {
+function parseSecondsOption(text: string): number {
   const value = /^[0-9]{1,4}(\.[0-9]+)?$/.test(text) ? Number(text) : Number.NaN
   if (value >= 0 && value <= 3_600) return value
   throw new InvalidArgumentError('Give a number of seconds, at most 3600.')
 }
 
-const actions = () => import('./actions.ts')
+const importActionCommands = () => import('./actions.ts')
 
 /**
  * Registers the commands in the "Change:" group of the help. They change things such as settings, announced prefixes,
  * kernel routes and cluster membership.
  */
 export function addMutatingCommands({ program, run }: CommandRegistrationContext): void {
-  const change = (name: string, about: string): Command =>
+  const addMutatingCommand = (name: string, about: string): Command =>
     withSocketAndJsonOptions(program.command(name), about).helpGroup('Change:')
 
-  change('set', 'Change settings of this host, and restart its agent.')
+  addMutatingCommand('set', 'Change settings of this host, and restart its agent.')
     .argument('[setting=value...]', 'commas separate the values of a list')
     .option(
       '--unset <setting>',
       'remove a setting, so that its default applies; repeatable',
-      collect,
+      collectRepeatedOption,
     )
-    .option('--timeout <seconds>', 'how long to wait for a tested path', seconds, 60)
+    .option('--timeout <seconds>', 'how long to wait for a tested path', parseSecondsOption, 60)
     .option('--dry-run', dryRunText)
     .action(run(() => import('./set/set.ts'), 'changeSettings'))
-  addKey({ program, run })
-  change('announce', 'Tell the cluster to route another prefix to this host.')
+  addKeyCommands({ program, run })
+  addMutatingCommand('announce', 'Tell the cluster to route another prefix to this host.')
     .argument('<prefix>')
-    .action(run(actions, 'announcePrefixCommand'))
-  change('withdraw', 'Stop announcing a prefix.')
+    .action(run(importActionCommands, 'announcePrefixCommand'))
+  addMutatingCommand('withdraw', 'Stop announcing a prefix.')
     .argument('<prefix>')
-    .action(run(actions, 'withdrawPrefixCommand'))
-  change('evict', 'Remove a node that is gone for good, and free its subnet.')
+    .action(run(importActionCommands, 'withdrawPrefixCommand'))
+  addMutatingCommand('evict', 'Remove a node that is gone for good, and free its subnet.')
     .argument('<node>', 'name or id')
-    .action(run(actions, 'evictCommand'))
-  change('leave', "Free this host's subnet, remove its routes, and stop the agent.")
+    .action(run(importActionCommands, 'evictCommand'))
+  addMutatingCommand('leave', "Free this host's subnet, remove its routes, and stop the agent.")
     .option('--force', 'leave even while containers have addresses')
-    .action(run(actions, 'leaveCommand'))
-  change('purge', 'Remove all routes of starling from the kernel; resync brings them back.').action(
-    run(actions, 'purgeCommand'),
-  )
-  change(
+    .action(run(importActionCommands, 'leaveCommand'))
+  addMutatingCommand(
+    'purge',
+    'Remove all routes of starling from the kernel; resync brings them back.',
+  ).action(run(importActionCommands, 'purgeCommand'))
+  addMutatingCommand(
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
-  ).action(run(actions, 'resyncCommand'))
+  ).action(run(importActionCommands, 'resyncCommand'))
   // Hidden from the help, because it is run by starling's installed package, not by users.
   program
     .command('limit-forwarding', { hidden: true })
@@ -119,11 +130,17 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
 
 const dryRunText = 'print what it would do, and change nothing'
 
-const collect = (value: string, before: readonly string[] = []): string[] => [...before, value]
+const collectRepeatedOption = (value: string, before: readonly string[] = []): string[] => [
+  ...before,
+  value,
+]
 
-const keys = () => import('./key/key.ts')
+const importKeyCommands = () => import('./key/key.ts')
 
-function addKey({ program, run }: Pick<CommandRegistrationContext, 'program' | 'run'>): void {
+function addKeyCommands({
+  program,
+  run,
+}: Pick<CommandRegistrationContext, 'program' | 'run'>): void {
   const key = program.command('key').description('Change the cluster key.').helpGroup('Change:')
   withSocketAndJsonOptions(
     key.command('rotate'),
@@ -131,21 +148,21 @@ function addKey({ program, run }: Pick<CommandRegistrationContext, 'program' | '
   )
     .option('--without <node...>', 'lock these nodes out: names, addresses or ids')
     .option('--dry-run', dryRunText)
-    .action(run(keys, 'rotateKey'))
+    .action(run(importKeyCommands, 'rotateKey'))
   withSocketAndJsonOptions(
     key.command('switch'),
     'Switch this host to the key that another host has made.',
   )
     .argument('<key>', 'what starling key rotate printed, or - for standard input')
     .option('--dry-run', dryRunText)
-    .action(run(keys, 'switchToNewClusterKey'))
+    .action(run(importKeyCommands, 'switchToNewClusterKey'))
   withSocketAndJsonOptions(
     key.command('show'),
     'Print the line of the last rotation again.',
-  ).action(run(keys, 'printCommandToSwitchKey'))
+  ).action(run(importKeyCommands, 'printCommandToSwitchKey'))
 }
 
-const leases = () => import('./ip.ts')
+const importIpCommands = () => import('./ip.ts')
 
 export function addIpCommands({ program, run }: CommandRegistrationContext): void {
   const ip = program
@@ -155,7 +172,7 @@ export function addIpCommands({ program, run }: CommandRegistrationContext): voi
   withSocketAndJsonOptions(
     ip.command('list'),
     'List who has which address, and how many are free.',
-  ).action(run(leases, 'listLeases'))
+  ).action(run(importIpCommands, 'listLeases'))
   withSocketAndJsonOptions(
     ip.command('allocate'),
     'Grant addresses to something that no runtime manages.',
@@ -166,21 +183,21 @@ export function addIpCommands({ program, run }: CommandRegistrationContext): voi
       '--name <name>',
       'its DNS name; a later request by this name gets the same addresses while they are free',
     )
-    .action(run(leases, 'allocateLease'))
+    .action(run(importIpCommands, 'allocateLease'))
   withSocketAndJsonOptions(ip.command('release'), 'Release one address, or all addresses of an id.')
     .argument('<address|id>')
-    .action(run(leases, 'releaseLease'))
+    .action(run(importIpCommands, 'releaseLease'))
   withSocketAndJsonOptions(
     ip.command('adopt'),
     'Rebuild lost leases from what CNI runtimes remember.',
   )
     .option('--from <directory>', 'cache of the CNI runtime', '/var/lib/cni/results')
-    .action(run(leases, 'adoptCniLeases'))
+    .action(run(importIpCommands, 'adoptCniLeases'))
 }
 
 /** Adds help and shell completion. */
-export function addHelpCommands(runner: CommandRegistrationContext): void {
-  const { program, run } = runner
+export function addHelpCommands(context: CommandRegistrationContext): void {
+  const { program, run } = context
   program
     .command('help')
     .description('Explain a command, or a code such as route-alien; needs no agent.')
@@ -188,7 +205,7 @@ export function addHelpCommands(runner: CommandRegistrationContext): void {
     .helpGroup('Help:')
     .action(
       run(
-        async () => ({ help: (await import('./help.ts')).helpCommand.bind(null, runner) }),
+        async () => ({ help: (await import('./help.ts')).helpCommand.bind(null, context) }),
         'help',
       ),
     )
@@ -200,7 +217,7 @@ export function addHelpCommands(runner: CommandRegistrationContext): void {
     .action(
       run(async () => {
         const { printCompletionScript } = await import('./completion/completion.ts')
-        return { completion: printCompletionScript.bind(null, runner) }
+        return { completion: printCompletionScript.bind(null, context) }
       }, 'completion'),
     )
   // Used by the completion scripts.

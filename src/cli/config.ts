@@ -14,8 +14,10 @@ import { exitCode, printJson, queryTimeoutMs } from './session.ts'
 export async function showConfig(args: readonly string[], features: CliFeatures): Promise<number> {
   const result = loadConfigOrReport(args, ['--json'], features)
   if (!result) return exitCode.usage
-  const isBare = result.settings.every(({ key, from }) => from === 'default' || key === 'socket')
-  const running = isBare
+  const hasOnlyDefaults = result.settings.every(
+    ({ key, from }) => from === 'default' || key === 'socket',
+  )
+  const running = hasOnlyDefaults
     ? await fetchRunningSettings(result.config.socket, result.settings)
     : undefined
   const settings = running ?? result.settings
@@ -25,7 +27,7 @@ export async function showConfig(args: readonly string[], features: CliFeatures)
       /** Whether `settings` came from a running agent. */
       running: running !== undefined,
     })
-    return exitCode.fine
+    return exitCode.success
   }
   // Truncate values only on a terminal, because piped output is searched and saved.
   const shown = process.stdout.isTTY ? columns : columns.map(({ shorten: _, ...whole }) => whole)
@@ -35,16 +37,16 @@ export async function showConfig(args: readonly string[], features: CliFeatures)
       ? '\nThe agent of this host runs with these settings.'
       : '\nAn agent that you start here, with the same flags and variables, would have these settings.',
   )
-  return exitCode.fine
+  return exitCode.success
 }
 
 /**
- * Loads the settings. If they are invalid, prints the problems and returns undefined. `others` lists the command's own
+ * Loads the settings. If they are invalid, prints the problems and returns undefined. `commandFlags` lists the command's own
  * flags, which are not settings.
  */
 export function loadConfigOrReport(
   args: readonly string[],
-  others: readonly string[],
+  commandFlags: readonly string[],
   features: CliFeatures,
 ): LoadedConfig | undefined {
   const schema = settingsSchemaOf(features)
@@ -52,7 +54,7 @@ export function loadConfigOrReport(
     schema,
     args,
     env: process.env,
-    others,
+    commandFlags,
     storedPools: readStoredPools,
   })
   if (!result.ok) {
@@ -80,19 +82,19 @@ async function fetchRunningSettings(
     const setting = running.get(key)
     if (!setting) return []
     const from = setting.from as EffectiveSetting['from']
-    return [{ key, value: typedLike(value, setting.values), from, where: setting.where }]
+    return [{ key, value: coerceToTypeOf(value, setting.values), from, where: setting.where }]
   })
 }
 
-function typedLike(
-  usual: EffectiveSetting['value'],
+function coerceToTypeOf(
+  defaultValue: EffectiveSetting['value'],
   values: readonly string[],
 ): EffectiveSetting['value'] {
-  if (Array.isArray(usual)) return values
+  if (Array.isArray(defaultValue)) return values
   const [value = null] = values
   if (value === null) return null
-  if (typeof usual === 'boolean') return value === 'true'
-  return typeof usual === 'number' ? Number(value) : value
+  if (typeof defaultValue === 'boolean') return value === 'true'
+  return typeof defaultValue === 'number' ? Number(value) : value
 }
 
 const columns: readonly TableColumn<EffectiveSetting>[] = [

@@ -4,14 +4,14 @@ import type { Command } from 'commander'
 import { wrapHelpCommandLine, wrapHelpParagraph } from './help-layout.ts'
 
 export interface HelpExample {
-  readonly about: string
-  readonly line: string
+  readonly description: string
+  readonly commandLine: string
 }
 
-const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa'
+const exampleNodeId = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa'
 
 /** Each unindented line names a command. Its examples follow, each as a comment line and a command line. */
-const written = `
+const builtInExamples = `
 up
   # Start a cluster, and print the line for the other hosts:
   starling up
@@ -135,10 +135,10 @@ admin init
   starling admin init --cluster starling
 admin admit
   # Admit a node for 90 days:
-  starling admin admit ${node} --name h3 --until 90d > h3.paper
+  starling admin admit ${exampleNodeId} --name h3 --until 90d > h3.paper
 admin revoke
   # Revoke a node; install the file on any host to tell the cluster:
-  starling admin revoke ${node} > h3.end
+  starling admin revoke ${exampleNodeId} > h3.end
 admin token
   # Ten hosts named h1, h2 and so on may join within a day:
   starling admin token --count 10 --name-pattern 'h*' --until 1d --out tokens
@@ -171,29 +171,31 @@ type Examples = ReadonlyMap<string, readonly HelpExample[]>
 export const parseExamples = (features: readonly { readonly examples: string }[]): Examples =>
   new Map(
     [
-      ...[written, ...features.map((each) => each.examples)]
+      ...[builtInExamples, ...features.map((each) => each.examples)]
         .join('')
         .matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm),
     ].map(([, name = '', all = '']) => [
       name,
-      [...all.matchAll(/ {2}# (.*)\n {2}(.*)\n/g)].map(([, about = '', line = '']) => ({
-        about,
-        line,
-      })),
+      [...all.matchAll(/ {2}# (.*)\n {2}(.*)\n/g)].map(
+        ([, description = '', commandLine = '']) => ({
+          description,
+          commandLine,
+        }),
+      ),
     ]),
   )
 
-export function addExamples(command: Command, examples: Examples, above = ''): void {
+export function addExamples(command: Command, examples: Examples, parentPrefix = ''): void {
   for (const each of command.commands) {
-    const name = `${above}${each.name()}`
+    const name = `${parentPrefix}${each.name()}`
     // A command with subcommands shows the first example of each subcommand.
     const own =
       examples.get(name) ??
       each.commands.flatMap((one) => examples.get(`${name} ${one.name()}`)?.slice(0, 1) ?? [])
-    if (own.length > 0) each.addHelpText('after', () => helpText(own))
+    if (own.length > 0) each.addHelpText('after', () => formatExamples(own))
     addExamples(each, examples, `${name} `)
   }
 }
 
-const helpText = (own: readonly HelpExample[]): string =>
-  `\nExamples:\n${own.map(({ about, line }) => `${wrapHelpParagraph(about, '  # ')}\n${wrapHelpCommandLine(line)}`).join('\n')}`
+const formatExamples = (own: readonly HelpExample[]): string =>
+  `\nExamples:\n${own.map(({ description, commandLine }) => `${wrapHelpParagraph(description, '  # ')}\n${wrapHelpCommandLine(commandLine)}`).join('\n')}`

@@ -39,42 +39,43 @@ interface Options extends CommonOptions {
 export async function explainCommand(
   target: string,
   destination: string | undefined,
-  shared: Options,
+  options: Options,
 ): Promise<number> {
-  if (destination !== undefined) return explainEnds([target, destination], shared)
-  if (shared.port)
+  if (destination !== undefined) return explainPathBetween([target, destination], options)
+  if (options.port)
     return reportFailure(
-      shared,
+      options,
       'usage',
       '--port needs two ends: starling explain FROM TO --port PORT',
     )
   const address = parseAddress(target)
   if (address) {
-    return callAndPrint(shared, 'Explain', { address: address.text }, (answer) =>
-      textOf(addressRows(answer)),
+    return callAndPrint(options, 'Explain', { address: address.text }, (answer) =>
+      formatRows(addressRows(answer)),
     )
   }
   const prefix = parsePrefix(target)
   if (prefix) {
-    return callAndPrint(shared, 'ExplainPrefix', { prefix: prefix.text }, (answer) =>
-      textOf(prefixRows(answer)),
+    return callAndPrint(options, 'ExplainPrefix', { prefix: prefix.text }, (answer) =>
+      formatRows(prefixRows(answer)),
     )
   }
   const canonical = parseInterfaceAddress(target)?.prefix.text
   if (canonical)
-    return reportFailure(shared, 'usage', `${target} has host bits set: write ${canonical}`)
+    return reportFailure(options, 'usage', `${target} has host bits set: write ${canonical}`)
   if (!isName(target)) {
     const text = `${JSON.stringify(target)} is not an address, prefix or name`
-    return reportFailure(shared, 'usage', `${text}: starling peers lists the nodes`)
+    return reportFailure(options, 'usage', `${text}: starling peers lists the nodes`)
   }
-  return withAgentClient(shared, async (agent) => {
-    const named = await resolveNodeOrContainer(agent, target, shared.features)
-    if ('code' in named) return reportFailure(shared, named.code, named.message)
-    if (named.node) return printResult(shared, named.node, (answer) => textOf(nodeRows(answer)))
+  return withAgentClient(options, async (agent) => {
+    const named = await resolveNodeOrContainer(agent, target, options.features)
+    if ('code' in named) return reportFailure(options, named.code, named.message)
+    if (named.node)
+      return printResult(options, named.node, (answer) => formatRows(nodeRows(answer)))
     const [address = ''] = named.addresses
     const row = ['name', `${target} has ${named.addresses.join(' and ')}`] as const
     const answer = await agent.call('Explain', { address }, mutatingCallTimeoutMs)
-    return printResult(shared, answer, () => textOf([row, ...addressRows(answer)]))
+    return printResult(options, answer, () => formatRows([row, ...addressRows(answer)]))
   })
 }
 
@@ -82,23 +83,23 @@ export async function explainCommand(
  * Explains the path between two endpoints, each an address or a name. If a name has several addresses, uses the first
  * pair that is of the same address family.
  */
-async function explainEnds(ends: readonly string[], shared: Options): Promise<number> {
-  const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
+async function explainPathBetween(endpoints: readonly string[], options: Options): Promise<number> {
+  const wrong = endpoints.find((end) => !parseAddress(end) && !isName(end))
   if (wrong !== undefined) {
     const message = `${JSON.stringify(wrong)} is not an address or name: a path needs one at each end`
-    return reportFailure(shared, 'usage', message)
+    return reportFailure(options, 'usage', message)
   }
-  return withAgentClient(shared, async (agent) => {
+  return withAgentClient(options, async (agent) => {
     const found: (readonly string[])[] = []
-    for (const end of ends) {
+    for (const end of endpoints) {
       const address = parseAddress(end)
       const named = address
         ? { addresses: [address.text] }
-        : await resolveNodeOrContainer(agent, end, shared.features)
-      if ('code' in named) return reportFailure(shared, named.code, named.message)
+        : await resolveNodeOrContainer(agent, end, options.features)
+      if ('code' in named) return reportFailure(options, named.code, named.message)
       if (named.addresses.length === 0)
         return reportFailure(
-          shared,
+          options,
           'unknown-address',
           `node ${end} has no address: starling explain ${end}`,
         )
@@ -111,7 +112,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     // Prefer a source and destination of the same address family. If there is no such pair, send a mixed IPv4/IPv6
     // pair, which the agent rejects with a suitable message.
     const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
-    return explainPath(agent, { ...pair, port: 0, protocol: '', ...shared.port }, shared)
+    return explainPath(agent, { ...pair, port: 0, protocol: '', ...options.port }, options)
   })
 }
 
@@ -122,19 +123,19 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
 const isName = (text: string): boolean =>
   /^[a-z0-9-]+\/.*[a-z]/.test(text) || (text !== '' && !/[/:]|^[0-9.]+$/.test(text))
 
-const textOf = (rows: Rows): string => formatLabelledRows(rows).join('\n')
+const formatRows = (rows: Rows): string => formatLabelledRows(rows).join('\n')
 
 function addressRows(answer: api.ExplainResponse): Rows {
   const [winner, ...others] = answer.claims
   const { owner, kernel, translation } = answer
   if (translation) return [['address', `${answer.address}  is ${translation}`]]
   return [
-    ['address', `${answer.address}  ${holder(answer)}`],
-    ['last', lastText(answer)],
+    ['address', `${answer.address}  ${describeAddressUse(answer)}`],
+    ['last', formatPreviousLease(answer)],
     ['subnet', winner ? claimText(winner) : 'no node claims it'],
     ...others.map((claim) => ['also', claimText(claim)] as const),
     ...announcerRows(answer.announcers),
-    ['node', owner ? `${owner.name}: ${peerText(owner)}` : ''],
+    ['node', owner ? `${owner.name}: ${formatPeerSummary(owner)}` : ''],
     ['route', routeText(answer, winner)],
     ['kernel', kernel ? formatRouteLookup(kernel, answer.address) : ''],
   ]
@@ -142,44 +143,48 @@ function addressRows(answer: api.ExplainResponse): Rows {
 
 function prefixRows(answer: api.ExplainPrefixResponse): Rows {
   const { prefix, claims, announcers, routes, excludedBy, leftOut } = answer
-  const shown = (all: number) => Math.min(all, rowsMax)
+  const shown = (all: number) => Math.min(all, maxRowsPerList)
   const more =
     leftOut +
     [claims, announcers, routes, excludedBy].reduce(
       (sum, { length }) => sum + length - shown(length),
       0,
     )
-  const claimed = claims.slice(0, rowsMax).map(claimText)
+  const claimed = claims.slice(0, maxRowsPerList).map(claimText)
   return [
     ['prefix', prefix],
     ...(claimed.length > 0 ? claimed : ['no node claims any of it']).map(
       (text) => ['claimed', text] as const,
     ),
-    ...announcerRows(announcers.slice(0, rowsMax)),
+    ...announcerRows(announcers.slice(0, maxRowsPerList)),
     ...excludedBy
-      .slice(0, rowsMax)
+      .slice(0, maxRowsPerList)
       .map(({ prefix: own, name }) => ['excluded', `${own}: in other use on ${name}`] as const),
-    ...routes.slice(0, rowsMax).map((route) => ['route', wholeRoute(route)] as const),
+    ...routes
+      .slice(0, maxRowsPerList)
+      .map((route) => ['route', formatRouteInDetail(route)] as const),
     ['', more > 0 ? `and ${more} more: starling claims and starling routes list all` : ''],
   ]
 }
 
-const rowsMax = 8
+const maxRowsPerList = 8
 
 function nodeRows(answer: api.ExplainNodeResponse): Rows {
   const { peer, claims, routes, pools, exclusions, differences, incarnation, started } = answer
   const since = started === '' ? '' : `, up since ${truncateToSeconds(started)} by its own clock`
   return [
     ['node', `${peer.name}${peer.self ? ' (this node)' : ''}  ${peer.node}`],
-    ['state', peerText(peer)],
+    ['state', formatPeerSummary(peer)],
     ...(claims.length > 0 ? claims.map(claimText) : ['none']).map(
       (text) => ['subnet', text] as const,
     ),
     ['announced', peer.announced.join(', ')],
     ['next hop', peer.nextHops.join(', ') || 'none: nobody can route to it'],
-    ...routes.slice(0, rowsMax).map((route) => ['route', wholeRoute(route)] as const),
+    ...routes
+      .slice(0, maxRowsPerList)
+      .map((route) => ['route', formatRouteInDetail(route)] as const),
     ['pools', pools.join(', ')],
-    ['excludes', exclusions.slice(0, rowsMax).join(', ')],
+    ['excludes', exclusions.slice(0, maxRowsPerList).join(', ')],
     ['agent', `version ${peer.software}, incarnation ${incarnation}${since}`],
     ...differences.map((text) => ['differs', text] as const),
   ]
@@ -189,7 +194,7 @@ const announcerRows = (announcers: readonly api.AnnouncerInfo[]): Rows =>
   announcers.map(({ prefix, name }) => ['announced', `${prefix} by ${name}`])
 
 /** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
-function peerText(peer: api.PeerInfo): string {
+function formatPeerSummary(peer: api.PeerInfo): string {
   const state = formatPeerStateInDetail(peer, Date.now())
   if (peer.self) return state
   const connection = isUnresponsive(peer) ? [formatConnectionState(peer)] : []
@@ -197,7 +202,13 @@ function peerText(peer: api.PeerInfo): string {
   return [state, ...connection, ...address, `version ${peer.software}`].join(', ')
 }
 
-function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse): string {
+function describeAddressUse({
+  state,
+  lease,
+  unanswered,
+  claims,
+  route,
+}: api.ExplainResponse): string {
   const node = (route?.kind === 'kept' ? route.name : claims[0]?.name) ?? 'its node'
   switch (state) {
     case 'leased':
@@ -222,7 +233,7 @@ function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse
 const leaseText = (lease: api.LeaseInfo): string =>
   `is held by ${formatLeaseHolder(lease)} since ${truncateToSeconds(lease.since)}${formatLeaseNames(lease) && `, for ${formatLeaseNames(lease)}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
 
-const lastText = ({ last, released }: api.ExplainResponse): string =>
+const formatPreviousLease = ({ last, released }: api.ExplainResponse): string =>
   last ? `held by ${formatLeaseHolder(last)} until ${truncateToSeconds(released)}` : ''
 
 const claimText = (claim: api.ClaimInfo): string =>
@@ -231,10 +242,10 @@ const claimText = (claim: api.ClaimInfo): string =>
 function routeText({ route }: api.ExplainResponse, winner: api.ClaimInfo | undefined): string {
   if (!route) return winner?.own ? 'on the bridge of this host' : 'no route of starling leads to it'
   const kept = route.kind === 'kept' ? `, kept by ${route.name} from before a partition healed` : ''
-  return wholeRoute(route, kept)
+  return formatRouteInDetail(route, kept)
 }
 
-function wholeRoute(route: api.RouteInfo, remark = ''): string {
+function formatRouteInDetail(route: api.RouteInfo, remark = ''): string {
   const { prefix, kernel, state, reason, mend: fix } = route
   const wanted = `${prefix} ${formatWantedRoute(route)}`.trimEnd()
   const alien = kernel && !kernel.owned ? ' (not ours)' : ''
@@ -245,11 +256,11 @@ function wholeRoute(route: api.RouteInfo, remark = ''): string {
 async function explainPath(
   agent: ApiClient,
   request: api.ExplainPathRequest,
-  shared: CommonOptions,
+  options: CommonOptions,
 ): Promise<number> {
   const answer = await agent.call('ExplainPath', request, mutatingCallTimeoutMs)
-  printResult(shared, answer, () => pathText(answer).join('\n'))
-  return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
+  printResult(options, answer, () => pathText(answer).join('\n'))
+  return answer.verdict === 'ok' ? exitCode.success : exitCode.failed
 }
 
 function pathText({
@@ -261,12 +272,12 @@ function pathText({
   mend: fix,
 }: api.ExplainPathResponse): string[] {
   const steps = hops.flatMap((hop) => hop.steps)
-  const first = steps.find((step) => step.verdict === 'wrong')
+  const firstFailure = steps.find((step) => step.verdict === 'wrong')
   const lines = hops.flatMap((hop, index) => {
-    const isTurn = hop.direction !== hops[index - 1]?.direction
+    const startsNewDirection = hop.direction !== hops[index - 1]?.direction
     const [start, end] = hop.direction === 'there' ? [from, to] : [to, from]
     const title = colourize('dim', `${hop.direction.padEnd(6)} ${start} -> ${end}`)
-    return [...(isTurn ? [title] : []), ...hopLines(hop, first)]
+    return [...(startsNewDirection ? [title] : []), ...hopLines(hop, firstFailure)]
   })
   const mark = colourize(['bold', colours.get(verdict) ?? 'yellow'], verdict.toUpperCase())
   return [...lines, '', ...wrapText(`${mark}  `, `${message}${fix && ` -> ${fix}`}`)]
@@ -274,7 +285,7 @@ function pathText({
 
 function hopLines(
   { name, steps, unanswered }: api.TraceHopInfo,
-  first: api.TraceStepInfo | undefined,
+  firstFailure: api.TraceStepInfo | undefined,
 ): string[] {
   const title = `  ${colourize('bold', toPrintable(name))}`
   if (unanswered !== '') return [title, ...wrapText(`    ${'unknown'.padEnd(9)}`, unanswered)]
@@ -283,7 +294,7 @@ function hopLines(
     ...steps.flatMap((step) => {
       const { verdict, message } = step
       // Mark the first failing step with `>`, so that it stands out without colours too.
-      const mark = `${step === first ? '  > ' : '    '}${verdict.padEnd(9)}`
+      const mark = `${step === firstFailure ? '  > ' : '    '}${verdict.padEnd(9)}`
       return wrapText(colourize(colours.get(verdict), mark), message)
     }),
   ]

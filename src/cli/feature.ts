@@ -24,7 +24,7 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
 }
 
 export interface FeatureCommands {
-  addCommands(runner: CommandRegistrationContext): void
+  addCommands(context: CommandRegistrationContext): void
   readonly examples: string
   /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
@@ -44,20 +44,20 @@ export interface CommandRegistrationContext {
   readonly program: Command
   readonly features: CliFeatures
   /** Creates a command action that loads a module, calls its export `name`, and records the result as the exit code. */
-  readonly run: <Name extends string, Module extends Readonly<Record<Name, Perform>>>(
+  readonly run: <Name extends string, Module extends Readonly<Record<Name, CommandHandler>>>(
     load: () => Promise<Module>,
     name: Name,
   ) => (...given: Parameters<Module[Name]>) => Promise<void>
 }
 
-type Perform = (...given: never[]) => number | Promise<number>
+type CommandHandler = (...given: never[]) => number | Promise<number>
 
 export interface NameLookupRequest {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string
   /** Features take turns looking up a name. This is the previous feature's "not found" result, if any. */
-  readonly miss: NameLookupResult | undefined
+  readonly previousMiss: NameLookupResult | undefined
 }
 
 export type NameLookupResult =

@@ -7,34 +7,36 @@ import { exitCode } from './session.ts'
 
 export async function printGettingStarted(): Promise<number> {
   const socket = socketFromEnvironment()
-  const isThere = await hasListener(socket)
+  const isAgentRunning = await hasListener(socket)
   const message =
     'starling gives every host a subnet for its containers, and routes to all other hosts.'
   console.log(message)
-  console.log(`\n${(isThere ? afterwards(socket) : first).map(lineText).join('\n')}`)
-  return exitCode.fine
+  console.log(
+    `\n${(isAgentRunning ? stepsWithRunningAgent(socket) : stepsWithoutAgent).map(lineText).join('\n')}`,
+  )
+  return exitCode.success
 }
 
 type Line = string | readonly [command: string, about: string]
 
-const all: Line = ['starling --help', 'all commands; starling COMMAND --help explains one']
+const helpHint: Line = ['starling --help', 'all commands; starling COMMAND --help explains one']
 
-const first: readonly Line[] = [
+const stepsWithoutAgent: readonly Line[] = [
   'No agent runs on this host. As root:',
   ['starling up', 'start a cluster, and print the line for the other hosts'],
   'Or start one by hand on every host, with the same list of hosts:',
   ['starling agent --seed A,B', 'A, B: names or addresses of two of the hosts'],
   'Then, in another terminal:',
   ['starling status --wait', 'wait until this host has its subnet and routes'],
-  all,
+  helpHint,
 ]
 
-const afterwards = (socket: string): readonly Line[] => [
+const stepsWithRunningAgent = (socket: string): readonly Line[] => [
   `An agent runs on this host, on ${toPrintable(socket)}:`,
   ['starling status', 'is all well? if not, what to do'],
   ['starling peers', 'the hosts of the cluster'],
   ['starling ip list', 'addresses of the containers of this host'],
-  all,
+  helpHint,
 ]
 
 const lineText = (line: Line): string =>

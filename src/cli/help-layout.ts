@@ -6,12 +6,12 @@ import { Help, type HelpConfiguration } from 'commander'
  * The maximum width of the name column. A longer option or command name gets its own line, to leave room for the
  * descriptions.
  */
-const termWidthMax = 24
+const maxNameColumnWidth = 24
 
 export const helpLayout: HelpConfiguration = {
   minWidthToWrap: 10,
   padWidth(command, helper) {
-    return Math.min(termWidthMax, Help.prototype.padWidth.call(this, command, helper))
+    return Math.min(maxNameColumnWidth, Help.prototype.padWidth.call(this, command, helper))
   },
   formatItem(term, termWidth, description, helper) {
     const format = (shown: string) =>
@@ -22,7 +22,7 @@ export const helpLayout: HelpConfiguration = {
 
 /** Wraps text to the help width, starting each line with `prefix`. */
 export const wrapHelpParagraph = (text: string, prefix = ''): string =>
-  fill(text.split(' '), helpWidth() - prefix.length)
+  wrapWords(text.split(' '), helpWidth() - prefix.length)
     .map((line) => prefix + line)
     .join('\n')
 
@@ -34,12 +34,12 @@ export function wrapHelpCommandLine(line: string): string {
   if (line.length + 2 <= helpWidth()) return `  ${line}`
   const parts = line.match(/(?:--\S+ (?![-|>]))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? []
   const continuation = ' \\\n    '
-  return `  ${fill(parts, helpWidth() - continuation.length).join(continuation)}`
+  return `  ${wrapWords(parts, helpWidth() - continuation.length).join(continuation)}`
 }
 
 const helpWidth = (): number => (process.stdout.isTTY && process.stdout.columns) || 80
 
-function fill(words: readonly string[], width: number): string[] {
+function wrapWords(words: readonly string[], width: number): string[] {
   const lines: string[] = []
   for (const word of words) {
     const longer = `${lines.at(-1)} ${word}`

@@ -24,17 +24,18 @@ export function helpCommand(
   topic: readonly string[],
 ): number {
   const catalogue = buildMessageCatalogue(features)
-  const command = commandNamed(program, topic)
+  const command = findCommand(program, topic)
   if (command) {
     command.outputHelp()
-    return exitCode.fine
+    return exitCode.success
   }
   const [name = ''] = topic
-  const message = catalogue.messages.get(name)
+  const definition = catalogue.messages.get(name)
   const failure = catalogue.failures.get(name)
-  if (topic.length !== 1 || !(message || failure)) return unknown(program, topic, catalogue)
+  if (topic.length !== 1 || !(definition || failure))
+    return reportUnknownTopic(program, topic, catalogue)
   const parts = [
-    ...(message ? [eventText(name, message)] : []),
+    ...(definition ? [formatEventHelp(name, definition)] : []),
     ...(failure
       ? [
           [
@@ -47,16 +48,20 @@ export function helpCommand(
       : []),
   ]
   console.log(parts.map((lines) => lines.join('\n')).join('\n\n'))
-  return exitCode.fine
+  return exitCode.success
 }
 
-function commandNamed(program: Command, topic: readonly string[]): Command | undefined {
+function findCommand(program: Command, topic: readonly string[]): Command | undefined {
   let found: Command | undefined = program
   for (const word of topic) found = found?.commands.find((each) => each.name() === word)
   return found
 }
 
-function unknown(program: Command, topic: readonly string[], catalogue: MessageCatalogue): number {
+function reportUnknownTopic(
+  program: Command,
+  topic: readonly string[],
+  catalogue: MessageCatalogue,
+): number {
   const requested = topic.join(' ')
   console.error(`starling: there is no command and no code ${toPrintable(requested)}`)
   const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
@@ -65,17 +70,17 @@ function unknown(program: Command, topic: readonly string[], catalogue: MessageC
   return exitCode.usage
 }
 
-function eventText(name: string, message: LogEventDefinition): string[] {
-  const levels = logLevelsOf(message).map((level) => words[level])
-  const standing = isProblem(message) ? '; stays in starling status until it ends' : ''
-  const facts = fieldNamesOfLogEvent(message)
+function formatEventHelp(name: string, definition: LogEventDefinition): string[] {
+  const levels = logLevelsOf(definition).map((level) => severityDescriptions[level])
+  const standing = isProblem(definition) ? '; stays in starling status until it ends' : ''
+  const facts = fieldNamesOfLogEvent(definition)
   return [
     `${colourize('bold', name)}: ${levels.join(' or ')}${standing}`,
     '',
-    ...wrapText('', plain(message.meaning)),
+    ...wrapText('', stripMarkdownLinks(definition.meaning)),
     '',
-    ...message.examples.flatMap((note) => {
-      const { level, message: text, fix } = message.describe(note)
+    ...definition.examples.flatMap((note) => {
+      const { level, message: text, fix } = definition.describe(note)
       const mark = level.padEnd(6)
       return [
         ...wrapText(`  ${mark}`, text),
@@ -83,20 +88,22 @@ function eventText(name: string, message: LogEventDefinition): string[] {
       ]
     }),
     '',
-    ...(isProblem(message)
+    ...(isProblem(definition)
       ? [
-          ...wrapText('Check: ', plain(message.check)),
-          ...(message.fix === undefined ? [] : wrapText('Fix:   ', plain(message.fix))),
+          ...wrapText('Check: ', stripMarkdownLinks(definition.check)),
+          ...(definition.fix === undefined
+            ? []
+            : wrapText('Fix:   ', stripMarkdownLinks(definition.fix))),
           '',
         ]
       : []),
     ...(facts.length > 0 ? wrapText('Facts in JSON: ', facts.join(', ')) : []),
     // Link to codes.md only if the code denotes a problem. Other codes have no anchor on that page.
-    ...(isProblem(message) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
+    ...(isProblem(definition) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }
 
-const words: Readonly<Record<SeverityLevel, string>> = {
+const severityDescriptions: Readonly<Record<SeverityLevel, string>> = {
   debug: 'a detail',
   info: 'news',
   warn: 'a warning',
@@ -104,4 +111,4 @@ const words: Readonly<Record<SeverityLevel, string>> = {
 }
 
 /** Replaces Markdown links with their text. */
-const plain = (text: string): string => text.replace(/\[([^\]]+)\]\([^)]+\)/g, '$1')
+const stripMarkdownLinks = (text: string): string => text.replace(/\[([^\]]+)\]\([^)]+\)/g, '$1')

@@ -17,10 +17,10 @@ export interface AdoptCniLeasesOptions extends CommonOptions {
   readonly from: string
 }
 
-export const listLeases = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Leases', {}, ({ leases, subnets }) => {
-    const isPlain = leases.every(({ standing }) => standing === 'current')
-    const shown = isPlain ? columns : [...columns, standingColumn]
+export const listLeases = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Leases', {}, ({ leases, subnets }) => {
+    const areAllCurrent = leases.every(({ standing }) => standing === 'current')
+    const shown = areAllCurrent ? columns : [...columns, standingColumn]
     const lines = leases.length === 0 ? ['nobody holds an address'] : formatTable(leases, shown)
     return [...lines, '', ...subnets.map(formatSubnetUsage)].join('\n').trimEnd()
   })
@@ -36,16 +36,18 @@ export async function allocateLease(id: string, options: AllocateLeaseOptions): 
   )
 }
 
-export function releaseLease(what: string, shared: CommonOptions): Promise<number> {
-  const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
-  return callAndPrint(shared, 'ReleaseLease', request, printableMessageOf)
+export function releaseLease(addressOrId: string, options: CommonOptions): Promise<number> {
+  const request = parseAddress(addressOrId)
+    ? { id: '', address: addressOrId }
+    : { id: addressOrId, address: '' }
+  return callAndPrint(options, 'ReleaseLease', request, printableMessageOf)
 }
 
 /** Reads the CNI results that container runtimes have cached, and tells the agent which addresses are in use. */
 export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
-  const leases = found.map((each) => ({ ...unknownFields, ...each }))
+  const leases = found.map((each) => ({ ...placeholderLeaseFields, ...each }))
   return callAndPrint(options, 'AdoptLeases', { leases }, printableMessageOf)
 }
 
@@ -53,7 +55,7 @@ export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<nu
  * Empty placeholders for the lease fields that a container runtime's cached CNI results do not provide. The
  * `AdoptLeases` call does not need these fields.
  */
-const unknownFields = {
+const placeholderLeaseFields = {
   subnet: '',
   name: '',
   names: [],

@@ -4,12 +4,12 @@ import { stripVTControlCharacters, styleText } from 'node:util'
 import { toPrintable } from '../core/text/printable.ts'
 import type { StatusSummary } from '../messages/status/verdict.ts'
 
-type Format = Parameters<typeof styleText>[0]
+type TextStyle = Parameters<typeof styleText>[0]
 
 export interface TableColumn<Row> {
   readonly title: string
   readonly text: (row: Row) => string
-  readonly format?: (row: Row) => Format | undefined
+  readonly format?: (row: Row) => TextStyle | undefined
   /**
    * How to truncate cells if the table is too wide: the minimum width, and which end of the text to keep. If absent,
    * the column is never truncated.
@@ -22,7 +22,7 @@ const screenWidth = (): number =>
   Math.max(60, Math.min(120, process.stdout.isTTY ? process.stdout.columns || 120 : 120))
 
 /** Styles text, but only if stdout is a terminal and NO_COLOR is not set. */
-export const colourize = (format: Format | undefined, text: string): string =>
+export const colourize = (format: TextStyle | undefined, text: string): string =>
   format === undefined ? text : styleText(format, text, { stream: process.stdout })
 
 export function formatTable<Row>(
@@ -30,17 +30,20 @@ export function formatTable<Row>(
   columns: readonly TableColumn<Row>[],
 ): string[] {
   const cells = rows.map((row) => columns.map((column) => toPrintable(column.text(row))))
-  const widths = fit(
+  const widths = fitColumnWidths(
     columns,
     columns.map(({ title }, index) =>
       Math.max(title.length, ...cells.map((line) => line[index]?.length ?? 0)),
     ),
   )
-  const line = (texts: readonly string[], format: (index: number) => Format | undefined): string =>
+  const line = (
+    texts: readonly string[],
+    format: (index: number) => TextStyle | undefined,
+  ): string =>
     texts
       .map((text, index) => {
         const width = widths[index] ?? 0
-        const short = shorten(text, width, columns[index]?.shorten?.keep ?? 'start')
+        const short = truncateCell(text, width, columns[index]?.shorten?.keep ?? 'start')
         const gap = index === columns.length - 1 ? '' : ' '.repeat(width - short.length + 2)
         return `${colourize(format(index), short)}${gap}`
       })
@@ -55,9 +58,9 @@ export function formatTable<Row>(
   ]
 }
 
-/** Wraps `text` with a hanging indent. The first line starts with `first`, which may be coloured. */
-export function wrapText(first: string, text: string): string[] {
-  const indent = ' '.repeat(stripVTControlCharacters(first).length)
+/** Wraps `text` with a hanging indent. The first line starts with `firstLinePrefix`, which may be coloured. */
+export function wrapText(firstLinePrefix: string, text: string): string[] {
+  const indent = ' '.repeat(stripVTControlCharacters(firstLinePrefix).length)
   const width = screenWidth() - indent.length
   const lines: string[] = []
   let line = ''
@@ -70,13 +73,13 @@ export function wrapText(first: string, text: string): string[] {
     }
   }
   lines.push(line)
-  return lines.map((each, index) => `${index === 0 ? first : indent}${each}`)
+  return lines.map((each, index) => `${index === 0 ? firstLinePrefix : indent}${each}`)
 }
 
 export const severityColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
-export const formatStatusSummary = ({ tone, word, text }: StatusSummary): string[] =>
-  wrapText(`${colourize(['bold', severityColours[tone]], word.toUpperCase())}  `, text)
+export const formatStatusSummary = ({ tone, label, text }: StatusSummary): string[] =>
+  wrapText(`${colourize(['bold', severityColours[tone]], label.toUpperCase())}  `, text)
 
 /** Formats rows as a label followed by a value. Rows with an empty value are omitted. */
 export function formatLabelledRows(
@@ -93,14 +96,21 @@ const labelWidth = 11
  * Computes the column widths. Narrows the widest shrinkable column, one character at a time, until the table fits the
  * screen.
  */
-function fit<Row>(columns: readonly TableColumn<Row>[], natural: readonly number[]): number[] {
-  const widths = [...natural]
-  const spare = screenWidth() - 2 * (columns.length - 1)
-  for (let over = widths.reduce((sum, width) => sum + width, 0) - spare; over > 0; over -= 1) {
+function fitColumnWidths<Row>(
+  columns: readonly TableColumn<Row>[],
+  naturalWidths: readonly number[],
+): number[] {
+  const widths = [...naturalWidths]
+  const availableWidth = screenWidth() - 2 * (columns.length - 1)
+  for (
+    let over = widths.reduce((sum, width) => sum + width, 0) - availableWidth;
+    over > 0;
+    over -= 1
+  ) {
     let widest = -1
-    for (const [index, { shorten: may }] of columns.entries()) {
+    for (const [index, { shorten: truncation }] of columns.entries()) {
       const width = widths[index] ?? 0
-      if (may && width > may.to && width > (widths[widest] ?? 0)) widest = index
+      if (truncation && width > truncation.to && width > (widths[widest] ?? 0)) widest = index
     }
     if (widest < 0) break
     widths[widest] = (widths[widest] ?? 0) - 1
@@ -108,7 +118,7 @@ function fit<Row>(columns: readonly TableColumn<Row>[], natural: readonly number
   return widths
 }
 
-function shorten(text: string, width: number, keep: 'start' | 'end'): string {
+function truncateCell(text: string, width: number, keep: 'start' | 'end'): string {
   if (text.length <= width) return text
   return keep === 'start' ? `${text.slice(0, width - 1)}…` : `…${text.slice(1 - width)}`
 }

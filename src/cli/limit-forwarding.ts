@@ -22,41 +22,41 @@ import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
 import { readServiceEnvironment } from './up/service.ts'
 
-type Occasion = 'before-docker' | 'after-docker' | 'after-upgrade'
+type Trigger = 'before-docker' | 'after-docker' | 'after-upgrade'
 
 export async function limitForwarding(
-  occasion: Occasion,
+  trigger: Trigger,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (occasion === 'after-upgrade') recordThatOldAgentEnabledForwarding()
+  if (trigger === 'after-upgrade') recordThatOldAgentEnabledForwarding()
   const schema = settingsSchemaOf(features)
-  const ofService = loadConfig({
+  const serviceConfig = loadConfig({
     schema,
     args: [],
     env: { ...(await readServiceEnvironment()), ...process.env },
   })
   // Fall back to the defaults: invalid settings must not leave forwarding unrestricted.
-  const loaded = ofService.ok ? ofService : loadConfig({ schema, args: [], env: {} })
+  const loaded = serviceConfig.ok ? serviceConfig : loadConfig({ schema, args: [], env: {} })
   if (!loaded.ok)
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
-  const transit = await storedTransit(loaded.config)
+  const forwardPolicy = await reconstructForwardPolicy(loaded.config)
   const rules = new ForwardPolicyInstaller({
     name: firewallTableName(loaded.config.protocol),
-    isGuess: !ofService.ok || !transit.traffic,
-    expectsDocker: occasion === 'before-docker',
+    isGuess: !serviceConfig.ok || !forwardPolicy.traffic,
+    expectsDocker: trigger === 'before-docker',
   })
   try {
-    await rules.keep(transit)
+    await rules.reconcile(forwardPolicy)
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
-    const fix = `fix that, and run starling limit-forwarding ${occasion} as root`
+    const fix = `fix that, and run starling limit-forwarding ${trigger} as root`
     throw new CommandError('unwritable', `cannot limit forwarding (${thrown.message}): ${fix}`)
   }
-  return exitCode.fine
+  return exitCode.success
 }
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
-async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
+async function reconstructForwardPolicy(config: Config): Promise<DesiredForwardPolicy> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStoredState(stateDir, identity.id))
@@ -74,7 +74,7 @@ async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
     traffic: record && {
       bridge,
       relay: encryption?.isRelay ? wireguardDeviceNameFor(protocol) : undefined,
-      opens: firewall?.opens === true,
+      opens: firewall?.opensForwarding === true,
       subnets: record.claims.map(({ prefix }) => prefix),
       announced: record.extras,
       cluster: sourcePrefixesOfClusterTraffic([...pools, ...accepted], others),

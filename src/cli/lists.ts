@@ -9,45 +9,45 @@ import type { ClaimInfo, PathInfo, PeerInfo, RouteInfo } from '../wire/proto/sta
 import { formatTable, type TableColumn, wrapText } from './layout.ts'
 import { type CommonOptions, callAndPrint } from './session.ts'
 
-export const listClaims = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Claims', {}, ({ claims: all }) =>
+export const listClaims = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Claims', {}, ({ claims: all }) =>
     formatTableOrPlaceholder(formatTable(all, claimColumns), 'nobody claims a subnet'),
   )
 
-export const listRoutes = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Routes', {}, ({ routes: all }) =>
+export const listRoutes = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Routes', {}, ({ routes: all }) =>
     formatTableOrPlaceholder(
       [
         ...formatTable(all, routeColumns),
-        ...pathLines(
+        ...formatPathTable(
           all.map(({ name, node, path }) => ({ name, node, paths: path ? [path] : [] })),
         ),
-        ...reasons(all),
+        ...formatMissingRouteReasons(all),
       ],
       'no routes: no other node announces any',
     ),
   )
 
-export const listPeers = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Peers', {}, ({ peers: all }) =>
+export const listPeers = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Peers', {}, ({ peers: all }) =>
     formatTableOrPlaceholder(
-      [...formatTable(all, peerColumns), ...pathLines(all)],
+      [...formatTable(all, peerColumns), ...formatPathTable(all)],
       'no nodes are known',
     ),
   )
 
-/** Joins the lines of a table. If the table has only its header, returns the placeholder text `none` instead. */
-export const formatTableOrPlaceholder = (lines: readonly string[], none: string): string =>
-  lines.length > 1 ? lines.join('\n') : none
+/** Joins the lines of a table. If the table has only its header, returns the placeholder text `placeholder` instead. */
+export const formatTableOrPlaceholder = (lines: readonly string[], placeholder: string): string =>
+  lines.length > 1 ? lines.join('\n') : placeholder
 
-const name = { to: 12, keep: 'start' } as const
+const nameTruncation = { to: 12, keep: 'start' } as const
 
 const claimColumns: readonly TableColumn<ClaimInfo>[] = [
   { title: 'SUBNET', text: ({ prefix }) => prefix },
   {
     title: 'NODE',
     text: (claim) => (claim.own ? `${claim.name} (this node)` : claim.name),
-    shorten: name,
+    shorten: nameTruncation,
   },
   { title: 'STATE', text: ({ state }) => state },
   {
@@ -62,7 +62,7 @@ const claimColumns: readonly TableColumn<ClaimInfo>[] = [
 
 const routeColumns: readonly TableColumn<RouteInfo>[] = [
   { title: 'PREFIX', text: ({ prefix }) => prefix },
-  { title: 'NODE', text: (route) => route.name || '-', shorten: name },
+  { title: 'NODE', text: (route) => route.name || '-', shorten: nameTruncation },
   {
     title: 'WANTED',
     text: (route) => formatWantedRoute(route) || '-',
@@ -82,7 +82,7 @@ const routeColumns: readonly TableColumn<RouteInfo>[] = [
 ]
 
 const peerColumns: readonly TableColumn<PeerInfo>[] = [
-  { title: 'NAME', text: (peer) => peer.name, shorten: name },
+  { title: 'NAME', text: (peer) => peer.name, shorten: nameTruncation },
   {
     title: 'STATUS',
     text: (peer) => formatPeerStateInDetail(peer, Date.now()),
@@ -105,7 +105,7 @@ const peerColumns: readonly TableColumn<PeerInfo>[] = [
 ]
 
 /** Formats the table of network paths to other nodes, with one row per node and address family. */
-function pathLines(hosts: readonly Pick<PeerInfo, 'name' | 'node' | 'paths'>[]): string[] {
+function formatPathTable(hosts: readonly Pick<PeerInfo, 'name' | 'node' | 'paths'>[]): string[] {
   const rows = new Map(
     hosts.flatMap(({ name, node, paths }) =>
       paths.map((path) => [node + path.family, { name, ...path }]),
@@ -115,7 +115,7 @@ function pathLines(hosts: readonly Pick<PeerInfo, 'name' | 'node' | 'paths'>[]):
 }
 
 const pathColumns: readonly TableColumn<PathInfo & { readonly name: string }>[] = [
-  { title: 'TO', text: (path) => path.name, shorten: name },
+  { title: 'TO', text: (path) => path.name, shorten: nameTruncation },
   { title: 'FAMILY', text: ({ family }) => `IPv${family}` },
   { title: 'PATH', text: describePath, shorten: { to: 16, keep: 'start' } },
   { title: 'MTU', text: ({ mtu }) => String(mtu) },
@@ -128,16 +128,16 @@ const pathColumns: readonly TableColumn<PathInfo & { readonly name: string }>[] 
   },
 ]
 
-/** Explains why routes are missing from the kernel. Lists at most `reasonsMax`, so that the output fits one screen. */
-function reasons(all: readonly RouteInfo[]): string[] {
+/** Explains why routes are missing from the kernel. Lists at most `maxReasonsShown`, so that the output fits one screen. */
+function formatMissingRouteReasons(all: readonly RouteInfo[]): string[] {
   const wrong = all.filter(({ reason }) => reason !== '')
   if (wrong.length === 0) return []
   const lines = wrong
-    .slice(0, reasonsMax)
+    .slice(0, maxReasonsShown)
     .flatMap(({ reason, mend: fix }) => wrapText('  ', fix === '' ? reason : `${reason} -> ${fix}`))
-  const more = wrong.length - reasonsMax
+  const more = wrong.length - maxReasonsShown
   if (more > 0) lines.push(`  and ${more} more: starling routes --json shows all`)
   return ['', ...lines]
 }
 
-const reasonsMax = 10
+const maxReasonsShown = 10

@@ -20,13 +20,13 @@ export interface ContainerNetworkParameters {
 }
 
 /**
- * Calls `use` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
+ * Calls `callback` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
  * code.
  */
 export async function withContainerNetworkParameters(
   name: string,
   options: CommonOptions,
-  use: (place: ContainerNetworkParameters) => Promise<number>,
+  callback: (parameters: ContainerNetworkParameters) => Promise<number>,
 ): Promise<number> {
   if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$/.test(name)) {
     const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
@@ -44,7 +44,7 @@ export async function withContainerNetworkParameters(
         'the agent manages no bridge: start it without --bridge none, so that the runtime does not make a bridge of its own'
       return reportFailure(options, 'no-bridge', message)
     }
-    return use({ name, bridge, subnets, mtu: await mtuOf(uplink) })
+    return callback({ name, bridge, subnets, mtu: await mtuOf(uplink) })
   })
 }
 

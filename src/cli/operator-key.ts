@@ -11,7 +11,7 @@ export interface OperatorSigningKey {
   readonly cluster: string
   readonly keys: KeyPair
   /** Allocates the next serial number, and persists it before returning. */
-  nextSerial(): Promise<number>
+  allocateSerial(): Promise<number>
 }
 
 /** Loads the operator key. If it is missing or damaged, returns an error message with advice. */
@@ -32,14 +32,14 @@ export async function loadOperatorKey(directory: string): Promise<OperatorSignin
   const keys = keyPairFromSeed(Buffer.from(seed, 'hex'))
   if (formatOperatorKey(keys.publicKey) !== key)
     return `${file} is damaged: restore it from a backup`
-  return { cluster, keys, nextSerial: () => nextSerial(directory) }
+  return { cluster, keys, allocateSerial: () => allocateSerial(directory) }
 }
 
 /**
  * Returns the next serial number for a credential, and stores it. The number is at least the current time in ms, so
  * that serials keep increasing even if the directory is restored from a backup.
  */
-async function nextSerial(directory: string): Promise<number> {
+async function allocateSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')
   const last = Number(await readFile(file, 'utf8').catch(() => '0'))
   const serial = Math.max(Number.isSafeInteger(last) ? last + 1 : 0, Date.now())
@@ -47,18 +47,18 @@ async function nextSerial(directory: string): Promise<number> {
   return serial
 }
 
-const unitsMs = { m: 60_000, h: 3_600_000, d: 86_400_000 } as const
+const msPerUnit = { m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 
 /** Parses a date or a duration from now, and returns ms since 1970. */
-export function parseFutureTime(written: string): number | undefined {
+export function parseFutureTime(text: string): number | undefined {
   const now = Date.now()
-  const [, amount, unit] = /^([0-9]{1,6})([mhd])$/.exec(written) ?? []
-  const isDate = /^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]+Z?)?$/.test(written)
+  const [, amount, unit] = /^([0-9]{1,6})([mhd])$/.exec(text) ?? []
+  const isDate = /^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]+Z?)?$/.test(text)
   const ms =
     amount === undefined
       ? isDate
-        ? Date.parse(written)
+        ? Date.parse(text)
         : Number.NaN
-      : now + Number(amount) * unitsMs[unit as keyof typeof unitsMs]
+      : now + Number(amount) * msPerUnit[unit as keyof typeof msPerUnit]
   return ms > now ? ms : undefined
 }

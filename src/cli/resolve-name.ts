@@ -21,18 +21,18 @@ export async function resolveNodeOrContainer(
     if (errorCodeOf(thrown) !== 'unknown-node') throw thrown
   }
   const status = await fetchStatus(agent)
-  let miss: NameLookupResult | undefined
+  let previousMiss: NameLookupResult | undefined
   const commands = await loadFeatureCommands(features)
   const finders = [
     ...commands.map(({ findServiceAddress }) => findServiceAddress),
     ...commands.map(({ findContainer }) => findContainer),
   ]
   for (const find of finders) {
-    const named = await find?.({ agent, status, name, miss })
+    const named = await find?.({ agent, status, name, previousMiss })
     if (named && !('code' in named && named.code === 'unknown-node')) return named
-    miss = named ?? miss
+    previousMiss = named ?? previousMiss
   }
-  if (miss) return miss
+  if (previousMiss) return previousMiss
   return name.includes('/')
     ? { code: 'usage', message: `${JSON.stringify(name)} is not an address, prefix or name` }
     : { code: 'unknown-node', message: `no node is named ${name}: starling peers lists the nodes` }

@@ -13,16 +13,16 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
    * Detects this container runtime on the host, and returns a plan for setting it up to use starling. Returns false if
    * the runtime is not installed.
    */
-  find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
+  planSetup(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /**
    * Checks whether the plugin or network that starling set up in this container runtime still matches the settings.
    * Returns a plan for updating it, or false if it is up to date.
    */
-  refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
+  planUpdate?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /** Instructions for the steps that the operator must do by hand. */
-  advice?(status: StatusResponse): string[]
+  manualInstructions?(status: StatusResponse): string[]
   /** Adds details about this container runtime to a problem's message. */
-  reword?(problem: ProblemInfo): Promise<ProblemInfo>
+  annotateProblem?(problem: ProblemInfo): Promise<ProblemInfo>
   /**
    * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a
    * CodedError on failure.
@@ -40,7 +40,7 @@ export type RuntimeSetupPlan =
 export interface InstalledAgent<FeatureFields extends SettingFields = Record<never, never>> {
   readonly config: Config & SettingValuesOf<FeatureFields>
   /** True for the host's main agent, false for an additional agent with its own socket. */
-  readonly isUsual: boolean
+  readonly isMainAgent: boolean
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
 }
@@ -48,15 +48,15 @@ export interface InstalledAgent<FeatureFields extends SettingFields = Record<nev
 /** The networks and plugins that starling has installed in a runtime. */
 export interface RuntimeLeftovers {
   /** The containers that still use a network, and so block its removal. */
-  readonly users?: readonly string[]
-  /** A reason why `starling down` must refuse to proceed, other than the containers in `users`. */
+  readonly attachedContainers?: readonly string[]
+  /** A reason why `starling down` must refuse to proceed, other than the containers in `attachedContainers`. */
   readonly obstacle?: string | false
   removeBeforeLeave?(steps: StepReporter): Promise<void>
   /**
    * Removes what starling set up in the container runtime. Called after the agent has exited, so that the agent cannot
    * recreate any of it.
    */
-  remove?(steps: StepReporter): Promise<void>
+  removeAfterAgentExit?(steps: StepReporter): Promise<void>
 }
 
 /** The name of the network that `starling up` creates. */

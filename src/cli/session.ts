@@ -10,7 +10,7 @@ import { type CliFeatures, loadFeatureProtos } from './feature.ts'
 
 /** The exit codes of all commands, as documented in docs/reference/cli.md. */
 export const exitCode = {
-  fine: 0,
+  success: 0,
   /** The agent refused, or reports a problem. */
   failed: 1,
   /** The command line or the configuration is invalid. starling.ts also uses this code if Node is too old. */
@@ -33,51 +33,51 @@ export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, '
   args.includes('--json') ? { json: true } : {}
 
 /**
- * Connects to the agent and calls `talk`, printing any failure as one line or as JSON. If no agent is running, retries
- * for up to `waitMs`. `talk` receives the remaining time.
+ * Connects to the agent and calls `useClient`, printing any failure as one line or as JSON. If no agent is running, retries
+ * for up to `waitMs`. `useClient` receives the remaining time.
  */
 export async function withAgentClient(
-  shared: CommonOptions,
-  talk: (agent: ApiClient, leftMs: number) => Promise<number>,
+  options: CommonOptions,
+  useClient: (agent: ApiClient, leftMs: number) => Promise<number>,
   waitMs = 0,
 ): Promise<number> {
   // Import the client lazily, because only some commands need gRPC.
   const { ApiError, withApiClient } = await import('../api/client.ts')
-  const protos = await loadFeatureProtos(shared.features)
-  const until = performance.now() + waitMs
+  const protos = await loadFeatureProtos(options.features)
+  const deadline = performance.now() + waitMs
   for (;;) {
     const outcome = await withApiClient(
-      shared.socket,
-      (agent) => talk(agent, until - performance.now()),
+      options.socket,
+      (agent) => useClient(agent, deadline - performance.now()),
       protos,
     )
     if (!(outcome instanceof ApiError)) return outcome
-    const waits = waitMs > 0 && outcome.isAbsence
-    const leftMs = until - performance.now()
-    if (waits && leftMs > 0) await sleep(Math.min(retryIntervalMs, leftMs))
+    const shouldRetry = waitMs > 0 && outcome.isAgentNotRunning
+    const leftMs = deadline - performance.now()
+    if (shouldRetry && leftMs > 0) await sleep(Math.min(retryIntervalMs, leftMs))
     else {
-      const waited = waits ? `waited ${waitMs / 1_000} s: ` : ''
-      return reportFailure(shared, outcome.code, `${waited}${outcome.message}`)
+      const waited = shouldRetry ? `waited ${waitMs / 1_000} s: ` : ''
+      return reportFailure(options, outcome.code, `${waited}${outcome.message}`)
     }
   }
 }
 
-/** Makes one API call and prints the response, either as JSON or formatted by `text`. */
+/** Makes one API call and prints the response, either as JSON or formatted by `format`. */
 export const callAndPrint = <Name extends keyof Calls>(
-  shared: CommonOptions,
+  options: CommonOptions,
   name: Name,
   request: Calls[Name][0],
-  text: (answer: Calls[Name][1]) => string,
+  format: (answer: Calls[Name][1]) => string,
 ): Promise<number> =>
-  withAgentClient(shared, async (agent) =>
+  withAgentClient(options, async (agent) =>
     printResult(
-      shared,
+      options,
       await agent.call(
         name,
         request,
-        quickCalls.has(name) ? queryTimeoutMs : mutatingCallTimeoutMs,
+        inMemoryCalls.has(name) ? queryTimeoutMs : mutatingCallTimeoutMs,
       ),
-      text,
+      format,
     ),
   )
 
@@ -85,18 +85,18 @@ export const callAndPrint = <Name extends keyof Calls>(
  * Calls that the agent answers from memory, which get the shorter timeout. Other calls change state, or query the
  * kernel or other hosts.
  */
-const quickCalls: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
+const inMemoryCalls: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
 
 /** Fetches the agent's status without waiting for convergence. */
 export const fetchStatus = (agent: ApiClient): Promise<Calls['Status'][1]> =>
   agent.call('Status', { wait: false, timeoutMs: 0 }, queryTimeoutMs)
 
 export function reportFailure(
-  shared: Pick<CommonOptions, 'json'>,
+  options: Pick<CommonOptions, 'json'>,
   code: FailureCode,
   message: string,
 ): number {
-  if (shared.json)
+  if (options.json)
     printJson({
       error: {
         /** Stable name of the failure. */
@@ -118,7 +118,7 @@ export function printResult<Answer>(
 ): number {
   if (json) printJson(answer)
   else console.log(typeof text === 'string' ? text : text(answer))
-  return exitCode.fine
+  return exitCode.success
 }
 
 /** Returns the `message` field of an agent's response, made safe for printing to a terminal. */

@@ -27,47 +27,60 @@ export interface SettingsFile {
   readonly schema: SettingsSchema
   readonly path: string
   /** The running agent's settings. Undefined if no agent runs. */
-  readonly running: readonly SettingInfo[] | undefined
+  readonly runningAgentSettings: readonly SettingInfo[] | undefined
   /** True if starling's systemd service reads its settings from this file. */
-  readonly isServed: boolean
+  readonly isReadByService: boolean
   /**
    * Loads the settings as the agent would at start-up, optionally with `text` as the file's contents. Throws a
    * CommandError on failure.
    */
   load(text?: string): LoadedConfig
   /** Throws a CommandError if a flag or a variable overrides one of these settings. */
-  refuseOverridden(keys: readonly string[]): void
+  assertNotOverridden(keys: readonly string[]): void
 }
 
 /**
- * Locates the agent's settings file, or throws a CommandError with advice. `subject` is the setting that the advice
- * mentions, and `more` is appended to the advice.
+ * Locates the agent's settings file, or throws a CommandError with advice. `settingKey` is the setting that the advice
+ * mentions, and `extraAdvice` is appended to the advice.
  */
 export async function findSettingsFile(
   { socket, features }: CommonOptions,
-  subject: string,
-  more = '',
+  settingKey: string,
+  extraAdvice = '',
 ): Promise<SettingsFile> {
   const schema = settingsSchemaOf(features)
   const refusal = (cause: string, fix: string) =>
-    settingNotEditableError(cause, more ? `${fix}; ${more}` : fix)
-  const [running, service] = await Promise.all([runningSettings(socket), readServiceEnvironment()])
-  const served = service?.[configFileVariable] && resolve(service[configFileVariable])
-  const named = normalizeEnvironment(process.env)[configFileVariable]
-  const path = running ? fileIn(running) : named ? resolve(named) : served || defaultSettingsPath
-  const isServed = path !== undefined && path === served
-  const env: Environment = isServed ? (service ?? {}) : running ? {} : process.env
-  const given = (running ?? []).filter(({ from }) => from === 'flag' || from === 'environment')
-  const variables = readEnvironment(schema, normalizeEnvironment(env)).readings
+    settingNotEditableError(cause, extraAdvice ? `${fix}; ${extraAdvice}` : fix)
+  const [runningAgentSettings, service] = await Promise.all([
+    fetchRunningSettings(socket),
+    readServiceEnvironment(),
+  ])
+  const servicePath = service?.[configFileVariable] && resolve(service[configFileVariable])
+  const pathFromEnvironment = normalizeEnvironment(process.env)[configFileVariable]
+  const path = runningAgentSettings
+    ? settingsFilePathOf(runningAgentSettings)
+    : pathFromEnvironment
+      ? resolve(pathFromEnvironment)
+      : servicePath || defaultSettingsPath
+  const isReadByService = path !== undefined && path === servicePath
+  const env: Environment = isReadByService
+    ? (service ?? {})
+    : runningAgentSettings
+      ? {}
+      : process.env
+  const overrides = (runningAgentSettings ?? []).filter(
+    ({ from }) => from === 'flag' || from === 'environment',
+  )
+  const variables = readEnvironment(schema, normalizeEnvironment(env)).rawSettings
 
-  const refuseOverridden = (keys: readonly string[]): void => {
+  const assertNotOverridden = (keys: readonly string[]): void => {
     for (const key of keys) {
       if (variables.has(key))
         throw refusal(
           `${environmentVariableOf(key)} overrides the settings file`,
-          `change that variable${isServed ? ` in ${serviceEnvironmentFile}` : ''}, and restart the agent`,
+          `change that variable${isReadByService ? ` in ${serviceEnvironmentFile}` : ''}, and restart the agent`,
         )
-      const { where } = given.find((each) => each.key === key) ?? {}
+      const { where } = overrides.find((each) => each.key === key) ?? {}
       if (where)
         throw refusal(
           `the agent has ${key} from ${where}`,
@@ -76,25 +89,30 @@ export async function findSettingsFile(
     }
   }
 
-  if (running?.some(({ key, values }) => key === 'kubernetes' && values.join() === 'true'))
+  if (
+    runningAgentSettings?.some(
+      ({ key, values }) => key === 'kubernetes' && values.join() === 'true',
+    )
+  )
     throw refusal(
       'this agent runs on Kubernetes',
-      `set ${environmentVariableOf(subject)} for the DaemonSet, as docs/guides/kubernetes.md shows`,
+      `set ${environmentVariableOf(settingKey)} for the DaemonSet, as docs/guides/kubernetes.md shows`,
     )
   if (path === undefined || !existsSync(path)) {
-    refuseOverridden([subject])
-    if (!running && !service) throw refusal(`there is no ${path}`, 'run starling up first')
+    assertNotOverridden([settingKey])
+    if (!runningAgentSettings && !service)
+      throw refusal(`there is no ${path}`, 'run starling up first')
     const place = service
       ? `in ${serviceEnvironmentFile}`
-      : `or ${flagNameOf(subject)} where it is started`
+      : `or ${flagNameOf(settingKey)} where it is started`
     throw refusal(
       'the agent reads no settings file',
-      `set ${environmentVariableOf(subject)} ${place}`,
+      `set ${environmentVariableOf(settingKey)} ${place}`,
     )
   }
   // Some of the running agent's settings override the file. Convert them to flags, so that `load` applies the same
   // overrides. Skip secrets, because the agent reports only masked values for them.
-  const args = given
+  const args = overrides
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagNameOf(key)}=${values.join()}`)
   const load = (fileText?: string): LoadedConfig => {
@@ -108,20 +126,20 @@ export async function findSettingsFile(
     if (result.ok) return result
     throw new CommandError('usage', result.problems.map(formatConfigProblem).join('. '))
   }
-  return { schema, path, running, isServed, load, refuseOverridden }
+  return { schema, path, runningAgentSettings, isReadByService, load, assertNotOverridden }
 }
 
 export const settingNotEditableError = (cause: string, fix: string): CommandError =>
   new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
 
-async function runningSettings(socket: string): Promise<readonly SettingInfo[] | undefined> {
+async function fetchRunningSettings(socket: string): Promise<readonly SettingInfo[] | undefined> {
   const answer = await withApiClient(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
   if (!(answer instanceof ApiError)) return answer.settings
-  if (answer.isAbsence) return undefined
+  if (answer.isAgentNotRunning) return undefined
   throw new CommandError(answer.code, answer.message)
 }
 
-const fileIn = (settings: readonly SettingInfo[]): string | undefined =>
+const settingsFilePathOf = (settings: readonly SettingInfo[]): string | undefined =>
   settings
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
     .find((path) => basename(path) !== kubernetesSettingsFile)
@@ -151,16 +169,16 @@ export async function withSettingsLock<T>(socket: string, change: () => Promise<
 export const temporaryFilePathOf = (path: string): string => `${path}.draft`
 
 /**
- * Replaces a file atomically, with the mode and owner of `model`. If `path` is a symbolic link, replaces its target.
+ * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its target.
  */
 export async function rewriteFile(
   path: string,
   contents: string | Buffer,
-  model = path,
+  referenceFile = path,
 ): Promise<void> {
   try {
     const target = existsSync(path) ? await realpath(path) : path
-    const { mode, uid, gid } = await stat(model)
+    const { mode, uid, gid } = await stat(referenceFile)
     await replaceFile(target, contents, mode & 0o777, temporaryFilePathOf(target), { uid, gid })
   } catch (thrown) {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'

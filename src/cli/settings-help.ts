@@ -8,7 +8,7 @@ import { commandsWithOwnFlagParsing } from './command-runner.ts'
 import { wrapHelpParagraph } from './help-layout.ts'
 
 /** The settings that each command's help shows. The other settings are hidden, but still accepted. */
-const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
+const visibleSettingsByCommand: ReadonlyMap<string, readonly string[]> = new Map([
   ['up', ['name', 'pool', 'encrypt', 'isolate', 'interface', 'publicAddress']],
   ['down', ['socket']],
   ['config', ['socket']],
@@ -17,12 +17,12 @@ const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
 
 export function addSettingsHelp(program: Command, schema: SettingsSchema): void {
   for (const command of program.commands) {
-    if (commandsWithOwnFlagParsing.includes(command.name())) describe(command, schema)
+    if (commandsWithOwnFlagParsing.includes(command.name())) addSettingOptions(command, schema)
   }
 }
 
-function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
-  const shown = usualSettings.get(command.name())
+function addSettingOptions(command: Command, { keys, fieldOf }: SettingsSchema): void {
+  const shown = visibleSettingsByCommand.get(command.name())
   command.addOption(
     new Option(
       `${configFileFlag} <path>`,
@@ -30,18 +30,22 @@ function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
     ).helpGroup(shown ? 'Settings:' : 'Settings file:'),
   )
   for (const key of keys) {
-    const { value, about, list, group, isSwitch, bare } = fieldOf(key)
-    const ofAgent =
+    const { value, about, list, group, isSwitch, impliedValue } = fieldOf(key)
+    const agentDefault =
       fieldOf(key).defaultText || defaultValuesOf(fieldOf(key), { hostname: '' }).join(', ')
     const choosesPool = key === 'pool' && command.name() === 'up'
-    const usual = choosesPool ? "a /12 that is clear of this host's networks" : ofAgent
-    const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]
-    const mayStandAlone = bare !== undefined && command.name() === 'up'
-    if (mayStandAlone) parts.push(`Without a value: ${bare}.`)
+    const shownDefault = choosesPool ? "a /12 that is clear of this host's networks" : agentDefault
+    const parts = [
+      about,
+      list ? 'Repeatable.' : '',
+      shownDefault === '' ? '' : `Default: ${shownDefault}.`,
+    ]
+    const isValueOptional = impliedValue !== undefined && command.name() === 'up'
+    if (isValueOptional) parts.push(`Without a value: ${impliedValue}.`)
     command.addOption(
       new Option(
-        isSwitch || mayStandAlone
-          ? switchText(flagNameOf(key), value)
+        isSwitch || isValueOptional
+          ? formatOptionalValueFlag(flagNameOf(key), value)
           : `${flagNameOf(key)} <${value}>`,
         parts.filter((part) => part !== '').join(' '),
       )
@@ -56,5 +60,5 @@ function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
   command.addHelpText('after', () => `\n${wrapHelpParagraph(ending)}`)
 }
 
-const switchText = (flag: string, value: string): string =>
+const formatOptionalValueFlag = (flag: string, value: string): string =>
   value === 'true|false' ? flag : `${flag} [${value}]`

@@ -29,19 +29,19 @@ import {
 } from './session.ts'
 
 export function formatStatus(
-  state: StatusResponse,
+  status: StatusResponse,
   features: readonly FeatureCommands[],
 ): string[] {
-  const reports = [...problemLines(state.problems), ...openRoutes(state)]
+  const reports = [...problemLines(status.problems), ...formatUnresolvedRoutes(status)]
   return [
-    ...formatStatusSummary(summarizeStatus(state)),
+    ...formatStatusSummary(summarizeStatus(status)),
     ...(reports.length > 0 ? ['', ...reports] : []),
     '',
-    ...facts(state, features),
+    ...formatStatusDetails(status, features),
   ]
 }
 
-function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
+function formatUnresolvedRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
   const lines = open.flatMap(({ prefix, wanted, kernel, path }) => {
     if (path?.state === 'silent') return []
     const [want, have] = [wanted, kernel?.target].map((target) =>
@@ -56,7 +56,7 @@ function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
 }
 
 function problemLines(problems: readonly ProblemInfo[]): string[] {
-  const shown = nestProblemsUnderCauses(problems, shownMax)
+  const shown = nestProblemsUnderCauses(problems, maxProblemsShown)
   const lines = shown.flatMap(problemText)
   const more = problems.length - shown.length
   if (more > 0) lines.push(`  and ${more} more: starling status --json shows all`)
@@ -73,12 +73,17 @@ function problemText({ level, message, code, mend: fix, depth }: NestedProblem):
   return lines
 }
 
-const shownMax = 8
+const maxProblemsShown = 8
 
-function facts(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
-  const others = state.nodes - 1
-  const { routes } = state
-  const missed = unresponsiveNodeCounts(state.missed).map(([count, words]) => `, ${count} ${words}`)
+function formatStatusDetails(
+  status: StatusResponse,
+  features: readonly FeatureCommands[],
+): string[] {
+  const others = status.nodes - 1
+  const { routes } = status
+  const missed = unresponsiveNodeCounts(status.missed).map(
+    ([count, words]) => `, ${count} ${words}`,
+  )
   const counts: readonly (readonly [number, string])[] = [
     [routes.wanted, 'wanted'],
     [routes.installed, 'in kernel'],
@@ -92,29 +97,29 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
     [routes.dead, 'dead'],
     [routes.wrapped, 'through a tunnel'],
   ]
-  const subnets = state.claims.map(
+  const subnets = status.claims.map(
     ({ prefix, state: claimState, gateway, pool }) =>
       `${prefix} ${claimState}, gateway ${gateway}${pool === '' ? '' : `, pool ${pool}`}`,
   )
   const rows: readonly (readonly [string, string])[] = [
-    ['node', `${state.name}  ${state.node}`],
+    ['node', `${status.name}  ${status.node}`],
     [
       'cluster',
-      `${state.cluster}, ${formatCountedNoun(others, 'other node')}, ${state.peersConnected} connected${missed.join('')}${pathsText(state)}`,
+      `${status.cluster}, ${formatCountedNoun(others, 'other node')}, ${status.peersConnected} connected${missed.join('')}${formatPathCounts(status)}`,
     ],
     [
       'admission',
-      `${admissionWords.get(state.admission) ?? state.admission}${discoveryText(state)}`,
+      `${admissionDescriptions.get(status.admission) ?? status.admission}${formatDiscoveryState(status)}`,
     ],
-    ...encryptionStatusRows(state),
+    ...encryptionStatusRows(status),
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
-    ...state.subnets.map((subnet) => ['addresses', formatSubnetUsage(subnet)] as const),
-    ...state.kept.map((kept) => ['kept', formatAddressesInLostSubnet(kept)] as const),
-    ...features.flatMap(({ statusRows }) => statusRows?.(state) ?? []),
-    ['announced', state.announced.join(', ')],
+    ...status.subnets.map((subnet) => ['addresses', formatSubnetUsage(subnet)] as const),
+    ...status.kept.map((kept) => ['kept', formatAddressesInLostSubnet(kept)] as const),
+    ...features.flatMap(({ statusRows }) => statusRows?.(status) ?? []),
+    ['announced', status.announced.join(', ')],
     [
       'next hop',
-      `${state.nextHops.join(', ') || 'none'}${state.natAddress && `, behind NAT at ${state.natAddress}`}`,
+      `${status.nextHops.join(', ') || 'none'}${status.natAddress && `, behind NAT at ${status.natAddress}`}`,
     ],
     [
       'routes',
@@ -123,14 +128,14 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
         .map(([count, word]) => `${count} ${word}`)
         .join(', '),
     ],
-    ['digest', state.digest],
-    ['versions', versionsText(state)],
-    ...state.inabilities.map(
+    ['digest', status.digest],
+    ['versions', formatVersionCounts(status)],
+    ...status.inabilities.map(
       ({ message, mend: fix }) => ['limits', `${message} -> ${fix}`] as const,
     ),
     [
       'agent',
-      `${state.software}, ${state.phase}, up ${formatDuration(state.uptimeMs)}, incarnation ${state.incarnation}`,
+      `${status.software}, ${status.phase}, up ${formatDuration(status.uptimeMs)}, incarnation ${status.incarnation}`,
     ],
   ]
   return formatLabelledRows(rows)
@@ -140,7 +145,7 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
  * Formats how many network paths to other nodes are working, silent (probes get no reply) or untested. Empty if there
  * are no paths, or if the agent's version is too old to report them.
  */
-function pathsText({ paths }: StatusResponse): string {
+function formatPathCounts({ paths }: StatusResponse): string {
   const { works = 0, silent = 0, untested = 0 } = paths ?? {}
   const counts = Object.entries({ working: works, silent, untested }).filter(
     ([, count]) => count > 0,
@@ -150,7 +155,7 @@ function pathsText({ paths }: StatusResponse): string {
 }
 
 /** Formats the state of peer discovery on the LAN. Empty if discovery is off. */
-function discoveryText({ discovery }: StatusResponse): string {
+function formatDiscoveryState({ discovery }: StatusResponse): string {
   if (!discovery) return ''
   const { link, heard } = discovery
   return link === ''
@@ -158,14 +163,14 @@ function discoveryText({ discovery }: StatusResponse): string {
     : `; discovery on ${link} hears ${formatCountedNoun(heard, 'agent')}`
 }
 
-const admissionWords: ReadonlyMap<string, string> = new Map([
+const admissionDescriptions: ReadonlyMap<string, string> = new Map([
   ['open', 'open: whoever connects may join (docs/guides/security.md)'],
   ['key', 'by the cluster key'],
   ['signed', "by the operator's certificates"],
 ])
 
 /** Formats how many nodes run each starling version. Empty if all run the same one. */
-const versionsText = ({ versions }: StatusResponse): string =>
+const formatVersionCounts = ({ versions }: StatusResponse): string =>
   versions.length < 2
     ? ''
     : versions.map(({ software, nodes }) => `${software} on ${nodes}`).join(', ')
@@ -185,25 +190,25 @@ export function statusCommand(options: StatusOptions): Promise<number> {
     options,
     async (agent, leftMs) => {
       const timeoutMs = Math.max(1, Math.round(leftMs))
-      const state = await agent.call('Status', { wait, timeoutMs }, timeoutMs + queryTimeoutMs)
-      const problems = options.json ? [] : await reworded(state.problems, options.features)
+      const status = await agent.call('Status', { wait, timeoutMs }, timeoutMs + queryTimeoutMs)
+      const problems = options.json ? [] : await annotateProblems(status.problems, options.features)
       const commands = await loadFeatureCommands(options.features)
-      printResult(options, state, () => formatStatus({ ...state, problems }, commands).join('\n'))
+      printResult(options, status, () => formatStatus({ ...status, problems }, commands).join('\n'))
       // With `--wait`, the exit code depends only on convergence. Without it, any problem also makes the command fail.
-      const well = state.convergence.converged && (wait || state.problems.length === 0)
-      return well ? exitCode.fine : exitCode.failed
+      const isHealthy = status.convergence.converged && (wait || status.problems.length === 0)
+      return isHealthy ? exitCode.success : exitCode.failed
     },
     waitMs,
   )
 }
 
-async function reworded(
+async function annotateProblems(
   problems: readonly ProblemInfo[],
   features: CliFeatures,
 ): Promise<readonly ProblemInfo[]> {
   if (problems.length === 0) return problems
   let all = problems
-  for (const { reword } of await loadContainerRuntimes(features))
-    if (reword) all = await Promise.all(all.map(reword))
+  for (const { annotateProblem } of await loadContainerRuntimes(features))
+    if (annotateProblem) all = await Promise.all(all.map(annotateProblem))
   return all
 }

@@ -12,7 +12,7 @@ interface Step {
   readonly text: string
 }
 
-const past = {
+const pastTense = {
   remove: 'removed',
   leave: 'left',
   disable: 'disabled',
@@ -23,31 +23,37 @@ const past = {
 } as const
 
 export class StepReporter {
-  readonly all: Step[] = []
-  readonly isDry: boolean
+  readonly reported: Step[] = []
+  readonly isDryRun: boolean
   readonly #isJson: boolean
 
   constructor(flags: readonly string[]) {
-    this.isDry = flags.includes('--dry-run')
+    this.isDryRun = flags.includes('--dry-run')
     this.#isJson = flags.includes('--json')
   }
 
-  static of({ dryRun, json }: { readonly dryRun?: true; readonly json?: true }): StepReporter {
+  static fromOptions({
+    dryRun,
+    json,
+  }: {
+    readonly dryRun?: true
+    readonly json?: true
+  }): StepReporter {
     return new StepReporter([...(dryRun ? ['--dry-run'] : []), ...(json ? ['--json'] : [])])
   }
 
   print(subject: string, text: string): void {
-    this.all.push({ subject, text })
+    this.reported.push({ subject, text })
     if (!this.#isJson) console.log(formatLabelledRows([[subject, text]]).join('\n'))
   }
 
   /** Performs a step and prints it. In a dry run, only prints what would be done. */
   async perform(
     subject: string,
-    [verb, object]: readonly [keyof typeof past, string],
-    act: () => Promise<unknown>,
+    [verb, object]: readonly [keyof typeof pastTense, string],
+    action: () => Promise<unknown>,
   ): Promise<void> {
-    if (!this.isDry) await act()
-    this.print(subject, `${this.isDry ? `would ${verb}` : past[verb]} ${object}`)
+    if (!this.isDryRun) await action()
+    this.print(subject, `${this.isDryRun ? `would ${verb}` : pastTense[verb]} ${object}`)
   }
 }

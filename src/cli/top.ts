@@ -13,10 +13,10 @@ export interface TopCommandOptions extends Omit<CommonOptions, 'json'> {
 }
 
 /** The minimum and maximum time between redraws. The maximum applies when no events arrive from the agent. */
-const drawMsMin = 500
-const drawMsMax = 2_000
+const minRedrawIntervalMs = 500
+const maxRedrawIntervalMs = 2_000
 /** How many event lines are kept, which is more than any terminal can show. */
-const eventsMax = 200
+const maxEventLines = 200
 
 export const topCommand = (options: TopCommandOptions): Promise<number> =>
   withAgentClient(options, async (agent) => {
@@ -24,11 +24,11 @@ export const topCommand = (options: TopCommandOptions): Promise<number> =>
     const read = async () => formatStatus(await fetchStatus(agent), commands)
     if (options.once || !process.stdout.isTTY) {
       console.log((await read()).join('\n'))
-    } else await follow(agent, read)
-    return exitCode.fine
+    } else await runLiveDisplay(agent, read)
+    return exitCode.success
   })
 
-async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<void> {
+async function runLiveDisplay(agent: ApiClient, read: () => Promise<string[]>): Promise<void> {
   const stopped = new AbortController()
   const { signal } = stopped
   const events: string[] = []
@@ -39,24 +39,27 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
     () => undefined,
     (event) => {
       events.push(...formatEventAsLines(event))
-      events.splice(0, events.length - eventsMax)
+      events.splice(0, events.length - maxEventLines)
       wake()
     },
   )
-  const drawing = async () => {
+  const redrawLoop = async () => {
     while (!signal.aborted) {
-      const news = new Promise<void>((resolve) => {
+      const nextChange = new Promise<void>((resolve) => {
         wake = resolve
       })
       const status = await read()
       if (signal.aborted) return
-      terminal.draw(frame(status, events))
-      await pause(drawMsMin, signal)
-      await Promise.race([news, pause(drawMsMax - drawMsMin, signal)])
+      terminal.draw(renderFrame(status, events))
+      await sleepUnlessAborted(minRedrawIntervalMs, signal)
+      await Promise.race([
+        nextChange,
+        sleepUnlessAborted(maxRedrawIntervalMs - minRedrawIntervalMs, signal),
+      ])
     }
   }
   try {
-    await Promise.all([watching, drawing()])
+    await Promise.all([watching, redrawLoop()])
   } finally {
     stopped.abort()
     terminal.close()
@@ -64,7 +67,7 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
 }
 
 /** Shows as many events as fit, with the latest at the bottom. */
-function frame(status: readonly string[], events: readonly string[]): string[] {
+function renderFrame(status: readonly string[], events: readonly string[]): string[] {
   const rows = process.stdout.rows || 24
   const lines = [...status, '', colourize('dim', 'events since top started; q quits')]
   const room = rows - lines.length
@@ -72,36 +75,36 @@ function frame(status: readonly string[], events: readonly string[]): string[] {
 }
 
 /** Sleeps for `ms`, or until `signal` aborts. Never rejects. */
-const pause = (ms: number, signal: AbortSignal): Promise<void> =>
+const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(ms, undefined, { signal }).catch(() => undefined)
 
 // Switches to the alternate screen, hides the cursor and disables line wrapping. Wrapped lines would scroll the first
 // rows off the screen.
-const enterScreen = '\x1b[?1049h\x1b[?25l\x1b[?7l'
-const leaveScreen = '\x1b[?7h\x1b[?25h\x1b[?1049l'
+const enterAlternateScreen = '\x1b[?1049h\x1b[?25l\x1b[?7l'
+const leaveAlternateScreen = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const ctrlC = '\x03'
 
 /** Takes over the terminal. Calls `changed` on a resize, and `quit` on q, Ctrl-C or a termination signal. */
 function openTerminal({ changed, quit }: { changed: () => void; quit: () => void }) {
   const { stdin, stdout } = process
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-  const restore = () => stdout.write(leaveScreen)
-  const typed = (keys: Buffer) => {
+  const restore = () => stdout.write(leaveAlternateScreen)
+  const handleKeypress = (keys: Buffer) => {
     const text = keys.toString()
     if (text.includes('q') || text.includes(ctrlC)) quit()
   }
-  stdout.write(enterScreen)
+  stdout.write(enterAlternateScreen)
   process.once('exit', restore)
   stdout.on('resize', changed)
   for (const signal of signals) process.on(signal, quit)
-  if (stdin.isTTY) stdin.setRawMode(true).on('data', typed)
+  if (stdin.isTTY) stdin.setRawMode(true).on('data', handleKeypress)
   return {
     draw: (lines: readonly string[]) => {
       const body = lines.map((line) => `${line}\x1b[K`).join('\r\n')
       stdout.write(`\x1b[H${body}\x1b[J`)
     },
     close: () => {
-      if (stdin.isTTY) stdin.off('data', typed).setRawMode(false).pause()
+      if (stdin.isTTY) stdin.off('data', handleKeypress).setRawMode(false).pause()
       for (const signal of signals) process.off(signal, quit)
       stdout.off('resize', changed)
       process.off('exit', restore)

@@ -9,19 +9,19 @@ export interface WatchCommandOptions extends CommonOptions {
   readonly last: number
 }
 
-export const watchCommand = (shared: WatchCommandOptions): Promise<number> =>
-  withAgentClient(shared, async (agent) => {
+export const watchCommand = (options: WatchCommandOptions): Promise<number> =>
+  withAgentClient(options, async (agent) => {
     const stopped = new AbortController()
     for (const signal of ['SIGINT', 'SIGTERM'] as const) {
       process.once(signal, () => stopped.abort())
     }
     await agent.watch(
       stopped.signal,
-      () => console.error(`watching ${shared.socket}; Ctrl-C stops`),
-      (event) => console.log(shared.json ? formatEventAsJson(event) : formatEventAsText(event)),
-      { last: shared.last },
+      () => console.error(`watching ${options.socket}; Ctrl-C stops`),
+      (event) => console.log(options.json ? formatEventAsJson(event) : formatEventAsText(event)),
+      { last: options.last },
     )
-    return exitCode.fine
+    return exitCode.success
   })
 
 export function formatEventAsJson({ fields, ...event }: EventInfo): string {
@@ -29,27 +29,27 @@ export function formatEventAsJson({ fields, ...event }: EventInfo): string {
 }
 
 export function formatEventAsText({ time, level, message, mend: fix, dropped }: EventInfo): string {
-  const clock = localTime(time)
-  const word = level.toUpperCase().padEnd(5)
-  const margin = ' '.repeat(clock.length + word.length + 2)
+  const clock = formatLocalTime(time)
+  const levelLabel = level.toUpperCase().padEnd(5)
+  const margin = ' '.repeat(clock.length + levelLabel.length + 2)
   const lines = wrapText(
-    `${colourize('dim', clock)} ${colourize(colours.get(level), word)} `,
+    `${colourize('dim', clock)} ${colourize(colours.get(level), levelLabel)} `,
     message,
   )
   if (fix !== '') lines.push(...wrapText(`${margin}-> `, fix))
-  return [...droppedLines(time, dropped), ...lines].join('\n')
+  return [...droppedEventsNotice(time, dropped), ...lines].join('\n')
 }
 
 export function formatEventAsLines({ time, level, message, dropped }: EventInfo): string[] {
-  const word = colourize(colours.get(level), level.toUpperCase().padEnd(5))
-  const line = `${colourize('dim', localTime(time))} ${word} ${toPrintable(message)}`
-  return [...droppedLines(time, dropped), ...(level === 'debug' ? [] : [line])]
+  const levelLabel = colourize(colours.get(level), level.toUpperCase().padEnd(5))
+  const line = `${colourize('dim', formatLocalTime(time))} ${levelLabel} ${toPrintable(message)}`
+  return [...droppedEventsNotice(time, dropped), ...(level === 'debug' ? [] : [line])]
 }
 
-const droppedLines = (time: string, dropped: number): string[] =>
+const droppedEventsNotice = (time: string, dropped: number): string[] =>
   dropped === 0
     ? []
-    : [`${localTime(time)} ${colourize('red', `${dropped} events were dropped here`)}`]
+    : [`${formatLocalTime(time)} ${colourize('red', `${dropped} events were dropped here`)}`]
 
 const colours: ReadonlyMap<string, 'red' | 'yellow' | 'green'> = new Map([
   ['error', 'red'],
@@ -57,7 +57,7 @@ const colours: ReadonlyMap<string, 'red' | 'yellow' | 'green'> = new Map([
   ['info', 'green'],
 ])
 
-function localTime(time: string): string {
+function formatLocalTime(time: string): string {
   const at = new Date(time)
   if (Number.isNaN(at.getTime())) return toPrintable(time)
   const parts = [at.getHours(), at.getMinutes(), at.getSeconds()]

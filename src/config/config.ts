@@ -33,45 +33,47 @@ export type ConfigResult =
   | ({ readonly ok: true } & LoadedConfig)
   | { readonly ok: false; readonly problems: readonly ConfigProblem[] }
 
-/** Loads and validates the configuration. `others` lists the caller's own boolean flags, which are ignored here. */
+/** Loads and validates the configuration. `commandFlags` lists the caller's own boolean flags, which are ignored here. */
 export function loadConfig(input: {
   readonly schema: SettingsSchema
   readonly args: readonly string[]
   readonly env: Environment
-  readonly others?: readonly string[]
+  readonly commandFlags?: readonly string[]
   readonly host?: HostInfoForDefaults
   /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
   /** Reads the address pools that the agent used in its last run on this host. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
-  const { schema, args, others = [], host = { hostname: hostname() } } = input
+  const { schema, args, commandFlags = [], host = { hostname: hostname() } } = input
   const env = normalizeEnvironment(input.env)
-  const flags = readFlags(schema, args, others)
-  const path = flags.file ?? env[configFileVariable]
-  const namedBy = flags.file === undefined ? configFileVariable : configFileFlag
+  const flags = readFlags(schema, args, commandFlags)
+  const path = flags.settingsFilePath ?? env[configFileVariable]
+  const namedBy = flags.settingsFilePath === undefined ? configFileVariable : configFileFlag
   const sources: SettingsSource[] = [flags, readEnvironment(schema, env)]
   if (path && input.fileText !== undefined) sources.push(readYaml(schema, input.fileText, path))
   else if (path) sources.push(readSettingsFile(schema, path, namedBy))
-  const installation = readInstallation(schema, sources, host)
+  const installation = readKubernetesSettings(schema, sources, host)
   if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
 
-  const readings = new Map(schema.keys.map((key) => [key, pick(schema, key, sources, host)]))
-  const whereOf = (key: string): string => readings.get(key)?.where || `default of ${key}`
+  const readings = new Map(
+    schema.keys.map((key) => [key, resolveRawSetting(schema, key, sources, host)]),
+  )
+  const locationOf = (key: string): string => readings.get(key)?.where || `default of ${key}`
   const parsed = new Map<string, unknown>()
   for (const [key, reading] of readings) {
-    const result = parse(schema, key, reading)
+    const result = parseSetting(schema, key, reading)
     if (result.ok) parsed.set(key, result.value)
     else problems.push(...result.problems)
   }
   const settings = Object.fromEntries(parsed) as ParsedSettings
-  problems.push(...validateSettings(schema, settings, whereOf))
+  problems.push(...validateSettings(schema, settings, locationOf))
   const history = settings.clusterKeyFile
-    ? readKeyHistory(settings.clusterKeyFile, whereOf('clusterKeyFile'))
+    ? readKeyHistory(settings.clusterKeyFile, locationOf('clusterKeyFile'))
     : { key: settings.clusterKey, changes: [] }
   const accepted = settings.clusterKeyAcceptFile
-    ? readKeyListFile(settings.clusterKeyAcceptFile, whereOf('clusterKeyAcceptFile'))
+    ? readKeyListFile(settings.clusterKeyAcceptFile, locationOf('clusterKeyAcceptFile'))
     : (settings.clusterKeyAccept ?? [])
   if (isProblem(history)) problems.push(history)
   if (isProblem(accepted)) problems.push(accepted)
@@ -84,10 +86,10 @@ export function loadConfig(input: {
   const isDefault = (key: string) => readings.get(key)?.from === 'default'
   const lacksLength = complete.prefixLength.length < complete.pool.length
   const stored = (lacksLength && input.storedPools?.(complete.stateDir)) || []
-  const former = [...stored, ...(installation?.pools ?? [])]
-  const config = freeze({
+  const previousPools = [...stored, ...(installation?.pools ?? [])]
+  const config = deepFreeze({
     ...complete,
-    ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
+    ...deriveConfig(complete, { ...history, accepted }, isDefault, previousPools),
     // `staged` lists the settings that take effect only once all hosts are ready. Keep a setting on the list only if
     // the setting and the list were given in the same place: flags, environment or settings file. For example, if the
     // file lists a setting as staged but a flag sets its value, the flag takes effect immediately.
@@ -100,7 +102,9 @@ export function loadConfig(input: {
   const hasSecret = schema
     .keysWhere(({ secret }) => secret)
     .some((key) => readings.get(key)?.where.startsWith(`${path}:`))
-  const keyFiles = schema.keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
+  const keyFiles = schema
+    .keysWhere(({ isSecretFilePath }) => isSecretFilePath)
+    .map((key) => parsed.get(key))
   // The defaults of `prefixLength` and `acceptPrefixes` depend on the address pools. Store the computed values, so
   // that the returned `settings` show what the agent really uses.
   const lengths = config.pools.map(({ subnetLength }) => subnetLength)
@@ -125,42 +129,42 @@ export const kubernetesSettingsFile = 'kubernetes.yaml'
  * - The cluster key, if the operator has set a key file.
  * - The subnet prefix length, if the operator has set a different address pool.
  */
-function readInstallation(
+function readKubernetesSettings(
   schema: SettingsSchema,
   sources: readonly SettingsSource[],
   host: HostInfoForDefaults,
 ): { source: SettingsSource; pools: Pool[] } | undefined {
   const textOf = (key: string, among = sources): string =>
-    pick(schema, key, among, host)
+    resolveRawSetting(schema, key, among, host)
       .values.map(({ text }) => text)
       .join()
   const path = join(textOf('stateDir'), kubernetesSettingsFile)
   if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
   const source = readSettingsFile(schema, path, 'kubernetes')
-  const readings = new Map(source.readings)
-  if (textOf('clusterKeyFile') !== '') readings.delete('clusterKey')
+  const rawSettings = new Map(source.rawSettings)
+  if (textOf('clusterKeyFile') !== '') rawSettings.delete('clusterKey')
   if (textOf('pool', [...sources, source]) !== textOf('pool', [source]))
-    readings.delete('prefixLength')
+    rawSettings.delete('prefixLength')
   const listOf = <K extends 'pool' | 'prefixLength'>(key: K) => {
-    const result = parse(schema, key, pick(schema, key, [source], host))
+    const result = parseSetting(schema, key, resolveRawSetting(schema, key, [source], host))
     return (result.ok ? result.value : []) as BaseSettings[K]
   }
   return {
-    source: { ...source, readings },
+    source: { ...source, rawSettings },
     pools: pairPoolsWithSubnetLengths(listOf('pool'), listOf('prefixLength')),
   }
 }
 
 const isProblem = (value: object): value is ConfigProblem => 'mend' in value
 
-function pick(
+function resolveRawSetting(
   { fieldOf }: SettingsSchema,
   key: string,
   sources: readonly SettingsSource[],
   host: HostInfoForDefaults,
 ): RawSetting {
   for (const source of sources) {
-    const reading = source.readings.get(key)
+    const reading = source.rawSettings.get(key)
     if (reading) return reading
   }
   const values = defaultValuesOf(fieldOf(key), host).map((text) => ({
@@ -170,7 +174,7 @@ function pick(
   return { from: 'default', where: '', values }
 }
 
-function parse(
+function parseSetting(
   { fieldOf }: SettingsSchema,
   key: string,
   reading: RawSetting,
@@ -187,9 +191,9 @@ function parse(
   return { ok: false, problems }
 }
 
-function freeze<T>(value: T): T {
+function deepFreeze<T>(value: T): T {
   if (typeof value === 'object' && value !== null) {
-    for (const inner of Object.values(value)) freeze(inner)
+    for (const inner of Object.values(value)) deepFreeze(inner)
     Object.freeze(value)
   }
   return value

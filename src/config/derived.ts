@@ -15,13 +15,13 @@ import type { AppliedKeyChange } from '../wire/cluster-key.ts'
 import type { BaseSettings } from './fields.ts'
 
 /** The agent's settings, plus the values derived from them. Deeply frozen. */
-export type Config = Readonly<Omit<BaseSettings, keyof Derived> & Derived>
+export type Config = Readonly<Omit<BaseSettings, keyof DerivedConfig> & DerivedConfig>
 
-type Derived = ReturnType<typeof deriveConfig>
+type DerivedConfig = ReturnType<typeof deriveConfig>
 
 /**
  * Computes the configuration values that are derived from the settings. `keys` holds the cluster keys in lower-case
- * hex. `former` holds the previous run's address pools (see `pairPoolsWithSubnetLengths`).
+ * hex. `previousPools` holds the previous run's address pools (see `pairPoolsWithSubnetLengths`).
  */
 export function deriveConfig(
   settings: BaseSettings,
@@ -31,7 +31,7 @@ export function deriveConfig(
     readonly accepted: readonly string[]
   },
   isDefault: (key: keyof BaseSettings) => boolean,
-  former: readonly Pool[],
+  previousPools: readonly Pool[],
 ) {
   const { webCertFile: certificate, webKeyFile: key, webClientCaFile: clientCa } = settings
   const accepted = isDefault('acceptPrefixes') ? undefined : settings.acceptPrefixes
@@ -52,14 +52,14 @@ export function deriveConfig(
     /** The key rotations that led to the current `clusterKey`, oldest first. */
     keyChanges: keys.changes,
     clusterKeysAccepted: keys.accepted,
-    pools: pairPoolsWithSubnetLengths(settings.pool, settings.prefixLength, former),
-    accept: accepted ?? defaultAccept(settings.pool),
+    pools: pairPoolsWithSubnetLengths(settings.pool, settings.prefixLength, previousPools),
+    accept: accepted ?? defaultAcceptedPrefixes(settings.pool),
     /** Empty if no bridge is managed. */
     bridge: settings.bridge === 'none' ? '' : settings.bridge,
-    firewall: firewallOf(settings, accepted ?? []),
-    tunnel: tunnelOf(settings),
-    encryption: encryptionOf(settings),
-    metric: { 4: settings.metric, 6: settings.metric || ipv6Metric },
+    firewall: deriveFirewallConfig(settings, accepted ?? []),
+    tunnel: deriveTunnelConfig(settings),
+    encryption: deriveEncryptionConfig(settings),
+    metric: { 4: settings.metric, 6: settings.metric || defaultIpv6RouteMetric },
     web: {
       names: [settings.name, ...settings.webName],
       tls: certificate && key ? { certificate, key, clientCa } : undefined,
@@ -84,18 +84,18 @@ export function deriveConfig(
 
 /**
  * Pairs each pool with the subnet length at the same position. If no length is given, the length from the previous
- * run's pools (`former`) is reused, so that the host keeps its subnet.
+ * run's pools (`previousPools`) is reused, so that the host keeps its subnet.
  */
 export const pairPoolsWithSubnetLengths = (
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  former: readonly Pool[] = [],
+  previousPools: readonly Pool[] = [],
 ): Pool[] =>
   prefixes.map((prefix, index) => ({
     prefix,
     subnetLength:
       lengths[index] ??
-      former.find((pool) => contains(prefix, pool.prefix))?.subnetLength ??
+      previousPools.find((pool) => contains(prefix, pool.prefix))?.subnetLength ??
       defaultSubnetLength(prefix),
   }))
 
@@ -116,8 +116,8 @@ export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Poo
     )
 
 function defaultSubnetLength({ family, length }: Prefix): number {
-  const usual = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]
-  return Math.min(length + 10, usual)
+  const maxDefaultLength = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]
+  return Math.min(length + 10, maxDefaultLength)
 }
 
 /**
@@ -127,24 +127,38 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
- * Derives the firewall settings. `accepted` holds the `acceptPrefixes` setting, or is empty if the operator did not
+ * Derives the firewall settings. `acceptedPrefixes` holds the `acceptPrefixes` setting, or is empty if the operator did not
  * set it. The default of `acceptPrefixes` is not used, because it is too broad to identify the cluster's own prefixes.
  */
-function firewallOf(
+function deriveFirewallConfig(
   settings: BaseSettings,
-  accepted: readonly Prefix[],
+  acceptedPrefixes: readonly Prefix[],
 ): FirewallConfig | undefined {
   const { masquerade, openForward, noMasquerade } = settings
   if (!masquerade && !openForward) return undefined
-  return { masquerades: masquerade, inside: noMasquerade, accepted, opens: openForward }
+  return {
+    masquerades: masquerade,
+    internalPrefixes: noMasquerade,
+    accepted: acceptedPrefixes,
+    opensForwarding: openForward,
+  }
 }
 
-function tunnelOf({ tunnel, tunnelPort: port, protocol }: BaseSettings): TunnelConfig | undefined {
+function deriveTunnelConfig({
+  tunnel,
+  tunnelPort: port,
+  protocol,
+}: BaseSettings): TunnelConfig | undefined {
   if (tunnel === 'never') return undefined
-  return { device: tunnelDeviceName(protocol), id: protocol, port, isAlways: tunnel === 'always' }
+  return {
+    device: tunnelDeviceName(protocol),
+    id: protocol,
+    port,
+    isUsedOnLan: tunnel === 'always',
+  }
 }
 
-const encryptionOf = ({
+const deriveEncryptionConfig = ({
   encrypt,
   wireguardPort: port,
   refuseRelay,
@@ -155,12 +169,12 @@ const encryptionOf = ({
     ? undefined
     : { port, isRequired: encrypt === 'required', isRelay: !refuseRelay }
 
-const defaultAccept = (pools: readonly Prefix[]): readonly Prefix[] => [
-  ...pools.filter((pool) => privateSpace.every((space) => space.text !== pool.text)),
-  ...privateSpace,
+const defaultAcceptedPrefixes = (pools: readonly Prefix[]): readonly Prefix[] => [
+  ...pools.filter((pool) => privateAddressRanges.every((space) => space.text !== pool.text)),
+  ...privateAddressRanges,
 ]
 
-const privateSpace: readonly Prefix[] = [
+const privateAddressRanges: readonly Prefix[] = [
   '10.0.0.0/8',
   '172.16.0.0/12',
   '192.168.0.0/16',
@@ -168,4 +182,4 @@ const privateSpace: readonly Prefix[] = [
 ].flatMap((text) => parsePrefix(text) ?? [])
 
 /** The kernel's default metric for IPv6 routes. The kernel also substitutes it for a metric of 0. */
-const ipv6Metric = 1024
+const defaultIpv6RouteMetric = 1024

@@ -17,7 +17,7 @@ export function editSettings(
   const root = document.contents
   if (document.errors.length > 0 || !isMap(root)) return text
   for (const [key, values] of edits) {
-    if (values === undefined) remove(document, root, key)
+    if (values === undefined) removeSetting(document, root, key)
     else if (keys.includes(key) && fieldOf(key).list) setList(document, key, values)
     else document.set(key, values[0] ?? '')
   }
@@ -45,17 +45,17 @@ function setList(document: Document, key: string, values: readonly string[]): vo
  * Removes a setting from the YAML document. Any comment above the setting moves to the next one, because the comment
  * may be a file or section heading.
  */
-function remove(document: Document, root: YAMLMap, key: string): void {
+function removeSetting(document: Document, root: YAMLMap, key: string): void {
   const at = root.items.findIndex((pair) => isScalar(pair.key) && pair.key.value === key)
   const removed = root.items[at]?.key
   if (!isScalar(removed)) return
   root.items.splice(at, 1)
   const { commentBefore, spaceBefore } = removed
   const next = root.items[at]?.key
-  const joined = (later: string | null | undefined) =>
+  const mergeComments = (later: string | null | undefined) =>
     [commentBefore, later].filter(Boolean).join('\n') || null
   if (isScalar(next)) {
-    next.commentBefore = joined(next.commentBefore)
+    next.commentBefore = mergeComments(next.commentBefore)
     next.spaceBefore ||= spaceBefore ?? false
-  } else document.comment = joined(document.comment)
+  } else document.comment = mergeComments(document.comment)
 }

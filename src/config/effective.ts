@@ -16,23 +16,23 @@ export const stringifySetting = ({ value, ...setting }: EffectiveSetting): Strin
 export function effectiveSettings(
   { keys, fieldOf }: SettingsSchema,
   values: ReadonlyMap<string, unknown>,
-  readings: ReadonlyMap<string, RawSetting>,
+  rawSettings: ReadonlyMap<string, RawSetting>,
 ): EffectiveSetting[] {
   return keys.map((key) => {
-    const { from = 'default', where = '' } = readings.get(key) ?? {}
+    const { from = 'default', where = '' } = rawSettings.get(key) ?? {}
     const value = toDisplayValue(values.get(key))
     const isSet = value !== null && String(value) !== ''
-    return { key, value: fieldOf(key).secret && isSet ? mask : value, from, where }
+    return { key, value: fieldOf(key).secret && isSet ? secretMask : value, from, where }
   })
 }
 
-const mask = '********'
+const secretMask = '********'
 
 /** Converts a parsed value for display. Parsers return only scalars, or objects with a `text` property. */
 export function toDisplayValue(parsed: unknown): EffectiveSetting['value'] {
   const value = parsed as Printable | readonly Printable[] | undefined
   if (value === undefined) return null
-  return isList(value) ? value.map(print) : print(value)
+  return isList(value) ? value.map(toScalar) : toScalar(value)
 }
 
 type Printable = Scalar | { readonly text: string }
@@ -40,4 +40,4 @@ type Printable = Scalar | { readonly text: string }
 const isList = (value: Printable | readonly Printable[]): value is readonly Printable[] =>
   Array.isArray(value)
 
-const print = (value: Printable): Scalar => (typeof value === 'object' ? value.text : value)
+const toScalar = (value: Printable): Scalar => (typeof value === 'object' ? value.text : value)

@@ -26,7 +26,7 @@ export function readEnvironment(
   env: Environment,
 ): SettingsSource {
   const keyByVariable = new Map(keys.map((key) => [environmentVariableOf(key), key]))
-  const readings = new Map<string, RawSetting>()
+  const rawSettings = new Map<string, RawSetting>()
   const problems: ConfigProblem[] = []
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
@@ -34,16 +34,16 @@ export function readEnvironment(
     if (variable === configFileVariable || variable === invitationEnvVarName) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
-      problems.push(unknownVariable(variable, value, [...keyByVariable.keys()]))
+      problems.push(unknownVariableProblem(variable, value, [...keyByVariable.keys()]))
       continue
     }
     const values = splitRawValues(value, fieldOf(key).list, variable)
-    readings.set(key, { from: 'environment', where: variable, values })
+    rawSettings.set(key, { from: 'environment', where: variable, values })
   }
-  return { readings, problems }
+  return { rawSettings, problems }
 }
 
-function unknownVariable(
+function unknownVariableProblem(
   variable: string,
   value: string,
   variables: readonly string[],

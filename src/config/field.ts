@@ -21,8 +21,8 @@ export type SettingValuesOf<Declared extends SettingFields> = {
   readonly [Key in keyof Declared]: Declared[Key] extends SettingField<infer Value> ? Value : never
 }
 
-export interface SettingField<Value = unknown> extends Ungrouped<Value> {
-  readonly group: Group
+export interface SettingField<Value = unknown> extends UngroupedSetting<Value> {
+  readonly group: SettingGroup
 }
 
 export const settingGroups = [
@@ -33,14 +33,16 @@ export const settingGroups = [
   'Limits',
   'Timing',
 ] as const
-type Group = (typeof settingGroups)[number]
+type SettingGroup = (typeof settingGroups)[number]
 
-interface Ungrouped<Value> extends Omit<Spec, keyof SettingHelpText>, Required<SettingHelpText> {
+interface UngroupedSetting<Value>
+  extends Omit<SettingSpec, keyof SettingHelpText>,
+    Required<SettingHelpText> {
   readonly list: boolean
-  parse(written: readonly string[]): { readonly value: Value } | readonly PlacedMistake[]
+  parse(rawValues: readonly string[]): { readonly value: Value } | readonly IndexedParseError[]
 }
 
-interface PlacedMistake extends ParseError {
+interface IndexedParseError extends ParseError {
   /**
    * The index of the invalid value among those given for the setting. Undefined if the error concerns the values as a
    * whole.
@@ -48,7 +50,7 @@ interface PlacedMistake extends ParseError {
   readonly at?: number
 }
 
-interface Spec extends SettingHelpText {
+interface SettingSpec extends SettingHelpText {
   /** The unit of a number that is given without a suffix. */
   readonly unit?: string
   /** The default, as a user would write it. */
@@ -57,46 +59,46 @@ interface Spec extends SettingHelpText {
   readonly defaultText?: string
   readonly about: string
   /** The trade-offs of changing the value. */
-  readonly trade?: string
+  readonly tradeOffs?: string
   /** Set if the flag may be given without a value, which means true. */
   readonly isSwitch?: true
   /** Set if the value is secret and must never be printed. */
   readonly secret?: true
   /** The value is the path of a secret file, which other users should not be able to read. */
-  readonly namesSecret?: true
+  readonly isSecretFilePath?: true
   /**
    * Set if joining hosts inherit this setting through the invitation (`starling up --join`). `essential` means that all
    * hosts must have the same value to work together. A setting that names a file or opens a listener must never be
    * shared.
    */
-  readonly shared?: 'essential' | 'optional'
+  readonly sharedViaInvitation?: 'essential' | 'optional'
   /** The value that `starling up` writes for a new host, unless it conflicts with the other settings. */
-  readonly suggested?: string
+  readonly valueForNewHost?: string
   /**
    * The value that `starling up` uses when the flag is given with no value. For example, a bare `--encrypt` means
    * `required`.
    *
-   * Only security settings have a `bare` value. A joining host must take those settings from its invitation, and may
+   * Only security settings have a `impliedValue` value. A joining host must take those settings from its invitation, and may
    * not override them.
    */
-  readonly bare?: string
+  readonly impliedValue?: string
   /**
    * A value that must be rolled out in stages, such as `required` for `encrypt`. When `starling set` sets this value,
    * it takes full effect only once all hosts are ready for it.
    */
   readonly stagedValue?: string
   /** The value that the setting gets on every node of a new Kubernetes installation. */
-  readonly inKubernetes?: string
+  readonly kubernetesDefault?: string
   /**
    * Set if the setting says where the agent keeps files or kernel state, such as a directory or a bridge. `starling
    * down` uses the running agent's value to clean up.
    */
-  readonly isPlace?: true
+  readonly isResourceLocation?: true
   /**
    * Set if the value is an HTTP listen address. The TLS and host name settings, such as `webCertFile` and `webName`,
    * apply to that listener.
    */
-  readonly isWeb?: true
+  readonly isHttpListener?: true
 }
 
 export interface HostInfoForDefaults {
@@ -109,40 +111,43 @@ export const defaultValuesOf = (
 ): readonly string[] => (typeof written === 'function' ? written(host) : written)
 
 /** Puts settings under a common heading. */
-export function assignSettingsToGroup<Declared extends Record<string, Ungrouped<unknown>>>(
-  group: Group,
+export function assignSettingsToGroup<Declared extends Record<string, UngroupedSetting<unknown>>>(
+  group: SettingGroup,
   ungrouped: Declared,
-): { readonly [Key in keyof Declared]: Declared[Key] & { readonly group: Group } } {
+): { readonly [Key in keyof Declared]: Declared[Key] & { readonly group: SettingGroup } } {
   const all = Object.entries(ungrouped).map(([key, field]) => [key, { ...field, group }])
   return Object.fromEntries(all) as ReturnType<typeof assignSettingsToGroup<Declared>>
 }
 
 export const defineListSetting = <T>(
   parser: SettingParser<T>,
-  most: number,
-  spec: Spec,
-): Ungrouped<readonly T[]> => ({
+  maxItems: number,
+  spec: SettingSpec,
+): UngroupedSetting<readonly T[]> => ({
   value: parser.value ?? 'value',
-  bounds: `up to ${most}`,
+  bounds: `up to ${maxItems}`,
   ...spec,
   list: true,
   parse(written) {
-    const results = written.map((text) => (text.includes('\uFFFD') ? otherEncoding : parser(text)))
-    const mistakes: PlacedMistake[] = results.flatMap((each, at) =>
+    const results = written.map((text) =>
+      text.includes('\uFFFD') ? invalidUtf8Error : parser(text),
+    )
+    const errors: IndexedParseError[] = results.flatMap((each, at) =>
       'value' in each ? [] : { ...each, at },
     )
-    if (written.length > most) mistakes.push(makeParseError(`has more than ${most} values`, ''))
-    if (mistakes.length > 0) return mistakes
+    if (written.length > maxItems)
+      errors.push(makeParseError(`has more than ${maxItems} values`, ''))
+    if (errors.length > 0) return errors
     return { value: results.flatMap((each) => ('value' in each ? [each.value] : [])) }
   },
 })
 
-const otherEncoding = makeParseError('is not valid UTF-8', 'save it as UTF-8')
+const invalidUtf8Error = makeParseError('is not valid UTF-8', 'save it as UTF-8')
 
 export function defineOptionalSetting<T>(
   parser: SettingParser<T>,
-  spec: Spec,
-): Ungrouped<T | undefined> {
+  spec: SettingSpec,
+): UngroupedSetting<T | undefined> {
   // Parse the setting as a list, and take the first item. The list needs no length limit, because the settings loader
   // rejects multiple values for a setting with `list: false`.
   const list = defineListSetting(parser, Number.POSITIVE_INFINITY, spec)
@@ -159,22 +164,26 @@ export function defineOptionalSetting<T>(
 
 export const defineScalarSetting = <T>(
   parser: SettingParser<T>,
-  spec: Spec & Required<Pick<Spec, 'default'>>,
-): Ungrouped<T> => defineOptionalSetting(parser, spec) as Ungrouped<T>
+  spec: SettingSpec & Required<Pick<SettingSpec, 'default'>>,
+): UngroupedSetting<T> => defineOptionalSetting(parser, spec) as UngroupedSetting<T>
 
 /** A setting with the path of a file. */
-export const definePathSetting = (spec: Spec): Ungrouped<string | undefined> =>
+export const definePathSetting = (spec: SettingSpec): UngroupedSetting<string | undefined> =>
   defineOptionalSetting(absolutePathParser(4_095), spec)
 
-/** Declares a duration setting. `usual` is the default, and numbers are milliseconds. */
+/** Declares a duration setting. `defaultValue` is the default, and numbers are milliseconds. */
 export const defineDurationSetting = (
   [min, max]: readonly [number, number],
-  usual: number | string,
-  spec: Spec,
-): Ungrouped<number> =>
-  defineScalarSetting(durationParser(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
+  defaultValue: number | string,
+  spec: SettingSpec,
+): UngroupedSetting<number> =>
+  defineScalarSetting(durationParser(min, max), {
+    unit: 'ms',
+    default: [`${defaultValue}`],
+    ...spec,
+  })
 
-export const defineBooleanSetting = (spec: Spec): Ungrouped<boolean> =>
+export const defineBooleanSetting = (spec: SettingSpec): UngroupedSetting<boolean> =>
   defineScalarSetting(booleanParser, {
     value: 'true|false',
     default: ['false'],
@@ -184,11 +193,11 @@ export const defineBooleanSetting = (spec: Spec): Ungrouped<boolean> =>
   })
 
 export const defineHttpListenerSetting = (
-  spec: Pick<Spec, 'about' | 'trade'>,
-): Ungrouped<ListenEndpoint | undefined> =>
+  spec: Pick<SettingSpec, 'about' | 'tradeOffs'>,
+): UngroupedSetting<ListenEndpoint | undefined> =>
   defineOptionalSetting(endpointParser, {
     value: 'address:port',
-    isWeb: true,
+    isHttpListener: true,
     ...spec,
     bounds: 'a loopback address, unless you set webCertFile or insecure',
   })

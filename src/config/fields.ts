@@ -32,16 +32,16 @@ import {
 } from './parsers.ts'
 import { defaultSocket } from './socket-path.ts'
 
-const hour = 3_600_000
-const day = 24 * hour
+const hourMs = 3_600_000
+const dayMs = 24 * hourMs
 
-const cluster = assignSettingsToGroup('Cluster', {
+const clusterSettings = assignSettingsToGroup('Cluster', {
   cluster: defineScalarSetting(simpleNameParser(64), {
     value: 'name',
     default: ['starling'],
     about: 'Name of the cluster. Nodes ignore other clusters.',
     bounds: '1 to 64 letters, digits, dots, dashes, underscores',
-    shared: 'essential',
+    sharedViaInvitation: 'essential',
   }),
   name: defineScalarSetting(nodeNameParser, {
     value: 'name',
@@ -54,88 +54,89 @@ const cluster = assignSettingsToGroup('Cluster', {
     value: 'host[:port]',
     about:
       'Hosts to contact first: host, host:port, [v6]:port or a multiaddr. All hosts may have the same list.',
-    trade:
+    tradeOffs:
       'Without seeds and discover, this node claims a subnet at once, and others must connect to it.',
   }),
   kubernetes: defineBooleanSetting({
     about:
       'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/guides/kubernetes.md).',
-    trade: "Needs the manifest's service account, and the setting name must be the Node's name.",
+    tradeOffs:
+      "Needs the manifest's service account, and the setting name must be the Node's name.",
   }),
   dialNetworks: defineListSetting(prefixParser, 64, {
     defaultText:
       'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress or encrypt, all',
     about: 'Networks in which this node connects to addresses that others name.',
-    trade: 'Broader: a compromised node can make every host connect to a stranger.',
+    tradeOffs: 'Broader: a compromised node can make every host connect to a stranger.',
     bounds: 'up to 64; seeds may be anywhere',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
   clusterKey: defineOptionalSetting(hexKeyParser, {
     value: 'hex',
     secret: true,
     about: 'Key that all nodes must have.',
-    trade: 'As a flag it is visible in the process list: clusterKeyFile is safer.',
+    tradeOffs: 'As a flag it is visible in the process list: clusterKeyFile is safer.',
     bounds: '64 hex digits; not together with clusterKeyFile',
-    shared: 'essential',
+    sharedViaInvitation: 'essential',
   }),
   clusterKeyFile: definePathSetting({
     about: 'File that holds the cluster key.',
     bounds: 'not together with clusterKey',
-    namesSecret: true,
+    isSecretFilePath: true,
   }),
   clusterKeyAccept: defineListSetting(hexKeyParser, 4, {
     value: 'hex',
     secret: true,
     about: 'Further keys to accept while you change the cluster key.',
-    trade: 'clusterKeyAcceptFile is safer.',
+    tradeOffs: 'clusterKeyAcceptFile is safer.',
     bounds: 'up to 4, 64 hex digits each; with clusterKey or clusterKeyFile only',
   }),
   clusterKeyAcceptFile: definePathSetting({
     about: 'File with further keys to accept, one per line.',
     bounds: 'not together with clusterKeyAccept',
-    namesSecret: true,
+    isSecretFilePath: true,
   }),
   operatorKey: defineListSetting(operatorKeyParser, 4, {
     value: 'key',
     about: 'Public key of the operator. Only nodes with its certificate may join.',
-    trade: 'Give two while you change it.',
-    shared: 'optional',
+    tradeOffs: 'Give two while you change it.',
+    sharedViaInvitation: 'optional',
   }),
   certificateFile: definePathSetting({
     about: "File with this node's certificate, unless you run `starling admin install`.",
-    trade: 'It may be missing.',
+    tradeOffs: 'It may be missing.',
   }),
   joinToken: defineOptionalSetting(joinTokenParser, {
     value: 'token',
     secret: true,
     about: 'Token with which this node joins at its first start.',
-    trade: 'joinTokenFile is safer.',
+    tradeOffs: 'joinTokenFile is safer.',
     bounds: 'not together with joinTokenFile',
   }),
   joinTokenFile: definePathSetting({
     about: 'File with the join token, needed only until the node has joined.',
-    trade: 'It may be missing.',
+    tradeOffs: 'It may be missing.',
     bounds: 'not together with joinToken',
-    namesSecret: true,
+    isSecretFilePath: true,
   }),
 })
 
-const subnets = assignSettingsToGroup('Subnets', {
+const subnetSettings = assignSettingsToGroup('Subnets', {
   pool: defineListSetting(prefixParserWithLengthLimits({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
     about: 'Prefix that hosts take their subnets from, the same everywhere.',
     bounds: 'one per family, IPv4 /8 to /29, IPv6 /16 to /125',
-    shared: 'essential',
+    sharedViaInvitation: 'essential',
   }),
   prefixLength: defineListSetting(integerParser(9, 126), 2, {
     value: 'bits',
     defaultText:
       "as in this host's last run, if the pool is the same or wider and the host has had containers or knows other nodes; otherwise pool length + 10, at most 30 (IPv4) or 64 (IPv6, 126 in a pool from /64 on)",
     about: 'Prefix length of each subnet, one for each pool.',
-    trade: 'Longer: more hosts, fewer addresses on each.',
+    tradeOffs: 'Longer: more hosts, fewer addresses on each.',
     bounds: 'above the length of its pool; IPv4 at most 30, IPv6 at most 126',
-    shared: 'essential',
+    sharedViaInvitation: 'essential',
   }),
   announce: defineListSetting(
     prefixParserWithLengthLimits({ 4: [8, 32], 6: [16, 128] }),
@@ -149,8 +150,8 @@ const subnets = assignSettingsToGroup('Subnets', {
   acceptPrefixes: defineListSetting(prefixParser, 256, {
     defaultText: 'the pools, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, fc00::/7',
     about: 'Ranges in which this node accepts the prefixes that others announce.',
-    trade: "Broader: a misconfigured node can draw more of this host's traffic.",
-    shared: 'optional',
+    tradeOffs: "Broader: a misconfigured node can draw more of this host's traffic.",
+    sharedViaInvitation: 'optional',
   }),
   reserve: defineListSetting(reservedRangeParser, 64, {
     value: 'range',
@@ -159,78 +160,79 @@ const subnets = assignSettingsToGroup('Subnets', {
   }),
 })
 
-const hostNetwork = assignSettingsToGroup('Host network', {
+const hostNetworkSettings = assignSettingsToGroup('Host network', {
   bridge: defineScalarSetting(withNoneKeyword(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:
       "Bridge for containers. It gets the gateway address of this host's subnet. `none`: no bridge.",
     bounds: 'an interface name that differs from the setting interface',
-    isPlace: true,
+    isResourceLocation: true,
   }),
   masquerade: defineBooleanSetting({
     about:
       "Sends containers' packets to the outside with the host's address (docs/guides/firewall.md).",
-    trade: 'Needs nft. If this is off, outsiders need a route to the containers.',
-    suggested: 'true',
+    tradeOffs: 'Needs nft. If this is off, outsiders need a route to the containers.',
+    valueForNewHost: 'true',
   }),
   noMasquerade: defineListSetting(prefixParser, 256, {
     about:
       "A list of destinations that see the containers' own addresses in spite of `masquerade`.",
-    trade: 'They need a route to the containers.',
-    shared: 'optional',
+    tradeOffs: 'They need a route to the containers.',
+    sharedViaInvitation: 'optional',
   }),
   refuseUnclaimed: defineBooleanSetting({
     about:
       'Makes the unclaimed part of the pools unreachable, instead of leaving its packets to the default gateway.',
-    trade: 'Other networks inside the pools then need their own routes.',
-    shared: 'optional',
+    tradeOffs: 'Other networks inside the pools then need their own routes.',
+    sharedViaInvitation: 'optional',
   }),
   openForward: defineBooleanSetting({
     about: 'Lets packets to and from the bridge pass where other firewall rules drop them.',
-    trade: 'Needs iptables and nft. Packets that somebody drops on purpose pass, too.',
-    suggested: 'true',
+    tradeOffs: 'Needs iptables and nft. Packets that somebody drops on purpose pass, too.',
+    valueForNewHost: 'true',
   }),
   tunnel: defineScalarSetting(oneOf('cross-subnet', 'never', 'always'), {
     default: ['cross-subnet'],
     about:
       'Wraps packets to hosts behind routers, and to hosts that direct packets do not reach. always: to all hosts.',
-    trade: 'Needs nft, and UDP port tunnelPort open between the hosts.',
-    shared: 'optional',
+    tradeOffs: 'Needs nft, and UDP port tunnelPort open between the hosts.',
+    sharedViaInvitation: 'optional',
   }),
   tunnelPort: defineScalarSetting(integerParser(1, 65_535), {
     unit: 'UDP port',
     default: ['4790'],
     about: 'UDP port for wrapped packets, the same on all hosts.',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
   encrypt: defineScalarSetting(oneOf('off', 'on', 'required'), {
     default: ['off'],
     about:
       'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
-    trade: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
-    bare: 'required',
+    tradeOffs: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
+    impliedValue: 'required',
     stagedValue: 'required',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
   staged: defineListSetting(simpleNameParser(64), recordLimits.staged, {
     value: 'setting',
     about:
       'Settings whose full effect waits until all hosts can follow: encrypt for required, and isolate for projects. `starling set` writes this list.',
-    trade: 'It applies only to values from the same source: the file, the variables or the flags.',
-    shared: 'optional',
+    tradeOffs:
+      'It applies only to values from the same source: the file, the variables or the flags.',
+    sharedViaInvitation: 'optional',
   }),
   wireguardPort: defineScalarSetting(integerParser(1, 65_535), {
     unit: 'UDP port',
     default: ['7873'],
     about: 'UDP port at which this host receives encrypted packets.',
     bounds: '1 to 65535, not port or tunnelPort',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
   refuseRelay: defineBooleanSetting({
     about:
       'Keeps this host from relaying between hosts behind NAT. A relay sees their packets in plaintext.',
-    trade: 'Hosts at different sites need at least one relay.',
+    tradeOffs: 'Hosts at different sites need at least one relay.',
   }),
   interface: defineOptionalSetting(interfaceNameParser, {
     value: 'name',
@@ -242,46 +244,46 @@ const hostNetwork = assignSettingsToGroup('Host network', {
     value: 'address',
     defaultText: 'addresses of the interface',
     about: 'Address that other hosts route to.',
-    trade: 'It does not follow when the interface gets another address.',
+    tradeOffs: 'It does not follow when the interface gets another address.',
     bounds: 'one per family',
   }),
   publicAddress: defineListSetting(nextHopParser, 2, {
     value: 'address',
     defaultText: 'none',
     about: 'Address that 1:1 NAT gives this host, such as its public address in a cloud.',
-    trade: 'Tunnels prefer it to the private address. It widens the default of dialNetworks.',
+    tradeOffs: 'Tunnels prefer it to the private address. It widens the default of dialNetworks.',
     bounds: 'one per family',
   }),
   mtu: defineOptionalSetting(integerParser(576, 65_000), {
     unit: 'bytes',
     defaultText: 'measured for each host',
     about: 'Largest packet that containers send to other hosts, without the headers of a tunnel.',
-    trade: 'Routes get no more than the interfaces allow, and for IPv6 at least 1280.',
-    shared: 'optional',
+    tradeOffs: 'Routes get no more than the interfaces allow, and for IPv6 at least 1280.',
+    sharedViaInvitation: 'optional',
   }),
   table: defineScalarSetting(integerParser(1, 0xffff_ffff), {
     default: ['254'],
     about: 'Kernel routing table for the routes; 254 is main.',
-    trade: 'Another table needs an `ip rule` of yours.',
+    tradeOffs: 'Another table needs an `ip rule` of yours.',
     bounds: '1 to 4294967295, not 255 (local)',
-    isPlace: true,
+    isResourceLocation: true,
   }),
   metric: defineScalarSetting(integerParser(0, 0xffff_ffff), {
     default: ['0'],
     about: 'Kernel priority of the routes; IPv6 has no 0 and uses 1024 for it.',
-    trade: "Higher: other programs' routes to the same prefix win.",
+    tradeOffs: "Higher: other programs' routes to the same prefix win.",
   }),
   protocol: defineScalarSetting(integerParser(1, 255), {
     default: ['83'],
     about: 'Route protocol number of our routes. The agent may remove any route that has it.',
-    trade: 'Before a change, run starling purge: routes with the old number stay.',
+    tradeOffs: 'Before a change, run starling purge: routes with the old number stay.',
     bounds: '1 to 255, none that the kernel or a known routing daemon uses',
-    shared: 'optional',
-    isPlace: true,
+    sharedViaInvitation: 'optional',
+    isResourceLocation: true,
   }),
 })
 
-const processes = assignSettingsToGroup('Process', {
+const processSettings = assignSettingsToGroup('Process', {
   listen: defineListSetting(listenAddressParser, 16, {
     value: 'address',
     default: ['0.0.0.0', '::'],
@@ -292,13 +294,13 @@ const processes = assignSettingsToGroup('Process', {
     unit: 'TCP port',
     default: ['7871'],
     about: 'TCP port for other agents.',
-    shared: 'essential',
+    sharedViaInvitation: 'essential',
   }),
   stateDir: defineScalarSetting(absolutePathParser(4_000), {
     default: ['/var/lib/starling'],
     about: 'Directory for everything that must survive a restart.',
-    trade: 'Never share it, or copy it to another host.',
-    isPlace: true,
+    tradeOffs: 'Never share it, or copy it to another host.',
+    isResourceLocation: true,
   }),
   socket: defineScalarSetting(absolutePathParser(107), {
     default: [defaultSocket],
@@ -309,21 +311,21 @@ const processes = assignSettingsToGroup('Process', {
     value: 'group',
     about: 'Group that may use the unix socket.',
     defaultText: 'the group that the agent runs as',
-    trade: 'Its members can do all that starling can do.',
+    tradeOffs: 'Its members can do all that starling can do.',
     bounds: 'a group of /etc/group, or a number',
   }),
   socketReadGroup: defineOptionalSetting(simpleNameParser(32), {
     value: 'group',
     about: 'Group that may only read, through a second socket, such as starling-read.sock.',
     defaultText: 'no second socket',
-    trade: 'Its members see names, addresses and leases of the whole cluster.',
+    tradeOffs: 'Its members see names, addresses and leases of the whole cluster.',
     bounds: 'as socketGroup, but another group',
   }),
   webName: defineListSetting(simpleNameParser(253), 16, {
     value: 'name',
     about:
       'Host names in URLs that metricsListen and uiListen answer to, besides localhost and addresses.',
-    trade: 'Other names are refused: a malicious page could point them to this host.',
+    tradeOffs: 'Other names are refused: a malicious page could point them to this host.',
   }),
   webCertFile: definePathSetting({
     about: 'Certificate of this agent for metricsListen and uiListen, PEM.',
@@ -332,7 +334,7 @@ const processes = assignSettingsToGroup('Process', {
   webKeyFile: definePathSetting({
     about: 'Private key of webCertFile, PEM.',
     bounds: 'together with webCertFile',
-    namesSecret: true,
+    isSecretFilePath: true,
   }),
   webClientCaFile: definePathSetting({
     about:
@@ -342,7 +344,7 @@ const processes = assignSettingsToGroup('Process', {
   }),
   insecure: defineBooleanSetting({
     about: 'Allows plaintext for grpcListen, metricsListen and uiListen on any address.',
-    trade: 'Anyone on the path can read and change the traffic.',
+    tradeOffs: 'Anyone on the path can read and change the traffic.',
   }),
   logLevel: defineScalarSetting(oneOf('trace', 'debug', 'info', 'warn', 'error'), {
     default: ['info'],
@@ -354,92 +356,93 @@ const processes = assignSettingsToGroup('Process', {
   }),
 })
 
-const limits = assignSettingsToGroup('Limits', {
+const limitSettings = assignSettingsToGroup('Limits', {
   nodesMax: defineScalarSetting(integerParser(16, 16_384), {
     default: [`${defaultLimits.nodes}`],
     about: 'Maximum number of nodes that this one knows. It remembers twice as many that are gone.',
-    trade: 'Higher: strangers in an open cluster can take more memory.',
-    shared: 'optional',
+    tradeOffs: 'Higher: strangers in an open cluster can take more memory.',
+    sharedViaInvitation: 'optional',
   }),
   routesMax: defineScalarSetting(integerParser(0, 65_536), {
     default: [`${defaultLimits.routes}`],
     about:
       'Maximum number of prefixes that other nodes announce, besides their subnets. The agent refuses the newest beyond that.',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
 })
 
-const timing = assignSettingsToGroup('Timing', {
-  settleMs: defineDurationSetting([10, hour], defaultTiming.settleMs, {
+const timingSettings = assignSettingsToGroup('Timing', {
+  settleMs: defineDurationSetting([10, hourMs], defaultTiming.settleMs, {
     about:
       'How long a claim must stand without objection before this node uses it, unless all agree sooner.',
-    trade: 'Shorter: a node is ready sooner, but more often loses a subnet that it already uses.',
+    tradeOffs:
+      'Shorter: a node is ready sooner, but more often loses a subnet that it already uses.',
     bounds: '10ms to 1h; below joinTimeoutMs',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  tenureMs: defineDurationSetting([100, hour], defaultTiming.tenureMs, {
+  tenureMs: defineDurationSetting([100, hourMs], defaultTiming.tenureMs, {
     about:
       'How long a node must hold its subnet before a rival claim alone cannot take it, and how long nodes wait for witnesses.',
-    trade: 'Shorter: joined clusters settle sooner, and new nodes are protected sooner.',
-    shared: 'optional',
+    tradeOffs: 'Shorter: joined clusters settle sooner, and new nodes are protected sooner.',
+    sharedViaInvitation: 'optional',
   }),
-  joinTimeoutMs: defineDurationSetting([100, hour], defaultTiming.joinTimeoutMs, {
+  joinTimeoutMs: defineDurationSetting([100, hourMs], defaultTiming.joinTimeoutMs, {
     about: 'How long a node waits for its seeds before it claims a subnet alone.',
-    trade: 'Shorter: a node whose seeds are slow may claim a subnet that it must give back.',
+    tradeOffs: 'Shorter: a node whose seeds are slow may claim a subnet that it must give back.',
     bounds: '100ms to 1h; above settleMs',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  antiEntropyMs: defineDurationSetting([100, hour], defaultTiming.antiEntropyMs, {
+  antiEntropyMs: defineDurationSetting([100, hourMs], defaultTiming.antiEntropyMs, {
     about: 'Time between two comparisons with a random neighbour.',
-    trade: 'Shorter: lost gossip is repaired sooner, at more traffic.',
+    tradeOffs: 'Shorter: lost gossip is repaired sooner, at more traffic.',
     bounds: '100ms to 1h; at most a tenth of tombstoneMs',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
   watchMs: defineDurationSetting([50, 60_000], defaultTiming.watchMs, {
     about:
       'How often this node checks each neighbour. It notices a silent host within four times this.',
-    trade: 'Shorter: more work for every host.',
+    tradeOffs: 'Shorter: more work for every host.',
     bounds: '50ms to 1min',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  displacedAfter: defineDurationSetting([1_000, 365 * day], '60s', {
+  displacedAfter: defineDurationSetting([1_000, 365 * dayMs], '60s', {
     about: 'How long a node is gone, while another answers at its address, before it is evicted.',
-    trade: 'Too short: a host that moved has no time to say so.',
+    tradeOffs: 'Too short: a host that moved has no time to say so.',
     bounds: '1s to 365d; not above reclaimAfter',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  reclaimAfter: defineDurationSetting([1_000, 365 * day], '24h', {
+  reclaimAfter: defineDurationSetting([1_000, 365 * dayMs], '24h', {
     about:
       'How long a host is gone, while most nodes are alive, before others may take its subnet.',
-    trade: 'Hosts that come back later get another.',
+    tradeOffs: 'Hosts that come back later get another.',
     bounds: '1s to 365d; not below displacedAfter',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  tombstoneMs: defineDurationSetting([1_000, 365 * day], defaultTiming.tombstoneMs, {
+  tombstoneMs: defineDurationSetting([1_000, 365 * dayMs], defaultTiming.tombstoneMs, {
     about: 'How long nodes remember that a node has ended.',
-    trade:
+    tradeOffs:
       'Shorter: less memory, but a node that was cut off for longer may bring ended nodes back.',
     bounds: '1s to 365d; at least ten times antiEntropyMs',
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
-  resyncMs: defineDurationSetting([1_000, day], defaultTiming.resyncMs, {
+  resyncMs: defineDurationSetting([1_000, dayMs], defaultTiming.resyncMs, {
     about: "Time between two full reads of the kernel's routes, in case a notification was missed.",
-    trade: 'Shorter: more work for the kernel.',
+    tradeOffs: 'Shorter: more work for the kernel.',
   }),
-  leakMs: defineDurationSetting([1_000, hour], defaultTiming.leakMs, {
+  leakMs: defineDurationSetting([1_000, hourMs], defaultTiming.leakMs, {
     about:
       'How long a container is gone without a release before its address is free; also how often the agent looks.',
-    trade: 'Shorter: more work for the host.',
+    tradeOffs: 'Shorter: more work for the host.',
   }),
 })
 
 export const baseSettingFields = {
-  ...cluster,
-  ...subnets,
-  ...hostNetwork,
-  ...processes,
-  ...limits,
-  ...timing,
+  ...clusterSettings,
+  ...subnetSettings,
+  ...hostNetworkSettings,
+  ...processSettings,
+  ...limitSettings,
+  ...timingSettings,
 } as const
 
 export type BaseSettings = SettingValuesOf<typeof baseSettingFields>

@@ -21,7 +21,7 @@ export function readSettingsFile(
   namedBy: string,
 ): SettingsSource {
   const bytes = readBytesOrProblem(path, namedBy)
-  return 'mend' in bytes ? empty([bytes]) : readYaml(schema, decodeSettingsFile(bytes), path)
+  return 'mend' in bytes ? emptySource([bytes]) : readYaml(schema, decodeSettingsFile(bytes), path)
 }
 
 /**
@@ -59,15 +59,15 @@ export function readKeyListFile(path: string, where: string): readonly string[] 
   if ('mend' in bytes) return bytes
   const results = decodeLines(bytes).map(clusterKey)
   const keys = results.flatMap((result) => ('value' in result ? [result.value] : []))
-  if (keys.length === results.length && keys.length <= acceptedMax) return keys
+  if (keys.length === results.length && keys.length <= maxAcceptedKeys) return keys
   return {
     where: path,
-    message: `does not hold up to ${acceptedMax} lines of exactly 64 hex digits`,
+    message: `does not hold up to ${maxAcceptedKeys} lines of exactly 64 hex digits`,
     mend: 'write one key per line',
   }
 }
 
-const acceptedMax = 4
+const maxAcceptedKeys = 4
 
 /** Returns a warning if a file that holds a secret is world-readable. */
 export function worldReadableWarnings(path: string): string[] {
@@ -86,13 +86,13 @@ export function readBytesOrProblem(path: string, where: string): Buffer | Config
   try {
     return readFileSync(path)
   } catch (thrown) {
-    const message = `cannot read ${path}: ${errorText(thrown)}`
+    const message = `cannot read ${path}: ${describeFileError(thrown)}`
     return { where, message, mend: 'name a file that the agent can read' }
   }
 }
 
 /** Describes a file system error in plain words. */
-function errorText(thrown: unknown): string {
+function describeFileError(thrown: unknown): string {
   const code = (thrown as NodeJS.ErrnoException).code
   if (code === 'ENOENT') return 'it does not exist'
   if (code === 'EACCES') return 'permission denied'
@@ -109,57 +109,63 @@ export function readYaml(
   // cluster. /dev/null is allowed, since naming it is deliberate.
   if (text.trim() === '' && path !== '/dev/null') {
     const fix = 'write settings into it, or do not name it'
-    return empty([{ where: path, message: 'is empty', mend: fix }])
+    return emptySource([{ where: path, message: 'is empty', mend: fix }])
   }
   if (text.includes('\0')) {
-    return empty([{ where: path, message: 'is not text', mend: 'save it as UTF-8' }])
+    return emptySource([{ where: path, message: 'is not text', mend: 'save it as UTF-8' }])
   }
   const lines = new LineCounter()
   // The failsafe schema keeps all scalars as strings, so a key of 64 decimal digits does not become a number, nor `no`
   // a boolean.
   const document = parseDocument(text, { schema: 'failsafe', lineCounter: lines })
-  const at = (offset: number): string => `${path}:${lines.linePos(offset).line}`
+  const locationAt = (offset: number): string => `${path}:${lines.linePos(offset).line}`
   if (document.errors.length > 0) {
-    return empty(
+    return emptySource(
       document.errors.map((error) => ({
-        where: at(error.pos[0]),
+        where: locationAt(error.pos[0]),
         message: error.message.split(/ at line |\n/)[0] ?? 'is not YAML',
         mend: 'correct the YAML',
       })),
     )
   }
   const root = document.contents
-  if (root === null) return empty([])
+  if (root === null) return emptySource([])
   if (!isMap(root)) {
-    return empty([{ where: path, message: 'is not a map', mend: 'write lines of key: value' }])
+    return emptySource([
+      { where: path, message: 'is not a map', mend: 'write lines of key: value' },
+    ])
   }
-  const readings = new Map<string, RawSetting>()
+  const rawSettings = new Map<string, RawSetting>()
   const problems: ConfigProblem[] = []
   for (const pair of root.items) {
     const keyNode = pair.key as Node | null
-    const where = at(keyNode?.range?.[0] ?? 0)
+    const where = locationAt(keyNode?.range?.[0] ?? 0)
     const key = isScalar(keyNode) ? String(keyNode.value) : ''
     if (!keys.includes(key)) {
       const mend = didYouMean(key, keys) ?? 'docs/reference/configuration.md lists them all'
       problems.push({ where, message: `${JSON.stringify(key)} is an unknown key`, mend })
       continue
     }
-    const values = valuesOf({ key, list: fieldOf(key).list }, pair.value as Node | null, at)
-    if (Array.isArray(values)) readings.set(key, { from: 'file', where, values })
+    const values = valuesFromYamlNode(
+      { key, list: fieldOf(key).list },
+      pair.value as Node | null,
+      locationAt,
+    )
+    if (Array.isArray(values)) rawSettings.set(key, { from: 'file', where, values })
     else problems.push({ where, message: `${key} ${values.message}`, mend: values.mend })
   }
-  return { readings, problems }
+  return { rawSettings, problems }
 }
 
-const empty = (problems: readonly ConfigProblem[]): SettingsSource => ({
-  readings: new Map(),
+const emptySource = (problems: readonly ConfigProblem[]): SettingsSource => ({
+  rawSettings: new Map(),
   problems,
 })
 
-function valuesOf(
+function valuesFromYamlNode(
   { key, list }: { readonly key: string; readonly list: boolean },
   node: Node | null,
-  at: (offset: number) => string,
+  locationAt: (offset: number) => string,
 ): RawSettingValue[] | { message: string; mend: string } {
   if (node === null || (isScalar(node) && node.value === '')) {
     return { message: 'has no value', mend: 'write one or remove the line' }
@@ -172,7 +178,7 @@ function valuesOf(
         ? { message: 'is not a list of plain values', mend: `write ${key}: [a, b]` }
         : { message: 'is not a plain value', mend: `write ${key}: VALUE` }
     }
-    values.push({ text: String(item.value), where: at(item.range?.[0] ?? 0) })
+    values.push({ text: String(item.value), where: locationAt(item.range?.[0] ?? 0) })
   }
   return values
 }

@@ -13,28 +13,28 @@ import {
 } from './source.ts'
 
 export interface SettingsFromFlags extends SettingsSource {
-  readonly file: string | undefined
+  readonly settingsFilePath: string | undefined
 }
 
-/** Parses the settings in `args`. `others` lists the caller's own boolean flags, which are skipped. */
+/** Parses the settings in `args`. `commandFlags` lists the caller's own boolean flags, which are skipped. */
 export function readFlags(
   schema: SettingsSchema,
   args: readonly string[],
-  others: readonly string[],
+  commandFlags: readonly string[],
 ): SettingsFromFlags {
-  const flags: Flags = new Map(
+  const flags: SettingsByFlag = new Map(
     schema.keys.map((key) => [flagNameOf(key), { key, ...schema.fieldOf(key) }]),
   )
-  const known = [...flags.keys(), configFileFlag, ...others]
-  const readings = new Map<string, RawSetting>()
+  const known = [...flags.keys(), configFileFlag, ...commandFlags]
+  const rawSettings = new Map<string, RawSetting>()
   const problems: ConfigProblem[] = []
-  let file: string | undefined
+  let settingsFilePath: string | undefined
   let previous: Token | undefined
-  for (const token of joined(tokenize(args, flags, others), flags)) {
+  for (const token of mergeBooleanFlagValues(tokenize(args, flags, commandFlags), flags)) {
     const before = previous
     previous = token
     if (token.kind === 'positional') {
-      if (!belongsToMistake(before, known)) {
+      if (!followsInvalidFlag(before, known)) {
         problems.push({
           where: `argument ${JSON.stringify(token.value)}`,
           message: 'is not expected',
@@ -45,7 +45,7 @@ export function readFlags(
     }
     if (token.kind !== 'option') continue
     const flag = token.rawName
-    if (others.includes(flag)) {
+    if (commandFlags.includes(flag)) {
       // Reject `--flag=value` for the command's own boolean flags. The command looks for exactly `--dry-run`, for
       // example, so it would overlook `--dry-run=true` and make real changes.
       if (token.value !== undefined)
@@ -60,18 +60,18 @@ export function readFlags(
     } else if (value === undefined || known.includes(value)) {
       problems.push({ where: flag, message: 'has no value', mend: `write ${flag} VALUE` })
     } else if (key === undefined) {
-      file = unquote(value)
+      settingsFilePath = unquote(value)
     } else {
       const written = splitRawValues(value, list, flag)
-      const earlier = readings.get(key)
+      const earlier = rawSettings.get(key)
       if (earlier && !list) {
         problems.push({ where: flag, message: 'is given twice', mend: 'give it once' })
       }
       const values = [...(earlier?.values ?? []), ...written]
-      readings.set(key, { from: 'flag', where: flag, values })
+      rawSettings.set(key, { from: 'flag', where: flag, values })
     }
   }
-  return { readings, problems, file }
+  return { rawSettings, problems, settingsFilePath }
 }
 
 /**
@@ -95,18 +95,18 @@ type Token =
   | { readonly kind: 'positional'; readonly value: string }
   | { readonly kind: 'option-terminator' }
 
-type Flags = ReadonlyMap<string, SettingField & { readonly key: string }>
+type SettingsByFlag = ReadonlyMap<string, SettingField & { readonly key: string }>
 
 function tokenize(
   args: readonly string[],
-  flags: Flags,
-  others: readonly string[],
+  flags: SettingsByFlag,
+  commandFlags: readonly string[],
 ): readonly Token[] {
   const options = new Map<string, { type: 'string' | 'boolean' }>()
   for (const flag of [...flags.keys(), configFileFlag]) {
     options.set(flag.slice(2), { type: flags.get(flag)?.isSwitch ? 'boolean' : 'string' })
   }
-  for (const flag of others) options.set(flag.slice(2), { type: 'boolean' })
+  for (const flag of commandFlags) options.set(flag.slice(2), { type: 'boolean' })
   const { tokens } = parseArgs({
     args: [...args],
     options: Object.fromEntries(options),
@@ -117,7 +117,7 @@ function tokenize(
 }
 
 /** Merges a boolean flag and a separate value after it, such as `--discover off`, into one token. */
-function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
+function mergeBooleanFlagValues(tokens: readonly Token[], flags: SettingsByFlag): readonly Token[] {
   const valueAfter = (index: number): string | undefined => {
     const token = tokens[index]
     const next = tokens[index + 1]
@@ -132,9 +132,12 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 }
 
 /**
- * True if `before`, the token that precedes an argument, is an invalid flag. The argument then gets no error of its
+ * True if `previousToken`, the token that precedes an argument, is an invalid flag. The argument then gets no error of its
  * own, so that `--typo 5` is reported once rather than twice.
  */
-const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
-  before?.kind === 'option' &&
-  (!known.includes(before.rawName) || known.includes(before.value ?? ''))
+const followsInvalidFlag = (
+  previousToken: Token | undefined,
+  knownFlags: readonly string[],
+): boolean =>
+  previousToken?.kind === 'option' &&
+  (!knownFlags.includes(previousToken.rawName) || knownFlags.includes(previousToken.value ?? ''))

@@ -10,10 +10,10 @@ import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
 
 export const settingKeysThatMustMatch = ({ keysWhere }: SettingsSchema): string[] =>
-  keysWhere(({ shared }) => shared === 'essential')
+  keysWhere(({ sharedViaInvitation }) => sharedViaInvitation === 'essential')
 
 export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
-  keysWhere(({ shared }) => shared)
+  keysWhere(({ sharedViaInvitation }) => sharedViaInvitation)
 
 /**
  * The name of the invitation field that lists unfinished key rotations. A new host needs them to reach the hosts that
@@ -21,23 +21,20 @@ export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] 
  */
 export const invitationFieldForKeyChanges = 'keyChanges'
 
-const start = 'starling-invitation:'
+const invitationPrefix = 'starling-invitation:'
 
 /** Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. */
 export function encodeInvitation(values: RawSettingValues): string {
   const body = Buffer.from(JSON.stringify(Object.fromEntries(values))).toString('base64url')
-  return `${start}${body}${checksumOf(body)}`
+  return `${invitationPrefix}${body}${checksumOf(body)}`
 }
 
 /**
  * Parses an invitation, or returns an error message. Also accepts the whole `starling up --join` line, and ignores line
  * breaks added by email.
  */
-export function parseInvitation(
-  schema: SettingsSchema,
-  written: string,
-): RawSettingValues | string {
-  const text = unquote(written).replace(/\s/g, '')
+export function parseInvitation(schema: SettingsSchema, input: string): RawSettingValues | string {
+  const text = unquote(input).replace(/\s/g, '')
   const refuse = (fault: string, fix = 'copy it whole from starling up on a host of the cluster') =>
     `${fault}: ${fix}`
   if (text.startsWith('starling-token:'))
@@ -45,13 +42,13 @@ export function parseInvitation(
       'this is a join token of signed admission, not an invitation',
       'write --join INVITATION --join-token TOKEN',
     )
-  const [, word] = text.split(start)
-  if (word === undefined) return refuse(`an invitation starts with "${start}"`)
-  const body = word.slice(0, -8)
-  if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
+  const [, payload] = text.split(invitationPrefix)
+  if (payload === undefined) return refuse(`an invitation starts with "${invitationPrefix}"`)
+  const body = payload.slice(0, -8)
+  if (payload.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
-  if (!isShared(data, clusterWideSettingKeys(schema)))
+  if (!hasOnlySharedSettings(data, clusterWideSettingKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
@@ -59,7 +56,10 @@ export function parseInvitation(
   return new Map(Object.entries(data))
 }
 
-const isShared = (data: unknown, keys: readonly string[]): data is Record<string, string[]> =>
+const hasOnlySharedSettings = (
+  data: unknown,
+  keys: readonly string[],
+): data is Record<string, string[]> =>
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>

@@ -15,19 +15,22 @@ export const configFileVariable = 'STARLING_CONFIG'
 /** The variable that holds an invitation. Only `starling up` reads it. */
 export const invitationEnvVarName = 'STARLING_JOIN'
 
-/** Returns the known name closest to `word`, or undefined if none is similar. */
-export function findMostSimilarName(word: string, known: readonly string[]): string | undefined {
-  const candidate = closest(word.toLowerCase(), known.map(lower))
-  const index = known.map(lower).indexOf(candidate)
-  const letters = Math.max(word.length, candidate.length)
-  return distance(word.toLowerCase(), candidate) <= Math.max(2, letters / 2)
-    ? known[index]
+/** Returns the known name closest to `input`, or undefined if none is similar. */
+export function findMostSimilarName(
+  input: string,
+  knownNames: readonly string[],
+): string | undefined {
+  const candidate = closest(input.toLowerCase(), knownNames.map(lower))
+  const index = knownNames.map(lower).indexOf(candidate)
+  const letters = Math.max(input.length, candidate.length)
+  return distance(input.toLowerCase(), candidate) <= Math.max(2, letters / 2)
+    ? knownNames[index]
     : undefined
 }
 
-/** Returns a "did you mean" hint for a mistyped name, or undefined if no name in `known` is similar. */
-export function didYouMean(word: string, known: readonly string[]): string | undefined {
-  const near = findMostSimilarName(word, known)
+/** Returns a "did you mean" hint for a mistyped name, or undefined if no name in `knownNames` is similar. */
+export function didYouMean(input: string, knownNames: readonly string[]): string | undefined {
+  const near = findMostSimilarName(input, knownNames)
   return near && `did you mean ${near}?`
 }
 

@@ -13,7 +13,7 @@ import { shortenNodeName } from '../core/records/node-name.ts'
 import { parseSeedEndpoint } from '../wire/seed.ts'
 
 /** A parse function, with default help strings for the settings that use it. */
-export type SettingParser<T> = ((written: string) => ParseResult<T>) & SettingHelpText
+export type SettingParser<T> = ((input: string) => ParseResult<T>) & SettingHelpText
 
 export interface SettingHelpText {
   /** The value's placeholder in the help, such as `path`. */
@@ -22,8 +22,8 @@ export interface SettingHelpText {
   readonly bounds?: string
 }
 
-const accepting = <T>(accepted: SettingHelpText, parse: SettingParser<T>): SettingParser<T> =>
-  Object.assign(parse, accepted)
+const withHelpText = <T>(helpText: SettingHelpText, parse: SettingParser<T>): SettingParser<T> =>
+  Object.assign(parse, helpText)
 
 export type ParseResult<T> = { readonly value: T } | ParseError
 
@@ -33,7 +33,7 @@ export interface ParseError {
 }
 
 export const integerParser = (min: number, max: number): SettingParser<number> =>
-  accepting({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
+  withHelpText({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
     const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
     if (value >= min && value <= max) return { value }
     return makeParseError(
@@ -44,26 +44,32 @@ export const integerParser = (min: number, max: number): SettingParser<number> =
 
 /** Accepts whole milliseconds or a number with a unit: `600`, `250ms`, `30s`, `5m`, `12h`, `7d`. */
 export const durationParser = (minMs: number, maxMs: number): SettingParser<number> =>
-  accepting({ value: 'duration', bounds: `${printMs(minMs)} to ${printMs(maxMs)}` }, (written) => {
-    const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
-    if (amount === undefined) {
+  withHelpText(
+    { value: 'duration', bounds: `${formatExactDuration(minMs)} to ${formatExactDuration(maxMs)}` },
+    (written) => {
+      const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
+      if (amount === undefined) {
+        return makeParseError(
+          'is not a duration',
+          'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d',
+        )
+      }
+      const value = Number(amount) * msPerUnit[(unit ?? 'ms') as keyof typeof msPerUnit]
+      if (value >= minMs && value <= maxMs) return { value }
       return makeParseError(
-        'is not a duration',
-        'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d',
+        'is out of bounds',
+        `write ${formatExactDuration(minMs)} to ${formatExactDuration(maxMs)}`,
       )
-    }
-    const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
-    if (value >= minMs && value <= maxMs) return { value }
-    return makeParseError('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
-  })
+    },
+  )
 
-/** Accepts one of `words`, ignoring case. `words` must be lower case. */
-export function oneOf<const T extends string>(...words: readonly T[]): SettingParser<T> {
-  const bounds = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
-  return accepting({ value: words.join('|'), bounds }, (written) => {
-    const value = words.find((word) => word === written.toLowerCase())
+/** Accepts one of `choices`, ignoring case. `choices` must be lower case. */
+export function oneOf<const T extends string>(...choices: readonly T[]): SettingParser<T> {
+  const bounds = `${choices.slice(0, -1).join(', ')} or ${choices.at(-1)}`
+  return withHelpText({ value: choices.join('|'), bounds }, (written) => {
+    const value = choices.find((word) => word === written.toLowerCase())
     return value === undefined
-      ? makeParseError('is not known here', `write one of ${words.join(', ')}`)
+      ? makeParseError('is not known here', `write one of ${choices.join(', ')}`)
       : { value }
   })
 }
@@ -81,17 +87,17 @@ export const booleanParser: SettingParser<boolean> = (written) =>
     : makeParseError('is neither true nor false', 'write true or false')
 
 /** Accepts a string that matches `pattern`, and returns it unchanged. */
-const matching =
+const patternParser =
   (pattern: RegExp, message: string, fix: string): SettingParser<string> =>
   (written) =>
     pattern.test(written) ? { value: written } : makeParseError(message, fix)
 
 /** Accepts names that are safe in logs, tables and file names. */
-export const simpleNameParser = (lengthMax: number): SettingParser<string> =>
-  matching(
-    new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
+export const simpleNameParser = (maxLength: number): SettingParser<string> =>
+  patternParser(
+    new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${maxLength - 1}}$`),
     'is not a usable name',
-    `write 1 to ${lengthMax} letters, digits, dots, dashes and underscores, a letter or digit first`,
+    `write 1 to ${maxLength} letters, digits, dots, dashes and underscores, a letter or digit first`,
   )
 
 export const nodeNameParser: SettingParser<string> = (written) => {
@@ -100,31 +106,31 @@ export const nodeNameParser: SettingParser<string> = (written) => {
 }
 
 /** Accepts names that the kernel allows for interfaces. */
-export const interfaceNameParser: SettingParser<string> = matching(
+export const interfaceNameParser: SettingParser<string> = patternParser(
   /^(?!\.{1,2}$)[^\s/:]{1,15}$/,
   'is not a valid interface name',
   'write 1 to 15 characters without spaces, slashes and colons',
 )
 
-export const absolutePathParser = (bytesMax: number): SettingParser<string> =>
-  accepting({ value: 'path', bounds: 'absolute path' }, (written) => {
+export const absolutePathParser = (maxBytes: number): SettingParser<string> =>
+  withHelpText({ value: 'path', bounds: 'absolute path' }, (written) => {
     if (!written.startsWith('/'))
       return makeParseError('is not absolute', 'write a path that starts with /')
     if (written.includes('\0')) return makeParseError('contains a NUL byte', 'remove it')
     const bytes = Buffer.byteLength(written)
-    if (bytes <= bytesMax) return { value: written }
-    return makeParseError(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
+    if (bytes <= maxBytes) return { value: written }
+    return makeParseError(`has ${bytes} bytes`, `write a path of at most ${maxBytes} bytes`)
   })
 
 /** Accepts an operator's key as printed by `starling admin init`. */
-export const operatorKeyParser: SettingParser<string> = matching(
+export const operatorKeyParser: SettingParser<string> = patternParser(
   /^starling-operator:[A-Za-z0-9_-]{43}$/,
   'is not an operator key',
   'write what starling admin init printed',
 )
 
 /** Accepts a token as printed by `starling admin token`. */
-export const joinTokenParser: SettingParser<string> = matching(
+export const joinTokenParser: SettingParser<string> = patternParser(
   /^starling-token:[A-Za-z0-9_-]{1,4096}$/,
   'is not a join token',
   'write what starling admin token printed; an invitation belongs to starling up --join',
@@ -139,7 +145,7 @@ export const hexKeyParser: SettingParser<string> = (written) =>
         "write the cluster's key; openssl rand -hex 32 makes one for a new cluster",
       )
 
-export const prefixParser: SettingParser<Prefix> = accepting({ value: 'prefix' }, (written) => {
+export const prefixParser: SettingParser<Prefix> = withHelpText({ value: 'prefix' }, (written) => {
   const value = parsePrefix(written)
   if (value) return { value }
   const canonical = parseInterfaceAddress(written)?.prefix
@@ -228,10 +234,10 @@ export const seedParser: SettingParser<string> = (written) =>
 
 export const makeParseError = (message: string, fix: string) => ({ message, fix })
 
-const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
+const msPerUnit = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 
 /** Formats a duration in the largest unit that divides it exactly: 90000 becomes `90s`. */
-function printMs(ms: number): string {
-  const unit = (['d', 'h', 'm', 's'] as const).find((name) => ms > 0 && ms % unitsMs[name] === 0)
-  return unit ? `${ms / unitsMs[unit]}${unit}` : `${ms}ms`
+function formatExactDuration(ms: number): string {
+  const unit = (['d', 'h', 'm', 's'] as const).find((name) => ms > 0 && ms % msPerUnit[name] === 0)
+  return unit ? `${ms / msPerUnit[unit]}${unit}` : `${ms}ms`
 }

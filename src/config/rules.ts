@@ -14,15 +14,15 @@ export type ParsedSettings = Partial<BaseSettings>
 export function validateSettings(
   schema: SettingsSchema,
   parsed: ParsedSettings,
-  whereOf: (key: string) => string,
+  locationOf: (key: string) => string,
 ): ConfigProblem[] {
   const problems: ConfigProblem[] = []
-  const refuse: InvalidSettingReporter = (key, message, fix) => {
-    problems.push({ where: whereOf(key), message, mend: fix })
+  const reportInvalid: InvalidSettingReporter = (key, message, fix) => {
+    problems.push({ where: locationOf(key), message, mend: fix })
   }
   const { settleMs, joinTimeoutMs, tombstoneMs, antiEntropyMs } = parsed
   if (settleMs !== undefined && joinTimeoutMs !== undefined && settleMs >= joinTimeoutMs) {
-    refuse(
+    reportInvalid(
       'settleMs',
       `settleMs (${settleMs}) is not below joinTimeoutMs (${joinTimeoutMs})`,
       'lower settleMs or raise joinTimeoutMs',
@@ -33,7 +33,7 @@ export function validateSettings(
     antiEntropyMs !== undefined &&
     tombstoneMs < 10 * antiEntropyMs
   ) {
-    refuse(
+    reportInvalid(
       'tombstoneMs',
       `tombstoneMs (${tombstoneMs}) is below ten times antiEntropyMs (${antiEntropyMs})`,
       'raise tombstoneMs or lower antiEntropyMs',
@@ -41,33 +41,39 @@ export function validateSettings(
   }
   for (const key of ['port', 'tunnelPort'] as const) {
     if (parsed.encrypt === 'off' || !parsed[key] || parsed[key] !== parsed.wireguardPort) continue
-    refuse(
+    reportInvalid(
       'wireguardPort',
       `wireguardPort and ${key} are both ${parsed[key]}`,
       'set another wireguardPort',
     )
   }
-  for (const [key, file] of alternatives) {
+  for (const [key, file] of mutuallyExclusiveSettings) {
     if (!isSet(parsed[key]) || !isSet(parsed[file])) continue
-    refuse(key, `${key} and ${file} (${whereOf(file)}) are both set`, 'keep one of them')
+    reportInvalid(key, `${key} and ${file} (${locationOf(file)}) are both set`, 'keep one of them')
   }
-  const accepting = isSet(parsed.clusterKeyAcceptFile) ? 'clusterKeyAcceptFile' : 'clusterKeyAccept'
-  if (isSet(parsed[accepting]) && !isSet(parsed.clusterKey) && !isSet(parsed.clusterKeyFile)) {
-    refuse(
-      accepting,
-      `${accepting} is set without a cluster key`,
+  const acceptedKeysSetting = isSet(parsed.clusterKeyAcceptFile)
+    ? 'clusterKeyAcceptFile'
+    : 'clusterKeyAccept'
+  if (
+    isSet(parsed[acceptedKeysSetting]) &&
+    !isSet(parsed.clusterKey) &&
+    !isSet(parsed.clusterKeyFile)
+  ) {
+    reportInvalid(
+      acceptedKeysSetting,
+      `${acceptedKeysSetting} is set without a cluster key`,
       'set clusterKeyFile, the key that this node offers',
     )
   }
   if (parsed.interface !== undefined && parsed.interface === parsed.bridge) {
-    refuse(
+    reportInvalid(
       'interface',
       `interface is ${parsed.interface}, the bridge that starling manages`,
       'name the interface that reaches the other hosts, or another bridge',
     )
   }
   if (parsed.socketReadGroup !== undefined && parsed.socketReadGroup === parsed.socketGroup) {
-    refuse(
+    reportInvalid(
       'socketReadGroup',
       `socketReadGroup is ${parsed.socketGroup}, whose members may change everything`,
       'name another group, or remove it',
@@ -75,34 +81,40 @@ export function validateSettings(
   }
   const stageable = schema.keysWhere(({ stagedValue }) => stagedValue)
   for (const key of parsed.staged?.filter((each) => !stageable.includes(each)) ?? [])
-    refuse('staged', `${key} cannot be staged`, `name only ${stageable.join(' or ')}`)
+    reportInvalid('staged', `${key} cannot be staged`, `name only ${stageable.join(' or ')}`)
   if (parsed.table === 255) {
-    refuse('table', "table 255 is the kernel's own (local)", 'use 254 (main) or another table')
+    reportInvalid(
+      'table',
+      "table 255 is the kernel's own (local)",
+      'use 254 (main) or another table',
+    )
   }
-  const holder = parsed.protocol === undefined ? undefined : protocolHolder(parsed.protocol)
+  const holder = parsed.protocol === undefined ? undefined : routeProtocolOwner(parsed.protocol)
   if (holder !== undefined) {
-    refuse(
+    reportInvalid(
       'protocol',
       `protocol ${parsed.protocol} belongs to ${holder}, whose routes would count as ours`,
       'use 83 or another free number',
     )
   }
-  for (const feature of schema.features) feature.check?.(parsed, refuse)
-  checkWeb(schema, parsed, refuse)
-  if (parsed.listen?.length === 0) refuse('listen', 'listen is empty', 'name at least one address')
+  for (const feature of schema.features) feature.validateSettings?.(parsed, reportInvalid)
+  checkHttpListenerSettings(schema, parsed, reportInvalid)
+  if (parsed.listen?.length === 0)
+    reportInvalid('listen', 'listen is empty', 'name at least one address')
   for (const key of ['pool', 'nextHop', 'publicAddress'] as const) {
     const families = parsed[key]?.map(({ family }) => family) ?? []
     for (const family of [4, 6] as const) {
       if (families.filter((other) => other === family).length < 2) continue
-      refuse(key, `${key} has more than one of IPv${family}`, 'keep one per family')
+      reportInvalid(key, `${key} has more than one of IPv${family}`, 'keep one per family')
     }
   }
-  if (parsed.pool?.length === 0) refuse('pool', 'pool is empty', 'name at least one prefix')
-  if (parsed.pool && parsed.prefixLength) checkLengths(parsed.pool, parsed.prefixLength, refuse)
+  if (parsed.pool?.length === 0) reportInvalid('pool', 'pool is empty', 'name at least one prefix')
+  if (parsed.pool && parsed.prefixLength)
+    checkSubnetLengths(parsed.pool, parsed.prefixLength, reportInvalid)
   return problems
 }
 
-const alternatives = [
+const mutuallyExclusiveSettings = [
   ['clusterKey', 'clusterKeyFile'],
   ['clusterKeyAccept', 'clusterKeyAcceptFile'],
   ['joinToken', 'joinTokenFile'],
@@ -111,28 +123,28 @@ const alternatives = [
 const isSet = (value: string | readonly string[] | undefined): boolean =>
   value !== undefined && value.length > 0
 
-function checkWeb(
+function checkHttpListenerSettings(
   { keysWhere }: SettingsSchema,
   parsed: ParsedSettings,
-  refuse: InvalidSettingReporter,
+  reportInvalid: InvalidSettingReporter,
 ): void {
   const { webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
-  const keys = keysWhere(({ isWeb }) => isWeb)
+  const keys = keysWhere(({ isHttpListener }) => isHttpListener)
   const listeners = Object.entries(parsed).filter(
     ([key, at]) => at && keys.includes(key),
   ) as unknown as [string, ListenEndpoint][]
-  const hasPair = webCertFile !== undefined && webKeyFile !== undefined
+  const hasCertAndKey = webCertFile !== undefined && webKeyFile !== undefined
   const alone = webCertFile === undefined ? 'webKeyFile' : 'webCertFile'
-  if (!hasPair && parsed[alone] !== undefined) {
-    refuse(alone, `${alone} is set alone`, 'set webCertFile and webKeyFile, or neither')
-  } else if (!hasPair && webClientCaFile !== undefined) {
-    refuse(
+  if (!hasCertAndKey && parsed[alone] !== undefined) {
+    reportInvalid(alone, `${alone} is set alone`, 'set webCertFile and webKeyFile, or neither')
+  } else if (!hasCertAndKey && webClientCaFile !== undefined) {
+    reportInvalid(
       'webClientCaFile',
       'webClientCaFile is set without a certificate',
       'set webCertFile and webKeyFile',
     )
-  } else if (hasPair && listeners.length === 0) {
-    refuse(
+  } else if (hasCertAndKey && listeners.length === 0) {
+    reportInvalid(
       'webCertFile',
       `webCertFile is set, and neither ${keys.join(' nor ')} is`,
       'set one of them, or remove the files',
@@ -140,9 +152,10 @@ function checkWeb(
   }
   for (const [key, listen] of listeners) {
     const [first] = listeners.find(([, { text }]) => text === listen.text) ?? []
-    if (first !== key) refuse(key, `${key} is ${listen.text}, as ${first} is`, 'set another port')
-    if (hasPair || insecure || isLoopback(listen.host)) continue
-    refuse(
+    if (first !== key)
+      reportInvalid(key, `${key} is ${listen.text}, as ${first} is`, 'set another port')
+    if (hasCertAndKey || insecure || isLoopback(listen.host)) continue
+    reportInvalid(
       key,
       `${key} ${listen.text} can be reached from other hosts, in plaintext`,
       'listen on 127.0.0.1, set webCertFile and webKeyFile, or set insecure',
@@ -150,13 +163,13 @@ function checkWeb(
   }
 }
 
-function checkLengths(
+function checkSubnetLengths(
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  refuse: InvalidSettingReporter,
+  reportInvalid: InvalidSettingReporter,
 ): void {
   if (lengths.length > prefixes.length) {
-    refuse(
+    reportInvalid(
       'prefixLength',
       `there are more prefix lengths (${lengths.length}) than pools (${prefixes.length})`,
       'give one --prefix-length for each --pool, in the same order',
@@ -165,7 +178,7 @@ function checkLengths(
   for (const { prefix, subnetLength } of pairPoolsWithSubnetLengths(prefixes, lengths)) {
     const max = subnetLengthMax[prefix.family]
     if (subnetLength > prefix.length && subnetLength <= max) continue
-    refuse(
+    reportInvalid(
       'prefixLength',
       `prefix length ${subnetLength} does not divide pool ${prefix.text} (IPv${prefix.family})`,
       `write ${prefix.length + 1} to ${max}`,
@@ -174,12 +187,12 @@ function checkLengths(
 }
 
 /** Returns the program that uses a route protocol number, according to linux/rtnetlink.h and iproute2's rt_protos. */
-function protocolHolder(protocol: number): string | undefined {
+function routeProtocolOwner(protocol: number): string | undefined {
   if (protocol >= 186 && protocol <= 198) return 'FRR'
-  return protocolHolders.get(protocol)
+  return routeProtocolOwners.get(protocol)
 }
 
-const protocolHolders: ReadonlyMap<number, string> = new Map([
+const routeProtocolOwners: ReadonlyMap<number, string> = new Map([
   [1, 'ICMP redirects'],
   [2, 'the kernel'],
   [3, 'routes set at boot'],

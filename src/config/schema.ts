@@ -12,9 +12,9 @@ import { type BaseSettings, baseSettingFields } from './fields.ts'
 export interface FeatureSettings<FeatureFields extends SettingFields = Record<never, never>> {
   readonly settings?: FeatureFields
   /** Validates combinations of settings. Settings that failed to parse are absent from `parsed`. */
-  check?(
+  validateSettings?(
     parsed: Partial<BaseSettings & SettingValuesOf<FeatureFields>>,
-    refuse: InvalidSettingReporter,
+    reportInvalid: InvalidSettingReporter,
   ): void
 }
 
@@ -26,7 +26,7 @@ export interface SettingsSchema {
   readonly keys: readonly string[]
   readonly features: readonly FeatureSettings[]
   fieldOf(key: string): SettingField
-  keysWhere(holds: (field: SettingField) => unknown): string[]
+  keysWhere(predicate: (field: SettingField) => unknown): string[]
 }
 
 export function settingsSchemaOf(features: readonly FeatureSettings[]): SettingsSchema {
@@ -45,6 +45,6 @@ export function settingsSchemaOf(features: readonly FeatureSettings[]): Settings
     keys,
     features,
     fieldOf,
-    keysWhere: (holds) => keys.filter((key) => holds(fieldOf(key))),
+    keysWhere: (predicate) => keys.filter((key) => predicate(fieldOf(key))),
   }
 }

@@ -44,7 +44,7 @@ export type Scalar = string | number | boolean
 export type RawSettingValues = ReadonlyMap<string, readonly string[]>
 
 export interface SettingsSource {
-  readonly readings: ReadonlyMap<string, RawSetting>
+  readonly rawSettings: ReadonlyMap<string, RawSetting>
   readonly problems: readonly ConfigProblem[]
 }
 

@@ -17,7 +17,7 @@ import type { AgentView, ConvergenceStatus, NodeView, SubnetClaimView } from './
 export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic): AgentView {
   const { context } = deps
   const { config } = context
-  const { cluster, publisher, joining, kernel, keeping, admission, ipam } = deps
+  const { cluster, publisher, joiner, kernel, keptAddresses, admission, ipam } = deps
   const { records } = cluster
   const { own } = publisher
   return {
@@ -26,7 +26,7 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
     cluster: config.cluster,
     admission: admission.trust.mode,
     bridge: config.bridge,
-    looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
+    looksForNobody: !(config.hasSeeds || config.isDiscoveryEnabled || config.hasInventory),
     ipam: ipam.view(),
     ...deps.offered,
     get keyIds() {
@@ -39,7 +39,9 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
       return own.uplink.name
     },
     get discovery() {
-      return config.discovers ? { link: own.uplink.name, heard: joining.neighbourCount } : undefined
+      return config.isDiscoveryEnabled
+        ? { link: own.uplink.name, heard: joiner.neighbourCount }
+        : undefined
     },
     get phase() {
       return context.phase
@@ -51,40 +53,43 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
       return own.preview(deps.contents())
     },
     get claims() {
-      return claims(context, cluster)
+      return buildClaimViews(context, cluster)
     },
     get routes() {
       return [...kernel.router.states.views()]
     },
     get nodes() {
-      return [...nodes(context, deps)]
+      return [...buildNodeViews(context, deps)]
     },
-    lazily: () => ({ routes: kernel.router.states.views(), nodes: nodes(context, deps) }),
+    lazily: () => ({ routes: kernel.router.states.views(), nodes: buildNodeViews(context, deps) }),
     get problems() {
-      return [...flattenProblems(reported), ...problems(context, deps)]
+      return [...flattenProblems(reported), ...collectProblems(context, deps)]
     },
     get root() {
       return records.root
     },
     get tombstones() {
-      return records.tombstones
+      return records.tombstoneCount
     },
     get fences() {
-      return records.fences
+      return records.fenceCount
     },
     get kept() {
-      return keeping.leases.map(({ lease, lostTo }) => ({
+      return keptAddresses.leases.map(({ lease, lostTo }) => ({
         lease,
         lostTo: lostTo === undefined ? '' : (records.record(lostTo)?.name ?? lostTo),
       }))
     },
     get convergence() {
-      return convergence(context, deps)
+      return convergenceStatus(context, deps)
     },
   }
 }
 
-function claims({ config }: AgentContext, { ownership, records }: ClusterState): SubnetClaimView[] {
+function buildClaimViews(
+  { config }: AgentContext,
+  { ownership, records }: ClusterState,
+): SubnetClaimView[] {
   const nameOf = (node: NodeId) => records.record(node)?.name
   return [...ownership.all()].map(({ claim, origin, standing, lostBy }) => {
     const winner = lostBy && ownership.holder(claim.prefix)?.origin
@@ -99,36 +104,36 @@ function claims({ config }: AgentContext, { ownership, records }: ClusterState):
   })
 }
 
-function* nodes(
+function* buildNodeViews(
   { config, now, wallMs }: AgentContext,
-  { cluster, peers, comparison, liveness, finder }: AgentComponents,
+  { cluster, peers, antiEntropy, liveness, finder }: AgentComponents,
 ): Generator<NodeView> {
   const { records } = cluster
   for (const node of [...records.members]) {
     const record = records.record(node)
     if (!record) continue
     const peer = peers.get(node)
-    const { state = 'alive', since } = liveness.missed.get(node) ?? {}
+    const { state = 'alive', since } = liveness.outages.get(node) ?? {}
     yield {
       record,
       self: node === config.self,
       connected: peer !== undefined,
       address: peer?.address ?? '',
-      digestEqual: comparison.agrees(node),
+      digestEqual: antiEntropy.hasSameRecords(node),
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.reportersOf(node),
       paths: finder.paths
-        .to(node)
+        .toNode(node)
         .flatMap((path) => toPathView(path, state, config, records) ?? []),
     }
   }
 }
 
-function problems(context: AgentContext, deps: AgentComponents): Problem[] {
+function collectProblems(context: AgentContext, deps: AgentComponents): Problem[] {
   const { admission, kernel, leaks } = deps
   return [
-    ...ownClock(context),
+    ...ownClockProblems(context),
     ...admission.problems(),
     ...deps.rotation.problems(),
     ...deps.staged.problems(),
@@ -140,7 +145,7 @@ function problems(context: AgentContext, deps: AgentComponents): Problem[] {
   ]
 }
 
-function ownClock({ config, startedAt }: AgentContext): Problem[] {
+function ownClockProblems({ config, startedAt }: AgentContext): Problem[] {
   const isSet = startedAt + config.wallOffsetMs >= earliestValidTimestampMs
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
 }
@@ -149,7 +154,7 @@ function refusedAnnouncements(
   { config }: AgentContext,
   { cluster, publisher }: AgentComponents,
 ): Problem[] {
-  return publisher.own.extras.flatMap((extra) => {
+  return publisher.own.extraPrefixes.flatMap((extra) => {
     const fault = validateAnnouncedPrefix(extra, config.self, config, cluster)
     if (!fault) return []
     const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
@@ -157,14 +162,15 @@ function refusedAnnouncements(
   })
 }
 
-function convergence(
+function convergenceStatus(
   { isReady }: AgentContext,
-  { peers, comparison, claimant, kernel, finder, features, lists }: AgentComponents,
+  { peers, antiEntropy, claimant, kernel, finder, features, lists }: AgentComponents,
 ): ConvergenceStatus {
-  const claimed = isReady && claimant.complete
+  const claimed = isReady && claimant.hasSubnetInEveryPool
   const digestsEqual =
-    isReady && !lists.isPending && peers.ids().every((peer) => comparison.agrees(peer))
-  const kernelEqual = isReady && kernel.isEqual && !features.some(({ isPending }) => isPending)
+    isReady && !lists.isPending && peers.ids().every((peer) => antiEntropy.hasSameRecords(peer))
+  const kernelEqual =
+    isReady && kernel.matchesDesiredState && !features.some(({ isPending }) => isPending)
   const pathsTested = finder.isSettled
   const converged = claimed && digestsEqual && kernelEqual && pathsTested
   return { claimed, digestsEqual, kernelEqual, pathsTested, converged }

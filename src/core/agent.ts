@@ -30,34 +30,34 @@ import type { AgentView } from './view.ts'
  * The maximum number of component runs (flushes) while handling one event. It guards against components that wake each
  * other in an endless loop.
  */
-const flushesMax = 100
+const flushesPerEventMax = 100
 
 /**
  * Dispatches events to the agent's components (parts), propagates changes between them, and defines the order in which
  * they run.
  */
 export class Agent {
-  readonly forTransport: AgentViewForTransport
+  readonly transportView: AgentViewForTransport
   readonly #context: AgentContext
-  readonly #parts: AgentComponents
+  readonly #components: AgentComponents
   readonly #view: AgentView
 
   constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
     const problems: ProblemsByTopic = new Map()
     this.#context = new AgentContext(config, rng, now, problems)
-    this.#parts = createAgentComponents(this.#context, config, restored, {
-      changed: (change) => this.#changed(change),
-      entered: () => this.#enteredSync(),
-      settle: () => this.#settleContents(),
+    this.#components = createAgentComponents(this.#context, config, restored, {
+      onRecordChange: (change) => this.#handleRecordChange(change),
+      onJoined: () => this.#handleInitialSyncDone(),
+      applyPendingChanges: () => this.#prepareToPublish(),
       ownHealth: ({ describe }) =>
         buildOwnHealthReport(
           this.#view,
           describe,
-          (node) => this.#parts.records.record(node)?.addresses ?? [],
+          (node) => this.#components.records.record(node)?.addresses ?? [],
         ),
     })
-    this.#view = createAgentView(this.#parts, problems)
-    this.forTransport = agentViewForTransport(this.#parts)
+    this.#view = createAgentView(this.#components, problems)
+    this.transportView = agentViewForTransport(this.#components)
     this.#restore(restored)
   }
 
@@ -68,7 +68,7 @@ export class Agent {
   step(event: AgentEvent, now: Millis): Effect[] {
     this.#context.now = now
     this.#dispatch(event)
-    this.#flush()
+    this.#runWokenComponents()
     return this.#context.takeEffects()
   }
 
@@ -81,73 +81,73 @@ export class Agent {
   }
 
   get joinProgress(): JoinProgress {
-    return this.#parts.joining.progress
+    return this.#components.joiner.progress
   }
 
   // Dispatching events to components
 
   #dispatch(event: AgentEvent): void {
     const context = this.#context
-    const { liveness, comparison, joining, identity, finder, kernel, addresses } = this.#parts
-    context.from = undefined
-    context.isByGossip = event.type === 'gossip-received'
+    const { liveness, antiEntropy, joiner, identity, finder, kernel, addresses } = this.#components
+    context.currentSender = undefined
+    context.isFromGossip = event.type === 'gossip-received'
     context.isKernelAwaited = false
     switch (event.type) {
       case 'started':
         return this.#start()
       case 'deadline':
-        liveness.noticePause(this.nextDeadline().at)
-        this.#parts.cluster.timePassed()
-        return context.runDue()
+        liveness.detectSuspension(this.nextDeadline().at)
+        this.#components.cluster.recheckContestedPrefixes()
+        return context.runDueTimers()
       case 'command':
-        return this.#parts.commands.perform(event.id, event.command)
+        return this.#components.commands.execute(event.id, event.command)
       case 'peer-connected':
-        return this.#peerConnected(event)
+        return this.#handlePeerConnected(event)
       case 'peer-disconnected':
-        return this.#peerDisconnected(event.peer)
+        return this.#handlePeerDisconnected(event.peer)
       case 'peer-overdue':
-        return liveness.overdue(event.peer)
+        return liveness.handleMissedHeartbeat(event.peer)
       case 'starved':
-        comparison.starved()
-        liveness.starved()
-        return finder.prober.overrun()
+        antiEntropy.handleCpuStarvation()
+        liveness.handleCpuStarvation()
+        return finder.prober.handleOverload()
       case 'peer-probed':
-        if (event.peer === context.config.self) return identity.probed(event.answer)
-        finder.prober.dialled(event.peer, event.answer)
-        return liveness.probed(event.peer, event.answer)
+        if (event.peer === context.config.self) return identity.handleProbeResult(event.answer)
+        finder.prober.handleDialResult(event.peer, event.answer)
+        return liveness.handleProbeResult(event.peer, event.answer)
       case 'dialled-back':
-        return finder.nat.dialBacks.answered(event)
+        return finder.nat.dialBacks.handleDialResult(event)
       case 'peer-refused':
-        return this.#parts.admission.peerRefused(event)
+        return this.#components.admission.handlePeerRefused(event)
       case 'neighbours-found':
-        return joining.handleNeighbours(event.neighbours)
+        return joiner.handleNeighbours(event.neighbours)
       case 'hosts-listed':
-        return joining.hostsListed(event.hosts)
+        return joiner.handleHostList(event.hosts)
       case 'self-met':
-        return identity.met(event.address)
+        return identity.handleCloneSeen(event.address)
       case 'seeds-are-self':
-        return joining.seedsAreSelf()
+        return joiner.handleSeedsAreSelf()
       case 'gossip-received':
-        context.from = event.from
-        liveness.received(event.from)
-        return this.#parts.receiver.gossip(event)
+        context.currentSender = event.from
+        liveness.recordMessageFrom(event.from)
+        return this.#components.receiver.handleGossip(event)
       case 'sync-received': {
         const { peer, message } = event
-        context.from = peer
-        liveness.received(peer)
-        if (message.type === 'nat') return finder.nat.handle(peer, message)
+        context.currentSender = peer
+        liveness.recordMessageFrom(peer)
+        if (message.type === 'nat') return finder.nat.handleDialBackReport(peer, message)
         if (message.type === 'path') return finder.prober.responder.handle(peer, message)
         if (message.type === 'survey' || message.type === 'health')
-          return this.#parts.survey.handle(peer, message)
+          return this.#components.survey.handle(peer, message)
         if (message.type === 'want-pages' || message.type === 'pages')
-          return this.#parts.lists.handle(peer, message)
-        return comparison.handle(peer, message)
+          return this.#components.lists.handle(peer, message)
+        return antiEntropy.handle(peer, message)
       }
       case 'digest-received':
-        liveness.received(event.peer)
-        return comparison.handleDigest(event.peer, event.root)
+        liveness.recordMessageFrom(event.peer)
+        return antiEntropy.handleDigest(event.peer, event.root)
       case 'kernel-dumped':
-        return this.#kernelDumped(event)
+        return this.#handleKernelDump(event)
       case 'kernel-unreadable':
       case 'kernel-changed':
       case 'kernel-overrun':
@@ -158,80 +158,81 @@ export class Agent {
       case 'firewall-changed':
         return kernel.handle(event)
       case 'activity-read':
-        return kernel.resources.activity.read(event)
+        return kernel.resources.activity.handleActivityRead(event)
       case 'probe-echoed':
-        return finder.prober.echoed(event)
+        return finder.prober.handleProbeReply(event)
       case 'probes-blocked':
-        return finder.prober.tester.blocked(event.probes, event.error)
+        return finder.prober.tester.recordSendFailure(event.probes, event.error)
       case 'probes-overrun':
-        return finder.prober.overrun()
+        return finder.prober.handleOverload()
       case 'uplink-located':
-        return this.#uplinkLocated(event.uplink)
+        return this.#handleUplinkLocated(event.uplink)
       case 'own-persisted':
-        return this.#ownPersisted(event.error)
+        return this.#handleOwnStatePersisted(event.error)
       case 'lists-persisted':
-        return this.#parts.lists.persisted(event.error)
+        return this.#components.lists.handleWriteFinished(event.error)
       case 'leases-persisted':
-        return addresses.ipam.persisted(event.error)
+        return addresses.ipam.handleWriteResult(event.error)
       case 'containers-inspected':
-        return addresses.leaks.inspected(event.answers)
+        return addresses.leaks.handleInspectionResults(event.answers)
       case 'addresses-probed':
-        return addresses.leaks.probed(event.silent)
+        return addresses.leaks.handleProbeResult(event.silent)
       case 'bridge-scanned':
-        return addresses.unleased.scanned(event.scan)
+        return addresses.unleased.handleScanResult(event.scan)
       case 'problem-reported':
-        this.#parts.cache.reported(event.report)
-        return this.#parts.reports.reported(event.report)
+        this.#components.cache.handleProblemReport(event.report)
+        return this.#components.reports.handleProblemReport(event.report)
       default:
         // Pass all other events to the optional features. If the cases above miss a core event, this call fails to
         // compile.
-        for (const part of this.#parts.features) part.handle(event)
+        for (const part of this.#components.features) part.handle(event)
     }
   }
 
   // The methods below pass each change on to the components that it affects.
 
-  #changed(change: RecordChange): void {
-    const { cluster, cache, comparison, liveness, features, sponsor, finder, kernel } = this.#parts
-    const { endings, members, receiver, peers, overlay, rotation } = this.#parts
+  #handleRecordChange(change: RecordChange): void {
+    const { cluster, cache, antiEntropy, liveness, features, sponsor, finder, kernel } =
+      this.#components
+    const { evictions, members, receiver, peers, overlay, rotation } = this.#components
     const { node, before, after } = change
-    cluster.changed(change)
-    cache.changed(change)
+    cluster.handleRecordChange(change)
+    cache.handleRecordChange(change)
     if (before === after) return
-    comparison.changed(haveOnlyContainerListsChanged(change) ? 'lists' : 'more')
-    this.#parts.lists.changed(change)
-    rotation.changed(change)
-    liveness.changed(change)
-    for (const part of features) part.changed(change)
-    sponsor.changed(change)
+    antiEntropy.handleRecordChange(haveOnlyContainerListsChanged(change) ? 'lists' : 'more')
+    this.#components.lists.handleRecordChange(change)
+    rotation.handleRecordChange(change)
+    liveness.handleRecordChange(change)
+    for (const part of features) part.handleRecordChange(change)
+    sponsor.handleRecordChange(change)
     if (
       canAffectSubnetChoice(recordUnlessTombstone(before)) ||
       canAffectSubnetChoice(recordUnlessTombstone(after))
     )
       this.#context.wake('claims')
-    finder.changed(change)
-    kernel.changed(change)
+    finder.handleRecordChange(change)
+    kernel.handleRecordChange(change)
     if (node === this.#context.config.self) return this.#context.wake('subnets')
-    if (endings.pending.has(node)) endings.answered(node)
-    members.changed(change)
+    if (evictions.pending.has(node)) evictions.cancelEviction(node)
+    members.handleRecordChange(change)
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
-    if (isRestarted || hasUnderlayChanged(change)) finder.nat.changed(change)
-    receiver.changed(change)
+    if (isRestarted || hasUnderlayChanged(change)) finder.nat.handleRecordChange(change)
+    receiver.handleRecordChange(change)
     if (!recordUnlessTombstone(after)) peers.forget(node)
-    else if (!recordUnlessTombstone(before) && peers.has(node)) comparison.reportClocks()
-    overlay.changed(change)
+    else if (!recordUnlessTombstone(before) && peers.has(node)) antiEntropy.reportClockSkew()
+    overlay.handleRecordChange(change)
   }
 
   /**
    * Called once this node knows enough about the cluster to claim a subnet, publish its record and remove stale routes.
    */
-  #enteredSync(): void {
-    const { keeping, liveness, kernel, rotation } = this.#parts
-    rotation.review()
+  #handleInitialSyncDone(): void {
+    const { keptAddresses, liveness, kernel, rotation } = this.#components
+    rotation.retireUnneededKeys()
     // Our subnet may have belonged to other nodes, whose containers still use some of its addresses. Find those
     // addresses now that the node records are current.
-    keeping.changed()
-    liveness.enteredSync()
+    keptAddresses.markRecordsChanged()
+    liveness.handleInitialSync()
     // Apply pending changes to node records before allowing kernel routes to be removed. Otherwise a route that a node
     // has just announced could be removed as stale.
     this.#evaluateChangedPrefixes()
@@ -239,71 +240,72 @@ export class Agent {
     else kernel.removeRoutes()
   }
 
-  #peerConnected(event: Extract<AgentEvent, { type: 'peer-connected' }>): void {
+  #handlePeerConnected(event: Extract<AgentEvent, { type: 'peer-connected' }>): void {
     const { peer, address, certificate, keyId } = event
     const {
       liveness,
       overlay,
       identity,
-      joining,
+      joiner,
       admission,
       sponsor,
-      comparison,
+      antiEntropy,
       finder,
       own,
       kernel,
-    } = this.#parts
-    liveness.connected(peer, address)
-    overlay.connected()
-    identity.connected()
-    joining.connected()
-    admission.peerAdmitted(peer, address, certificate)
-    this.#parts.rotation.connected(peer, keyId)
+    } = this.#components
+    liveness.handlePeerConnected(peer, address)
+    overlay.handleConnect()
+    identity.handleConnect()
+    joiner.handleConnect()
+    admission.handlePeerAdmitted(peer, address, certificate)
+    this.#components.rotation.handleConnect(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
     // Offer the peer free subnets before exchanging records with it, because a joining node chooses its subnet as soon
     // as that exchange ends.
-    sponsor.connected(peer)
-    comparison.connected(peer)
-    this.#parts.lists.connected()
-    finder.connected(peer)
+    sponsor.handleConnect(peer)
+    antiEntropy.handleConnect(peer)
+    this.#components.lists.handlePeerConnected()
+    finder.handlePeerConnected(peer)
     if (own.uplink.nextHops.length === 0) kernel.locateUplink()
   }
 
-  #peerDisconnected(peer: NodeId): void {
-    const { admission, liveness, comparison, receiver, sponsor, overlay, finder } = this.#parts
-    admission.disconnected(peer)
-    this.#parts.rotation.disconnected(peer)
-    liveness.disconnected(peer)
-    comparison.disconnected(peer)
-    receiver.disconnected(peer)
-    sponsor.disconnected(peer)
-    this.#parts.lists.disconnected(peer)
-    overlay.disconnected(peer)
-    finder.nat.disconnected(peer)
+  #handlePeerDisconnected(peer: NodeId): void {
+    const { admission, liveness, antiEntropy, receiver, sponsor, overlay, finder } =
+      this.#components
+    admission.handleDisconnect(peer)
+    this.#components.rotation.handleDisconnect(peer)
+    liveness.handlePeerDisconnected(peer)
+    antiEntropy.handleDisconnect(peer)
+    receiver.handleDisconnect(peer)
+    sponsor.handleDisconnect(peer)
+    this.#components.lists.handlePeerDisconnected(peer)
+    overlay.handleDisconnect(peer)
+    finder.nat.handlePeerDisconnected(peer)
     this.#context.note({ code: 'peer-disconnected', peer })
   }
 
-  #uplinkLocated(uplink: Uplink): void {
-    const { publisher, kernel, own, identity, admission } = this.#parts
-    publisher.relocate(uplink)
-    kernel.router.relocate(uplink.ifindex, own.underlay)
+  #handleUplinkLocated(uplink: Uplink): void {
+    const { publisher, kernel, own, identity, admission } = this.#components
+    publisher.updateUplink(uplink)
+    kernel.router.setUplink(uplink.ifindex, own.underlay)
     kernel.wake()
-    identity.located(uplink)
+    identity.handleUplinkLocated(uplink)
     admission.checkOpenAdmission()
   }
 
-  #kernelDumped(event: Extract<AgentEvent, { type: 'kernel-dumped' }>): void {
-    const { kernel, unleased } = this.#parts
+  #handleKernelDump(event: Extract<AgentEvent, { type: 'kernel-dumped' }>): void {
+    const { kernel, unleased } = this.#components
     const isFirst = !this.#context.isMet('kernel')
     kernel.handle(event)
-    if (isFirst) unleased.start(kernel.router.locals.served)
+    if (isFirst) unleased.start(kernel.router.locals.subnetsWithContainers)
   }
 
-  #ownPersisted(error: string | undefined): void {
-    const { store, publisher, kernel, staged } = this.#parts
-    store.persisted(error)
-    staged.persisted()
-    if (error === undefined) publisher.stored()
+  #handleOwnStatePersisted(error: string | undefined): void {
+    const { store, publisher, kernel, staged } = this.#components
+    store.handleWriteFinished(error)
+    staged.applySavedSettings()
+    if (error === undefined) publisher.handleStateStored()
     this.#context.wake('claims', 'subnets')
     if (this.#context.phase === 'left') kernel.wake()
   }
@@ -314,107 +316,109 @@ export class Agent {
    * Runs the components that were scheduled with `context.wake`. A component runs once even if it was woken several
    * times. While running, it may wake components that come later in the run order.
    */
-  #flush(): void {
-    let part = this.#context.takeWoken()
+  #runWokenComponents(): void {
+    let part = this.#context.takeScheduledPart()
     for (let flushes = 0; part; flushes += 1) {
-      invariant(flushes < flushesMax, 'the parts come to rest')
-      this.#flushPart(part)
-      part = this.#context.takeWoken()
+      invariant(flushes < flushesPerEventMax, 'the parts come to rest')
+      this.#runComponent(part)
+      part = this.#context.takeScheduledPart()
     }
   }
 
-  #flushPart(part: AgentPartName): void {
-    const { publisher, claimant, liveness, comparison, finder, addresses } = this.#parts
+  #runComponent(part: AgentPartName): void {
+    const { publisher, claimant, liveness, antiEntropy, finder, addresses } = this.#components
     const { isReady } = this.#context
     switch (part) {
       case 'record':
-        return isReady ? publisher.soon() : undefined
+        return isReady ? publisher.schedulePublish() : undefined
       case 'cluster':
         return this.#evaluateChangedPrefixes()
       case 'claims':
         // Review our subnet claims only after they are published, because only published claims are ranked against
         // those of other nodes.
-        return isReady && publisher.isSettled ? claimant.review() : undefined
+        return isReady && publisher.isFullyPublished ? claimant.advanceClaims() : undefined
       case 'liveness':
-        finder.relays.reviewSoon()
+        finder.relays.scheduleSelection()
         return liveness.flush()
       case 'keeping':
-        return addresses.keeping.flush()
+        return addresses.keptAddresses.flush()
       case 'digest':
-        return comparison.flush()
+        return antiEntropy.flush()
       case 'subnets':
-        return addresses.serve()
+        return addresses.updateServedSubnets()
       case 'lists':
-        return this.#parts.lists.flush()
+        return this.#components.lists.flush()
       case 'leases':
         addresses.flush()
-        for (const feature of this.#parts.features) feature.flush()
+        for (const feature of this.#components.features) feature.flush()
         return
       case 'features':
-        for (const feature of this.#parts.features) feature.conditionsChanged?.()
+        for (const feature of this.#components.features) feature.handleConditionsChange?.()
         return
       case 'kernel':
-        return this.#parts.kernel.flush()
+        return this.#components.kernel.flush()
       case 'host':
-        this.#parts.kernel.flushHost()
-        return this.#parts.commands.flush()
+        this.#components.kernel.flushResources()
+        return this.#components.commands.flush()
       case 'paths':
-        finder.relays.reviewSoon()
-        for (const feature of this.#parts.features) feature.pathsChanged?.()
+        finder.relays.scheduleSelection()
+        for (const feature of this.#components.features) feature.handlePathChange?.()
         return finder.prober.flush()
       case 'own-state':
-        return this.#parts.store.flush()
+        return this.#components.store.flush()
       default:
         return unreachable(part)
     }
   }
 
   #evaluateChangedPrefixes(): void {
-    const { cluster, publisher, kernel, features, claimant, keeping } = this.#parts
-    const { prefixes, isContested } = cluster.flush()
-    if (isContested) publisher.witnessSoon()
+    const { cluster, publisher, kernel, features, claimant, keptAddresses } = this.#components
+    const { prefixes, haveVotesChanged } = cluster.flush()
+    if (haveVotesChanged) publisher.scheduleVotePublish()
     if (prefixes.length === 0) return
     kernel.reselect(prefixes)
-    for (const part of features) part.touched()
+    for (const part of features) part.handleTopologyChange()
     const { pools } = this.#context.config
     if (!prefixes.some((prefix) => pools.some((pool) => overlaps(pool.prefix, prefix)))) return
-    const isConcerned = claimant.isConcernedBy(prefixes)
+    const isConcerned = claimant.isAffectedBy(prefixes)
     if (isConcerned) this.#context.wake('claims', 'subnets')
-    if (isConcerned || keeping.keepsIn(prefixes)) keeping.changed()
+    if (isConcerned || keptAddresses.hasKeptAddressesIn(prefixes))
+      keptAddresses.markRecordsChanged()
   }
 
-  #settleContents(): void {
+  #prepareToPublish(): void {
     // Renew our subnet claims before publishing. If this node was wrongly evicted, the cluster considers its subnets
     // free. Our next record must claim them again before another node does.
-    this.#parts.claimant.refence()
+    this.#components.claimant.renewFreedClaims()
     this.#evaluateChangedPrefixes()
-    this.#parts.keeping.flush()
+    this.#components.keptAddresses.flush()
   }
 
   /** Restores the state that the agent stored before it restarted, without publishing it. */
   #restore(restored: StoredState): void {
-    const { cache, admission, rotation, cluster, liveness } = this.#parts
+    const { cache, admission, rotation, cluster, liveness } = this.#components
     const { witnessed = [], observed = [] } = recordUnlessTombstone(restored.own.entry) ?? {}
     cache.restore(
       restored,
       ({ entry: { body }, remainMs }) =>
-        !!admission.refuses(body, remainMs) || rotation.refuses(body, remainMs),
+        !!admission.reasonToRefuseEntry(body, remainMs) ||
+        rotation.isEntryLockedOut(body, remainMs),
     )
     this.#evaluateChangedPrefixes()
-    cluster.tenure.restored(witnessed, this.#context.now)
-    liveness.restored(observed)
+    cluster.holderTracker.restore(witnessed, this.#context.now)
+    liveness.restoreFailureReports(observed)
     this.#context.takeEffects()
   }
 
   #start(): void {
-    const { store, admission, kernel, ipam, overlay, comparison, identity } = this.#parts
-    store.changed()
+    const { store, admission, kernel, ipam, overlay, antiEntropy, identity } = this.#components
+    store.markChanged()
     admission.start()
     kernel.start()
     ipam.start()
-    this.#parts.lists.start()
+    this.#components.lists.start()
     overlay.recomputeIn(0)
-    comparison.start()
+    antiEntropy.start()
     identity.start()
     this.#context.wake(...agentPartsInRunOrder)
   }

@@ -34,7 +34,7 @@ import { unreachable } from './step/invariant.ts'
 import type { Timer } from './step/timer.ts'
 import { formatShortList } from './text/listed.ts'
 
-const leaveMs = 5_000
+const leaveTimeoutMs = 5_000
 
 export interface CommandHandlerDeps {
   readonly cluster: ClusterState
@@ -43,43 +43,44 @@ export interface CommandHandlerDeps {
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly survey: ClusterHealthCollector
-  readonly endings: EvictionTracker
+  readonly evictions: EvictionTracker
   readonly liveness: LivenessTracker
-  readonly comparison: AntiEntropy
+  readonly antiEntropy: AntiEntropy
   readonly publisher: RecordPublisher
-  readonly farewell: LeaveAnnouncer
+  readonly leaveAnnouncer: LeaveAnnouncer
   readonly store: OwnStateStore
-  readonly joining: ClusterJoiner
+  readonly joiner: ClusterJoiner
   readonly claimant: SubnetClaimant
   readonly kernel: HostKernel
   readonly ipam: Ipam
   readonly unleased: UnleasedAddressScanner
 }
 
-interface Pending {
+interface PendingCommand {
   readonly id: number
   readonly until: 'published' | 'settled'
   /** Builds the command's reply, once the condition in `until` is met or the wait times out. */
-  readonly result: () => CommandResult
+  readonly buildResult: () => CommandResult
 }
 
 export class CommandHandler {
   readonly #context: AgentContext
   readonly #deps: CommandHandlerDeps
   readonly #leaveTimer: Timer
-  #pending: readonly Pending[] = []
+  #pending: readonly PendingCommand[] = []
 
   constructor(context: AgentContext, deps: CommandHandlerDeps) {
     this.#context = context
     this.#deps = deps
-    this.#leaveTimer = context.timer('leave', () => this.#stopAnyway())
+    this.#leaveTimer = context.createTimer('leave', () => this.#stopAfterLeaveTimeout())
   }
 
-  answer(until: Pending['until'], instead?: CommandResult): void {
+  replyToPending(until: PendingCommand['until'], overrideResult?: CommandResult): void {
     const ready = this.#pending.filter((pending) => pending.until === until)
     if (ready.length === 0) return
     this.#pending = this.#pending.filter((pending) => pending.until !== until)
-    for (const { id, result } of ready) this.#replyOnceStored(id, instead ?? result())
+    for (const { id, buildResult } of ready)
+      this.#replyOnceStored(id, overrideResult ?? buildResult())
   }
 
   /**
@@ -87,88 +88,94 @@ export class CommandHandler {
    * cleanup is complete.
    */
   flush(): void {
-    const { kernel, farewell, store } = this.#deps
+    const { kernel, leaveAnnouncer, store } = this.#deps
     const isLeaving = this.#context.phase === 'left'
     const isAwaited = this.#pending.length > 0 || isLeaving
-    if (!isAwaited || !kernel.isSettled || farewell.isUnanswered) return
-    this.answer('settled')
-    if (isLeaving && kernel.resources.isBridgeSettled && store.isStored) this.#end()
+    if (!isAwaited || !kernel.isSettled || leaveAnnouncer.isAwaitingAck) return
+    this.replyToPending('settled')
+    if (isLeaving && kernel.resources.isBridgeSettled && store.isStored) this.#stopAgent()
   }
 
   /**
    * Stops a leaving node whose kernel cleanup or disk write has not finished in time. Pending commands are answered
    * first.
    */
-  #stopAnyway(): void {
-    for (const { id, result } of this.#pending) this.#reply(id, result())
+  #stopAfterLeaveTimeout(): void {
+    for (const { id, buildResult } of this.#pending) this.#reply(id, buildResult())
     this.#pending = []
-    this.#end()
+    this.#stopAgent()
   }
 
-  #end(): void {
+  #stopAgent(): void {
     this.#context.cancelTimers()
     this.#context.emit({ type: 'stop', exitCode: 0 })
   }
 
-  perform(id: number, command: AgentCommand): void {
-    const { joining, ipam, kernel, comparison, claimant, unleased } = this.#deps
-    if (this.#context.phase === 'left') return this.#reply(id, hasLeft)
+  execute(id: number, command: AgentCommand): void {
+    const { joiner, ipam, kernel, antiEntropy, claimant, unleased } = this.#deps
+    if (this.#context.phase === 'left') return this.#reply(id, refusalAfterLeaving)
     switch (command.type) {
       case 'announce':
-        return this.#publish(id, this.#announce(command.prefix))
+        return this.#replyOncePublished(id, this.#announce(command.prefix))
       case 'withdraw':
-        return this.#publish(id, this.#withdraw(command.prefix))
+        return this.#replyOncePublished(id, this.#withdraw(command.prefix))
       case 'give-up':
-        return this.#publish(id, this.#giveUp(command.prefix))
+        return this.#replyOncePublished(id, this.#freeSubnet(command.prefix))
       case 'evict':
         return this.#reply(id, this.#evict(command.node))
       case 'switch-key':
         this.#deps.rotation.switchTo(command.keyring)
-        return this.#settle(id, () => successResult('the agent has the key of its file'))
+        return this.#replyOnceKernelSettled(id, () =>
+          successResult('the agent has the key of its file'),
+        )
       case 'survey':
-        return this.#deps.survey.ask(id)
+        return this.#deps.survey.requestReports(id)
       case 'leave':
         return this.#leave(id, command.force === true)
       case 'purge':
         this.#context.isPurged = true
-        this.#context.report('purged', { code: 'purged', routes: kernel.router.ownedCount })
+        this.#context.reportProblems('purged', { code: 'purged', routes: kernel.router.ownedCount })
         kernel.removeRoutes()
-        return this.#settle(id, () =>
+        return this.#replyOnceKernelSettled(id, () =>
           successResult("removed all of starling's routes; none is written until starling resync"),
         )
       case 'resync':
         this.#resync()
-        return this.#settle(id, () =>
+        return this.#replyOnceKernelSettled(id, () =>
           successResult('the kernel was read again, and routes are repaired'),
         )
       case 'claim':
         claimant.resume()
         return this.#reply(id, successResult('claims a subnet'))
       case 'probe':
-        comparison.probeDiffering()
+        antiEntropy.probeDifferingPeers()
         return this.#reply(id, successResult('digests asked for'))
       case 'install': {
-        const result = this.#deps.admission.install(command.credentials)
+        const result = this.#deps.admission.installCredentials(command.credentials)
         this.#context.wake('claims', 'record')
-        if (result.ok) joining.waitAgain()
+        if (result.ok) joiner.restartJoinTimeout()
         return this.#replyOnceStored(id, result)
       }
       case 'allocate':
-        return this.#grant(id, () => ipam.allocate(id, command.request))
+        return this.#grantOnceAddressesKnown(id, () => ipam.allocate(id, command.request))
       case 'release':
-        return unleased.whenKnown(() => ipam.release(id, command.attachment, command.address))
+        return unleased.whenAddressesKnown(() =>
+          ipam.release(id, command.attachment, command.address),
+        )
       case 'describe':
-        ipam.describe(command.attachment, command.address, command.details)
+        ipam.addLeaseDetails(command.attachment, command.address, command.details)
         return this.#reply(id, successResult('described'))
       case 'adopt':
-        return this.#grant(id, () => ipam.adopt(id, command.held))
+        return this.#grantOnceAddressesKnown(id, () => ipam.rebuildLeases(id, command.held))
       default:
         return unreachable(command)
     }
   }
 
-  #grant(id: number, grant: () => void): void {
-    this.#deps.unleased.whenKnown((refusal) => (refusal ? this.#reply(id, refusal) : grant()))
+  #grantOnceAddressesKnown(id: number, grant: () => void): void {
+    this.#deps.unleased.whenAddressesKnown((refusal) =>
+      refusal ? this.#reply(id, refusal) : grant(),
+    )
   }
 
   #reply(id: number, result: CommandResult): void {
@@ -180,22 +187,22 @@ export class CommandHandler {
     this.#deps.store.emitOnceStored({ type: 'reply', id, result })
   }
 
-  #settle(id: number, result: Pending['result']): void {
+  #replyOnceKernelSettled(id: number, buildResult: PendingCommand['buildResult']): void {
     this.#context.isKernelAwaited = true
     this.#context.wake('leases')
     this.#deps.kernel.wake()
-    this.#pending = [...this.#pending, { id, until: 'settled', result }]
+    this.#pending = [...this.#pending, { id, until: 'settled', buildResult }]
   }
 
-  #publish(id: number, result: CommandResult): void {
+  #replyOncePublished(id: number, result: CommandResult): void {
     if (!result.ok) return this.#reply(id, result)
-    this.#deps.store.changed()
+    this.#deps.store.markChanged()
     this.#context.wake('subnets')
     // This node cannot publish its record until it is ready. Do not make the command wait for that: reply as soon as
     // the command's change is on disk, and publish it later.
     if (!this.#context.isReady) return this.#replyOnceStored(id, result)
     this.#context.wake('record')
-    this.#pending = [...this.#pending, { id, until: 'published', result: () => result }]
+    this.#pending = [...this.#pending, { id, until: 'published', buildResult: () => result }]
   }
 
   #announce(prefix: Prefix): CommandResult {
@@ -242,40 +249,40 @@ export class CommandHandler {
   }
 
   /** Frees a subnet of this node. Refuses if any container still has an address in it. */
-  #giveUp(prefix: Prefix): CommandResult {
+  #freeSubnet(prefix: Prefix): CommandResult {
     const { claimant, ipam } = this.#deps
     if (!claimant.claims.some((claim) => claim.prefix.text === prefix.text)) {
       return successResult(`${prefix.text} is not this node's`)
     }
-    const held = ipam.held(prefix)
-    if (held > 0) {
+    const leaseCount = ipam.countLeasesIn(prefix)
+    if (leaseCount > 0) {
       return refusalResult(
         'leases-live',
-        `containers hold ${held} addresses of ${prefix.text}: release them first`,
+        `containers hold ${leaseCount} addresses of ${prefix.text}: release them first`,
       )
     }
-    claimant.giveUp(prefix)
+    claimant.withdrawClaim(prefix)
     return successResult(`gave up ${prefix.text}`)
   }
 
   #evict(node: string): CommandResult {
-    const { cluster, peers, trust, endings, liveness, rotation } = this.#deps
+    const { cluster, peers, trust, evictions, liveness, rotation } = this.#deps
     const { self } = this.#context.config
     const { records } = cluster
     if (rotation.stopAwaitingAbsent(node))
       return successResult(
         `the change of the key no longer waits for ${node}, whose subnet was already free`,
       )
-    const matches = recordsNamed(records.records(), node)
+    const matches = findMatchingRecords(records.records(), node)
     const [victim] = matches
-    const ended = victim && records.get(victim.origin)
-    if (!ended || !isRecord(ended)) {
+    const victimEntry = victim && records.get(victim.origin)
+    if (!victimEntry || !isRecord(victimEntry)) {
       return refusalResult('unknown-node', `no node ${node}: starling peers lists the nodes`)
     }
     if (matches.length > 1) {
       // Put the nodes that are down first, because the error message shows only the first few matches.
       const choices = matches
-        .map(({ origin, name }) => ({ origin, name, state: liveness.of(origin) }))
+        .map(({ origin, name }) => ({ origin, name, state: liveness.stateOf(origin) }))
         .sort((a, b) => Number(isNodeDown(b.state)) - Number(isNodeDown(a.state)))
         .map(({ origin, name, state }) => `${origin} (${name}, ${state})`)
       return refusalResult(
@@ -283,7 +290,7 @@ export class CommandHandler {
         `${node} fits ${matches.length} nodes, so give the id of one: ${formatShortList(choices)}`,
       )
     }
-    const { origin, name } = ended.body
+    const { origin, name } = victimEntry.body
     if (origin === self)
       return refusalResult('is-self', 'a node does not evict itself: use starling leave')
     if (peers.has(origin)) {
@@ -292,9 +299,15 @@ export class CommandHandler {
         `${name} is alive and connected: run starling leave on it, or lock it out with starling key rotate --without ${origin}`,
       )
     }
-    const delayMs = endings.delayFor(origin)
+    const delayMs = evictions.timeLeftToRefuteMs(origin)
     rotation.stopAwaiting(origin)
-    endings.evict(createTombstoneFor(ended, { reason: 'evicted', author: self, ...trust.shown }))
+    evictions.evict(
+      createTombstoneFor(victimEntry, {
+        reason: 'evicted',
+        author: self,
+        ...trust.certificateField,
+      }),
+    )
     return successResult(
       delayMs > 0
         ? `${name} is evicted in ${Math.ceil(delayMs / 1000)} s, unless it answers first`
@@ -303,44 +316,44 @@ export class CommandHandler {
   }
 
   #leave(id: number, isForced: boolean): void {
-    const { publisher, farewell, claimant, ipam, kernel } = this.#deps
-    const held = ipam.size
-    if (held > 0 && !isForced) {
+    const { publisher, leaveAnnouncer, claimant, ipam, kernel } = this.#deps
+    const leaseCount = ipam.size
+    if (leaseCount > 0 && !isForced) {
       return this.#reply(
         id,
         refusalResult(
           'leases-live',
-          `containers hold ${held} addresses of this host's subnet, which others may get: stop them first (starling ip list), or starling leave --force`,
+          `containers hold ${leaseCount} addresses of this host's subnet, which others may get: stop them first (starling ip list), or starling leave --force`,
         ),
       )
     }
     this.#context.cancelTimers()
-    farewell.begin(publisher.leave())
-    claimant.end()
-    ipam.abandon()
+    leaveAnnouncer.begin(publisher.publishTombstone())
+    claimant.clearClaims()
+    ipam.releaseAll()
     this.#context.markUnmet('membership')
-    kernel.leave(held)
+    kernel.leave(leaseCount)
     this.#context.wake('leases', 'subnets', 'keeping')
     // Fail the commands that are waiting for this node's record to be published. A node that has left publishes no
     // more records.
-    this.answer('published', hasLeft)
-    this.#leaveTimer.dueIn(leaveMs)
-    const keepsKillSwitch = held > 0 && publisher.own.wireguard.isRequired
-    this.#settle(id, () => this.#departure({ keepsKillSwitch }))
+    this.replyToPending('published', refusalAfterLeaving)
+    this.#leaveTimer.dueIn(leaveTimeoutMs)
+    const keepsKillSwitch = leaseCount > 0 && publisher.own.wireguard.isRequired
+    this.#replyOnceKernelSettled(id, () => this.#buildLeaveReply({ keepsKillSwitch }))
   }
 
   /**
    * Builds the reply to `leave`. The reply warns if no peer has acknowledged the departure, or if routes may remain.
    */
-  #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
-    const { cluster, farewell, kernel } = this.#deps
+  #buildLeaveReply({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
+    const { cluster, leaveAnnouncer, kernel } = this.#deps
     const { self } = this.#context.config
     const isUnconfirmed =
-      !farewell.isConfirmed && cluster.records.members.some((node) => node !== self)
+      !leaveAnnouncer.isAcknowledged && cluster.records.members.some((node) => node !== self)
     const routes = kernel.isSettled
       ? 'routes removed'
       : 'routes may remain (starling down removes them)'
-    const outcome = farewell.isConfirmed
+    const outcome = leaveAnnouncer.isAcknowledged
       ? `left the cluster: subnet freed, ${routes}`
       : isUnconfirmed
         ? `left, but no other node confirmed it: ${routes}`
@@ -359,9 +372,9 @@ export class CommandHandler {
     const { kernel } = this.#deps
     if (this.#context.phase === 'purged') {
       this.#context.isPurged = false
-      this.#context.report('purged')
+      this.#context.reportProblems('purged')
       if (this.#context.isInSync) kernel.allowRemovals()
-      else kernel.holdRemovals()
+      else kernel.suspendRemovals()
     }
     this.#context.note({ code: 'kernel-resync', reason: 'asked for' })
     kernel.resync()
@@ -373,7 +386,7 @@ export class CommandHandler {
  * Finds records by node id, name or next hop. An id match takes precedence, because a node could choose another node's
  * id as its name.
  */
-function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[] {
+function findMatchingRecords(records: readonly NodeRecord[], text: string): NodeRecord[] {
   const byId = records.filter(({ origin }) => origin === text)
   if (byId.length > 0) return byId
   return records.filter(
@@ -382,7 +395,7 @@ function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[
   )
 }
 
-const hasLeft = {
+const refusalAfterLeaving = {
   ok: false,
   code: 'left',
   message: 'this node has left the cluster: start the agent again to join',

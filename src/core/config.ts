@@ -21,7 +21,7 @@ export interface CoreConfig {
   readonly name: string
   readonly cluster: string
   readonly software: string
-  readonly seal: EntrySigner
+  readonly signEntry: EntrySigner
   readonly hash: StringHasher
   /** Identifies the host's present boot. Empty if unknown. */
   readonly bootId: string
@@ -65,10 +65,10 @@ export interface CoreConfig {
   /** TCP port of the peer protocol, and UDP port of probes. */
   readonly port: number
   /** True if this node has seeds (nodes to join through), either configured or remembered from an earlier run. */
-  readonly seeded: boolean
-  readonly discovers?: boolean
+  readonly hasSeeds: boolean
+  readonly isDiscoveryEnabled?: boolean
   /** The nftables tables of all features, whether enabled or not. */
-  readonly tables?: readonly NftTableDefinition[]
+  readonly featureTables?: readonly NftTableDefinition[]
   /** True if an orchestrator supplies the list of hosts, through `hosts-listed` events. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming
@@ -81,13 +81,13 @@ export interface CoreConfig {
    * report that they are ready for it.
    */
   readonly staged?: readonly string[]
-  readonly health: HealthReportCodec
+  readonly healthCodec: HealthReportCodec
 }
 
 export interface AdmissionConfig {
   /** Who may join the cluster. In `signed` mode, nodes need a certificate from the operator. */
   readonly mode: AdmissionMode
-  readonly read: CredentialVerifier
+  readonly verifyCredential: CredentialVerifier
   /** This node's certificate, from a file or a join token. */
   readonly certificate?: Uint8Array
   /** Addresses at which this node accepts peers. */
@@ -101,13 +101,13 @@ export interface TunnelConfig {
   readonly id: number
   readonly port: number
   /** Use the tunnel also for hosts on the same LAN. */
-  readonly isAlways: boolean
+  readonly isUsedOnLan: boolean
 }
 
 /** WireGuard settings. The core never sees the private key. */
 export interface EncryptionConfig {
-  readonly offer: Omit<AdvertisedWireguardSettings, 'relays' | 'isUserspace'>
-  isProven(key: PublicKeyWithProof, node: NodeId): boolean
+  readonly advertised: Omit<AdvertisedWireguardSettings, 'relays' | 'isUserspace'>
+  isKeyProven(key: PublicKeyWithProof, node: NodeId): boolean
 }
 
 export interface FirewallConfig {
@@ -116,7 +116,7 @@ export interface FirewallConfig {
    * Destinations that count as inside the cluster, in addition to the nodes' own prefixes. Traffic to them is not
    * masqueraded.
    */
-  readonly inside: readonly Prefix[]
+  readonly internalPrefixes: readonly Prefix[]
   /**
    * Prefixes that nodes may announce. The firewall treats them as internal to the cluster, unless they overlap one of
    * this host's networks.
@@ -125,7 +125,7 @@ export interface FirewallConfig {
   /**
    * If true, packets to and from the bridge are let through even where other programs' firewall rules would drop them.
    */
-  readonly opens: boolean
+  readonly opensForwarding: boolean
 }
 
 /** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */

@@ -28,32 +28,37 @@ export type FeaturePartFactory = (context: AgentContext, base: Base) => FeatureP
 export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]
 
 /** A read-only view of selected members of a class. */
-type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
+type ReadonlyPick<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
 
 /**
  * The parts of the routing agent that an optional feature may use. State is read-only, and changes go through named
  * methods.
  */
 export interface Base {
-  readonly cluster: Narrow<ClusterState, 'subnetOf' | 'holder' | 'ownerOf'> & {
-    readonly records: Narrow<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
-    readonly keepers: Narrow<ClusterState['keepers'], 'isEmpty'>
+  readonly cluster: ReadonlyPick<ClusterState, 'subnetOf' | 'holder' | 'ownerOf'> & {
+    readonly records: ReadonlyPick<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
+    readonly keptAddressOwners: ReadonlyPick<ClusterState['keptAddressOwners'], 'isEmpty'>
   }
-  readonly liveness: Narrow<LivenessTracker, 'of' | 'missed'>
-  readonly ipam: Narrow<
+  readonly liveness: ReadonlyPick<LivenessTracker, 'stateOf' | 'outages'>
+  readonly ipam: ReadonlyPick<
     Ipam,
-    'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
+    | 'containers'
+    | 'view'
+    | 'isUnreadable'
+    | 'isReserved'
+    | 'addLeaseDetails'
+    | 'setPreviousHolderLookup'
   >
   readonly kernel: KernelAccessForFeatures
-  readonly lists: Narrow<
+  readonly lists: ReadonlyPick<
     ContainerListReplicator,
-    'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'
+    'openOwnList' | 'subscribe' | 'hasDeliveredList' | 'isInSync' | 'stopAnnouncementDelayMsMax'
   >
-  readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
+  readonly own: ReadonlyPick<OwnRecord, 'uplink' | 'underlay' | 'extraPrefixes' | 'stateToStore'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
-  readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>
+  readonly staged: ReadonlyPick<StagedSettings, 'add' | 'isWaiting'>
   /** The `view` objects of all enabled features, merged into one. It is empty until all features have been created. */
-  readonly offered: Partial<AgentView>
+  readonly featureViews: Partial<AgentView>
 }
 
 export interface FeaturePart {
@@ -65,11 +70,11 @@ export interface FeaturePart {
   readonly isPending?: boolean
   /** Called for every feature event, including events that are meant for other features. */
   handle(event: FeatureEvent): void
-  changed(change: RecordChange): void
+  handleRecordChange(change: RecordChange): void
   /** Called when a subnet may have a new owner, or when a host has gone down or come back. */
-  touched(): void
+  handleTopologyChange(): void
   /** Called when a path to another host may have stopped answering probes, or works again. */
-  pathsChanged?(): void
+  handlePathChange?(): void
   /**
    * Called after any of these changes:
    * - the kernel has been read for the first time, or the host's routable addresses have changed;
@@ -77,7 +82,7 @@ export interface FeaturePart {
    * - the other nodes' container lists have arrived after startup;
    * - a node has stopped responding, or responds again.
    */
-  conditionsChanged?(): void
+  handleConditionsChange?(): void
   /**
    * Called in any of these cases:
    * - this host's address leases may have changed;

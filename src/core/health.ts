@@ -37,9 +37,9 @@ export interface NodeHealth {
 export interface HealthReportCodec {
   describe(problem: Problem): DiagnosticMessage
   /** Signs this node's report, so that the nodes that pass it on cannot change it. */
-  seal(report: HealthReport): Uint8Array
+  sign(report: HealthReport): Uint8Array
   /** Returns undefined if the report is malformed or forged. */
-  open(envelope: Uint8Array): HealthReport | undefined
+  verify(envelope: Uint8Array): HealthReport | undefined
 }
 
 /**
@@ -68,11 +68,16 @@ export function buildOwnHealthReport(
   const problems = own
     .sort((a, b) => Number(a.isEffect) - Number(b.isEffect) || rank(a.level) - rank(b.level))
     .slice(0, healthReportLimits.problems)
-    .map(({ code, level, message, fix }) => ({ code, level, message: cut(message), fix: cut(fix) }))
+    .map(({ code, level, message, fix }) => ({
+      code,
+      level,
+      message: truncate(message),
+      fix: truncate(fix),
+    }))
   return { convergence: view.convergence, problems, problemCount: own.length }
 }
 
-const cut = (text: string): string =>
+const truncate = (text: string): string =>
   text.length > healthReportLimits.textLength
     ? `${text.slice(0, healthReportLimits.textLength - 1)}…`
     : text

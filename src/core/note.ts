@@ -8,17 +8,19 @@ import type { eventDefinitionsByTopic } from './codes/topics.ts'
 export interface FeatureLogEventDefinitions {}
 
 /** An event that the agent reports to its operator, for example in the log. */
-export type LogNote = NotesOf<Table, unknown>
+export type LogNote = NotesOf<CodeDefinitions, unknown>
 
 /** An ongoing problem, which `starling status` shows until it is resolved. */
-export type Problem = NotesOf<Table, { readonly check: string }>
+export type Problem = NotesOf<CodeDefinitions, { readonly check: string }>
 
 export type ProblemCode = Problem['code']
 
 /** A code that says why a command, an API call or the agent's startup failed. */
-export type FailureCode = keyof typeof failureDefinitions | Exclude<CodesOf<Table>, LogNote['code']>
+export type FailureCode =
+  | keyof typeof failureDefinitions
+  | Exclude<CodesOf<CodeDefinitions>, LogNote['code']>
 
-type Table = (typeof eventDefinitionsByTopic & FeatureLogEventDefinitions)[
+type CodeDefinitions = (typeof eventDefinitionsByTopic & FeatureLogEventDefinitions)[
   | keyof typeof eventDefinitionsByTopic
   | keyof FeatureLogEventDefinitions]
 

@@ -56,14 +56,14 @@ export interface AgentConfig extends CoreConfig {
  * run.
  */
 interface AgentCallbacks {
-  changed(change: RecordChange): void
-  entered(): void
+  onRecordChange(change: RecordChange): void
+  onJoined(): void
   /** Brings the contents of this node's record up to date by applying any pending changes. */
-  settle(): void
+  applyPendingChanges(): void
   ownHealth: ClusterHealthCollectorDeps['ownHealth']
 }
 
-const spreadMs = 1_000
+const publishJitterMs = 1_000
 
 export type AgentComponents = ReturnType<typeof createAgentComponents>
 
@@ -71,7 +71,7 @@ export function createAgentComponents(
   context: AgentContext,
   config: AgentConfig,
   restored: StoredState,
-  order: AgentCallbacks,
+  callbacks: AgentCallbacks,
 ) {
   const former = recordUnlessTombstone(restored.own.entry)
   const peers = new ConnectedPeers()
@@ -79,119 +79,131 @@ export function createAgentComponents(
   const trust = new TrustStore(config, restored.own)
   const own = new OwnRecord(config, trust, restored.own, context.now)
   const store: OwnStateStore = new OwnStateStore(context, restored.own, () => {
-    const { detours } = finder.paths
+    const { fallbackRelays } = finder.paths
     return {
-      ...own.state,
-      gateways: kernel.resources.bridge.gateways,
-      ...(detours.length > 0 && { detours }),
-      ...rotation.stored,
-      ...staged.stored,
+      ...own.stateToStore,
+      gateways: kernel.resources.bridge.addedGateways,
+      ...(fallbackRelays.length > 0 && { detours: fallbackRelays }),
+      ...rotation.progressToStore,
+      ...staged.stateToStore,
     }
   })
-  const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
+  const records = new RecordMap(
+    config.timing.tombstoneMs,
+    recordMapLimitsOf(config),
+    callbacks.onRecordChange,
+  )
   const cache = new RecordCache(context, records)
   const lists = new ContainerListReplicator(context, restored, {
     records,
     peers,
-    isRouting: (): boolean => !(kernel.router.settled && kernel.router.states.areInUse),
-    isAlive: (node): boolean => liveness.of(node) === 'alive',
+    hasPendingRoutes: (): boolean =>
+      !(kernel.router.isSettled && kernel.router.states.areAllRoutesInUse),
+    isAlive: (node): boolean => liveness.stateOf(node) === 'alive',
   })
   const known = { records, cache, lists, peers, trust, own, store }
 
   // Publishes this node's record after a random delay. Key rotations and cluster-wide setting changes complete on
   // every node at about the same time, so without the delay all nodes would publish at once.
-  const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
+  const publishLater = () => publisher.scheduleNonUrgentPublish(publishJitterMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 
-  const expelled = () => overlay.recomputeIn(0)
+  const onNodesExpelled = () => overlay.recomputeIn(0)
   const admission: AdmissionControl = new AdmissionControl(context, trust, {
     ...known,
-    reevaluate: (prefixes) => cluster.reevaluate(prefixes),
-    expelled,
+    reevaluateClaims: (prefixes) => cluster.reevaluateHolders(prefixes),
+    onNodesExpelled,
   })
-  const rotation: KeyRotation = new KeyRotation(context, { ...known, publishLater, expelled })
-  const reclaimSoon = () => endings.reclaimSoon()
+  const rotation: KeyRotation = new KeyRotation(context, {
+    ...known,
+    publishLater,
+    onNodesExpelled,
+  })
+  const scheduleAutoEviction = () => evictions.scheduleAutoEviction()
   const liveness: LivenessTracker = new LivenessTracker(context, {
     ...known,
-    reclaimSoon,
-    ending: () => endings.pending.keys(),
-    reselect: (prefixes) => cluster.touch(prefixes),
-    refuteAbsence: (by) => publisher.refuteAbsence(by),
-    retractIn: (delayMs) => publisher.publishCalmlyIn(delayMs),
-    redrawIn: (delayMs) => overlay.recomputeIn(delayMs),
-    unreachable: (node) => finder.nat.site.split(node),
+    scheduleAutoEviction,
+    nodesPendingEviction: () => evictions.pending.keys(),
+    reselectRoutes: (prefixes) => cluster.scheduleRouteReview(prefixes),
+    refuteFailureReports: (by) => publisher.refuteFailureReports(by),
+    publishWithdrawalIn: (delayMs) => publisher.scheduleNonUrgentPublish(delayMs),
+    recomputePeersIn: (delayMs) => overlay.recomputeIn(delayMs),
+    onUnreachableFromHere: (node) => finder.nat.site.splitSiteFrom(node),
   })
-  const inventory = new HostInventory(context, records, reclaimSoon)
-  const endings: EvictionTracker = new EvictionTracker(context, { ...known, liveness, inventory })
+  const inventory = new HostInventory(context, records, scheduleAutoEviction)
+  const evictions: EvictionTracker = new EvictionTracker(context, { ...known, liveness, inventory })
 
   const cluster = new ClusterState(context, records, trust, peers, (node) =>
-    endings.pending.has(node),
+    evictions.pending.has(node),
   )
   const members = new MembershipReporter(context, records, peers)
-  const locals = (pool: Prefix) => kernel.router.locals.inside(pool)
+  const localNetworks = (pool: Prefix) => kernel.router.locals.prefixesUsedByHost(pool)
   const membership = {
     ...known,
     admission,
     rotation,
     liveness,
     inventory,
-    endings,
+    evictions,
     cluster,
     members,
   }
   const claimant: SubnetClaimant = new SubnetClaimant(
     context,
-    { ...membership, locals },
+    { ...membership, localNetworks },
     former?.claims ?? [],
   )
 
   const contents = (): OwnRecordFields => ({
     claims: claimant.claims,
     exclusions: claimant.exclusions,
-    witnessed: cluster.tenure.witnessed,
-    observed: liveness.observed,
-    ...addresses.keeping.contents,
+    witnessed: cluster.holderTracker.ownVotes,
+    observed: liveness.ownFailureReports,
+    ...addresses.keptAddresses.recordFields,
   })
-  const spreadSoon = () => comparison.spreadSoon()
+  const scheduleEarlyRound = () => antiEntropy.scheduleEarlyRound()
   const publisher: RecordPublisher = new RecordPublisher(context, own, {
     ...known,
-    spreadSoon,
-    tenure: cluster.tenure,
-    contents: () => {
-      order.settle()
+    scheduleEarlyRound,
+    holderTracker: cluster.holderTracker,
+    collectRecordFields: () => {
+      callbacks.applyPendingChanges()
       return contents()
     },
-    published: () => commands.answer('published'),
+    onPublished: () => commands.replyToPending('published'),
   })
-  const farewell = new LeaveAnnouncer(context, peers)
-  const reports = new ReportedProblems(context, (report) => !joining.isFormerSeed(report))
-  const joining: ClusterJoiner = new ClusterJoiner(
+  const leaveAnnouncer = new LeaveAnnouncer(context, peers)
+  const reports = new ReportedProblems(context, (report) => !joiner.isFormerSeed(report))
+  const joiner: ClusterJoiner = new ClusterJoiner(
     context,
     { ...membership, reports },
-    order.entered,
+    callbacks.onJoined,
   )
-  const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joining }, former)
+  const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joiner }, former)
   const sponsor = new SponsorOfJoiningNodes(context, { ...membership, claimant })
-  const overlay = new PeerOverlay(context, { ...membership, joining })
+  const overlay = new PeerOverlay(context, { ...membership, joiner })
   const gossip = {
     ...membership,
     claimant,
     publisher,
-    farewell,
-    joining,
+    leaveAnnouncer,
+    joiner,
     identity,
     sponsor,
     overlay,
   }
-  const receiver = new GossipEntryReceiver(context, { ...gossip, spreadSoon })
-  const comparison: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
-  const survey = new ClusterHealthCollector(context, { ...membership, ownHealth: order.ownHealth })
+  const receiver = new GossipEntryReceiver(context, { ...gossip, scheduleEarlyRound })
+  const antiEntropy: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
+  const survey = new ClusterHealthCollector(context, {
+    ...membership,
+    ownHealth: callbacks.ownHealth,
+  })
 
   const finder: PathFinder = new PathFinder(context, {
     ...membership,
     host,
     routes: () => kernel.router,
-    readiness: (path, candidate) => kernel.resources.readiness(path, candidate),
+    readinessToProbe: (path, candidate) => kernel.resources.readinessToProbe(path, candidate),
     isBusy: () => kernel.isBusy,
   })
   requireEncryptionOnceAllAreReady({
@@ -207,22 +219,31 @@ export function createAgentComponents(
     { ...gossip, kernel },
     restored.leases,
   )
-  const offered: Base['offered'] = {}
-  const parts = { ...gossip, ...addresses, comparison, survey, staged, finder, kernel, offered }
+  const featureViews: Base['featureViews'] = {}
+  const parts = {
+    ...gossip,
+    ...addresses,
+    antiEntropy,
+    survey,
+    staged,
+    finder,
+    kernel,
+    offered: featureViews,
+  }
   const base: Base = {
     cluster,
     liveness,
     lists,
     own,
     staged,
-    offered,
+    featureViews,
     ipam: addresses.ipam,
     paths: finder.paths,
     kernel: new KernelAccessForFeatures(context, kernel),
   }
 
   const features = (config.parts ?? []).map((create) => create(context, base))
-  Object.assign(offered, ...features.map(({ view }) => view))
+  Object.assign(featureViews, ...features.map(({ view }) => view))
   const commands: CommandHandler = new CommandHandler(context, parts)
   const { offChecks = [] } = config
   return {
@@ -239,8 +260,8 @@ export function createAgentComponents(
   }
 }
 
-const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({
+const recordMapLimitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({
   nodes,
-  remembered: 2 * nodes,
-  isOurs: (prefix) => pools.some((pool) => isSubnetOfPool(pool, prefix)),
+  tombstones: 2 * nodes,
+  isPoolSubnet: (prefix) => pools.some((pool) => isSubnetOfPool(pool, prefix)),
 })

@@ -10,17 +10,17 @@ import type { AgentExit } from './hooks.ts'
 export async function agentCommand(
   args: readonly string[],
   stop: AbortSignal,
-  loadList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
+  loadFeatureList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
 ): Promise<AgentExit> {
-  const { features } = await loadList()
+  const { features } = await loadFeatureList()
   const schema = settingsSchemaOf(features)
-  const isDry = args.includes('--dry-run')
-  const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
-  const others = isDry ? ['--dry-run', '--json'] : []
+  const isDryRun = args.includes('--dry-run')
+  const options = isDryRun && args.includes('--json') ? ({ json: true } as const) : {}
+  const commandFlags = isDryRun ? ['--dry-run', '--json'] : []
   const load = () =>
-    loadConfig({ schema, args, env: process.env, others, storedPools: readStoredPools })
+    loadConfig({ schema, args, env: process.env, commandFlags, storedPools: readStoredPools })
   let result = load()
-  for (const { prepare } of result.ok && !isDry
+  for (const { prepare } of result.ok && !isDryRun
     ? (await loadFeatures(features, result.config)).hooks
     : []) {
     if (!prepare || !result.ok) continue
@@ -34,7 +34,7 @@ export async function agentCommand(
     return 2
   }
   const loaded = await loadFeatures(features, result.config)
-  if (!isDry) return runAgent(result, loaded, stop)
+  if (!isDryRun) return runAgent(result, loaded, stop)
   const { dryRun } = await import('./dry-run/dry-run.ts')
   return dryRun(result.config, loaded, { ...options, stop })
 }

@@ -12,84 +12,90 @@ import { crc32 } from 'node:zlib'
 import { replaceFile } from '../adapters/host/atomic-file.ts'
 import type { AgentExit } from './hooks.ts'
 
-const name = 'agent.js'
+const bundleFileName = 'agent.js'
 /**
  * Delay before the code cache is saved. By then start-up is complete, but V8 has not yet discarded the compiled
  * start-up code.
  */
-const startedMs = 5_000
+const saveCodeCacheDelayMs = 5_000
 const headerBytes = 8
 
 /**
  * The exports of the bundled agent script. The list of features is built into the bundle, so `agentCommand` does not
  * take it as an argument.
  */
-interface Agent {
+interface AgentBundleExports {
   agentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
 }
 
-export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
-  const filename = join(import.meta.dirname, name)
+export const agentCommand: AgentBundleExports['agentCommand'] = async (args, stop) => {
+  const filename = join(import.meta.dirname, bundleFileName)
   // The build emits only single-byte characters, so the script can be read as latin1.
   const source = readFileSync(filename, 'latin1')
   const directory = getCompileCacheDir()
   // Store V8's code cache in Node's compile cache directory, which is specific to the Node version and flags.
-  const kept = directory ? { path: join(directory, name), checksum: crc32(source) } : undefined
-  const ofStart = kept && read({ ...kept, path: `${kept.path}-start` })
-  const cachedData = ofStart ?? (kept && read(kept))
+  const cacheFile = directory
+    ? { path: join(directory, bundleFileName), checksum: crc32(source) }
+    : undefined
+  const startupCache = cacheFile && readCodeCache({ ...cacheFile, path: `${cacheFile.path}-start` })
+  const cachedData = startupCache ?? (cacheFile && readCodeCache(cacheFile))
   const script = new Script(source, {
     filename,
     ...(cachedData ? { cachedData } : {}),
     importModuleDynamically: constants.USE_MAIN_CONTEXT_DEFAULT_LOADER,
   })
-  const isKnown = cachedData && !script.cachedDataRejected
-  const agent = exportsOf(script, filename)
-  if (!kept || (isKnown && ofStart)) return agent.agentCommand(args, stop)
+  const isCacheAccepted = cachedData && !script.cachedDataRejected
+  const agent = runAsCommonJsModule(script, filename)
+  if (!cacheFile || (isCacheAccepted && startupCache)) return agent.agentCommand(args, stop)
 
   let isStarted = false
   const start = setTimeout(() => {
     isStarted = true
-    void keep({ ...kept, path: `${kept.path}-start` }, script.createCachedData())
-  }, startedMs)
+    void saveCodeCache({ ...cacheFile, path: `${cacheFile.path}-start` }, script.createCachedData())
+  }, saveCodeCacheDelayMs)
   const outcome = await agent.agentCommand(args, stop)
   clearTimeout(start)
   // Save the code cache now if the agent exited before the timer above could save it. This happens when the agent is
   // run during a container image build.
-  if (!isKnown && !isStarted) await keep(kept, script.createCachedData())
+  if (!isCacheAccepted && !isStarted) await saveCodeCache(cacheFile, script.createCachedData())
   return outcome
 }
 
 /** Runs the agent's compiled script as a CommonJS module, and returns its exports. */
-function exportsOf(script: Script, filename: string): Agent {
-  const module = { exports: {} as Agent }
+function runAsCommonJsModule(script: Script, filename: string): AgentBundleExports {
+  const module = { exports: {} as AgentBundleExports }
   const run = script.runInThisContext() as (...words: unknown[]) => void
   run(module.exports, createRequire(filename), module, filename, import.meta.dirname)
   return module.exports
 }
 
-interface Kept {
+interface CodeCacheFile {
   readonly path: string
   /** The checksum of the script's source, to detect a stale cache. V8 itself compares only the source's length. */
   readonly checksum: number
 }
 
-function read({ path, checksum }: Kept): Buffer | undefined {
+function readCodeCache({ path, checksum }: CodeCacheFile): Buffer | undefined {
   try {
     const bytes = readFileSync(path)
     const data = bytes.subarray(headerBytes)
     // Verify the checksum of the cached code, because a host crash may have truncated the file. V8 does not check this
     // itself.
-    return bytes.subarray(0, headerBytes).equals(headerOf(checksum, data)) ? data : undefined
+    return bytes.subarray(0, headerBytes).equals(buildCacheHeader(checksum, data))
+      ? data
+      : undefined
   } catch {
     return undefined
   }
 }
 
 /** Saves V8's code cache to disk. Ignores errors, because the agent also works without the cache. */
-const keep = ({ path, checksum }: Kept, data: Buffer): Promise<void> =>
-  replaceFile(path, Buffer.concat([headerOf(checksum, data), data]), 0o644).catch(() => undefined)
+const saveCodeCache = ({ path, checksum }: CodeCacheFile, data: Buffer): Promise<void> =>
+  replaceFile(path, Buffer.concat([buildCacheHeader(checksum, data), data]), 0o644).catch(
+    () => undefined,
+  )
 
-function headerOf(checksum: number, data: Buffer): Buffer {
+function buildCacheHeader(checksum: number, data: Buffer): Buffer {
   const header = Buffer.alloc(headerBytes)
   header.writeUInt32BE(checksum)
   header.writeUInt32BE(crc32(data), 4)

@@ -91,7 +91,7 @@ export async function runAgent(
     if (isNew) log.info(`new node ${keys.id}: there was no identity in ${config.stateDir}`)
     const store = await openStore(config.stateDir, keys.id)
     const stored = await store.load()
-    const leases = await openLeaseStore(config.stateDir, keys.id, hasGranted(stored.own))
+    const leases = await openLeaseStore(config.stateDir, keys.id, hasEverGrantedAddress(stored.own))
     const snapshot = { ...stored, leases: leases.stored }
     const admission = await loadAdmissionConfig({ config, keys, stored: stored.own })
     if (typeof admission === 'string') {
@@ -118,7 +118,7 @@ export async function runAgent(
     lock.close()
     return outcome
   } catch (error) {
-    log.error(errorMessageOf(error), codeOf(error))
+    log.error(errorMessageOf(error), errorCodeField(error))
     return 1
   } finally {
     log.close()
@@ -134,10 +134,10 @@ interface DaemonDeps extends CoreDeps {
 
 class Daemon {
   readonly #deps: DaemonDeps
-  readonly #history: RecentLogNotes = createBufferOfRecentLogNotes(Date.now)
+  readonly #recentNotes: RecentLogNotes = createBufferOfRecentLogNotes(Date.now)
   readonly #telemetry: LogNoteBroadcaster
   readonly #kernel: NetlinkKernel
-  readonly #inspection: KernelInspector
+  readonly #kernelInspector: KernelInspector
   readonly #firewall: Firewall
   readonly #probes: UdpProbeSender
   readonly #transport: Transport & PeerRpc
@@ -145,22 +145,24 @@ class Daemon {
   readonly #featureEffects: FeatureEffectDispatcher
   readonly #runner: EffectRunner
   readonly #loop: EventLoop
-  readonly #operator: AgentCommandChannel
+  readonly #commandChannel: AgentCommandChannel
   readonly #traffic = emptyTrafficCounters()
-  readonly #applied = emptyHistogram([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
+  readonly #routeWriteDurations = emptyHistogram([
+    0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500,
+  ])
   readonly #deliver = (event: AgentEvent): void => this.#loop.push(event)
   readonly #reportProblem = (report: ProblemReport): void =>
     this.#deliver({ type: 'problem-reported', report })
-  #end: (outcome: AgentExit) => void = () => undefined
+  #exit: (outcome: AgentExit) => void = () => undefined
 
   constructor(deps: DaemonDeps) {
     this.#deps = deps
     const { config, keys, store, leases, snapshot, log } = deps
-    this.#telemetry = createLogNoteBroadcaster([log, this.#history], (thrown) =>
+    this.#telemetry = createLogNoteBroadcaster([log, this.#recentNotes], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
     const netlink = netlinkOptions(config, keys.id)
-    this.#inspection = createKernelInspector(netlink.scope)
+    this.#kernelInspector = createKernelInspector(netlink.scope)
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: deps.wireguardKey?.privateKey })
     this.#firewall = createFirewall({
       ownTables: deps.features.ownTables,
@@ -173,12 +175,12 @@ class Daemon {
     const options = transportOptions(deps, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
     this.#discovery = createDiscovery(deps, options)
-    this.#operator = new AgentCommandChannel({
+    this.#commandChannel = new AgentCommandChannel({
       view: () => agent.view(),
       watch: this.#telemetry.watch,
       push: this.#deliver,
     })
-    leases.report(this.#reportProblem)
+    leases.setProblemListener(this.#reportProblem)
     this.#featureEffects = new FeatureEffectDispatcher((thrown) =>
       log.warn(`a feature failed to perform an effect: ${String(thrown)}`),
     )
@@ -195,17 +197,17 @@ class Daemon {
       features: this.#featureEffects,
       telemetry: this.#telemetry,
       deliver: this.#deliver,
-      reply: this.#operator.reply,
-      stop: (exitCode) => this.#end(exitCode),
-      applied: (tookMs) => addDurationToHistogram(this.#applied, tookMs),
+      reply: this.#commandChannel.reply,
+      stop: (exitCode) => this.#exit(exitCode),
+      onRoutesApplied: (tookMs) => addDurationToHistogram(this.#routeWriteDurations, tookMs),
     })
     this.#loop = new EventLoop({
       machine: agent,
       clock: systemClock,
       perform: this.#runner.perform,
-      failed: (error) => {
-        log.error(errorMessageOf(error), codeOf(error))
-        this.#end(1)
+      onError: (error) => {
+        log.error(errorMessageOf(error), errorCodeField(error))
+        this.#exit(1)
       },
     })
   }
@@ -213,17 +215,17 @@ class Daemon {
   async run(stop: AbortSignal): Promise<AgentExit> {
     const { config, log, bootId, settings, features } = this.#deps
     const ended = new Promise<AgentExit>((resolve) => {
-      this.#end = resolve
+      this.#exit = resolve
     })
     const offers: ApisOfferedByFeatures = {}
     const { describe, apis, ownTables } = features
     const shared = {
       config,
       clock: systemClock,
-      operator: this.#operator,
-      remote: this.#transport,
-      inabilities: () => findMissingPrivileges(this.#operator.view().ipam.leases()),
-      recent: this.#history.last,
+      agentControl: this.#commandChannel,
+      peerRpc: this.#transport,
+      listMissingPrivileges: () => findMissingPrivileges(this.#commandChannel.view().ipam.leases()),
+      recentNotes: this.#recentNotes.last,
       describe,
       offers,
     }
@@ -231,16 +233,20 @@ class Daemon {
     const api = await serveApi({
       ...shared,
       socket: config.socket,
-      group: config.socketGroup,
-      readGroup: config.socketReadGroup,
+      socketGroup: config.socketGroup,
+      readOnlySocketGroup: config.socketReadGroup,
       services: features.hooks.flatMap((hooks) => hooks.service?.(shared) ?? []),
-      inspection: {
-        ...this.#inspection,
-        answers: isHostResponding,
-        firewall: (packet) =>
-          evaluateForwardedPacket(packet, config.firewall?.opens ? '' : config.bridge, ownTables),
-        tables: this.#firewall.tables,
-        evaluators: features.hooks.flatMap(({ explain }) => explain ?? []),
+      inspector: {
+        ...this.#kernelInspector,
+        isReachable: isHostResponding,
+        firewallVerdict: (packet) =>
+          evaluateForwardedPacket(
+            packet,
+            config.firewall?.opensForwarding ? '' : config.bridge,
+            ownTables,
+          ),
+        lastWrittenTables: this.#firewall.lastWrittenTables,
+        traceHooks: features.hooks.flatMap(({ explain }) => explain ?? []),
       },
       features: apis,
       readKeyring: () => this.#deps.clusterKeys.reload(),
@@ -258,11 +264,11 @@ class Daemon {
       reportProblem: this.#reportProblem,
       kernel: this.#kernel,
       traffic: this.#traffic,
-      applied: this.#applied,
+      routeWriteDurations: this.#routeWriteDurations,
       wallMs: () => systemClock.now() + wallClockOffsetMs,
       kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
     }
-    const stopListening = this.#listenTo(stop)
+    const stopListening = this.#installSignalHandlers(stop)
     const running: (RunningFeature | undefined)[] = [api]
     try {
       for (const hooks of features.hooks) running.push(await hooks.listen?.(context))
@@ -290,24 +296,30 @@ class Daemon {
   /** Stops all adapters. Routes and the subnet claim remain, so a restart causes no outage. */
   async #stop(running: readonly (RunningFeature | undefined)[]): Promise<void> {
     this.#loop.close()
-    this.#operator.close()
+    this.#commandChannel.close()
     this.#probes.stop()
     const closed = running.map((each) => each?.close())
-    const ports = [this.#discovery, this.#transport, this.#kernel, this.#inspection, this.#firewall]
+    const ports = [
+      this.#discovery,
+      this.#transport,
+      this.#kernel,
+      this.#kernelInspector,
+      this.#firewall,
+    ]
     await Promise.allSettled([...closed, ...ports.map((port) => port?.stop())])
   }
 
-  #listenTo(stop: AbortSignal): () => void {
+  #installSignalHandlers(stop: AbortSignal): () => void {
     const { log } = this.#deps
     const end = () => {
       // After leaving the cluster, exit with 0 even on a signal, so that the supervisor does not restart the agent.
-      if (this.#operator.view().phase === 'left') return this.#end(0)
+      if (this.#commandChannel.view().phase === 'left') return this.#exit(0)
       log.info(`${stop.reason}: stopping; routes and claim stay in place`)
-      this.#end(stop.reason)
+      this.#exit(stop.reason)
     }
     const resync = () => {
       // Do not wait for the result of the resync, because the agent logs the outcome itself.
-      void this.#operator.command({ type: 'resync' })
+      void this.#commandChannel.command({ type: 'resync' })
     }
     if (stop.aborted) end()
     stop.addEventListener('abort', end)
@@ -320,8 +332,8 @@ class Daemon {
 }
 
 /** True if this node has ever granted an address from its subnets, in which case the lease file must exist. */
-const hasGranted = ({ entry }: OwnNodeState): boolean =>
+const hasEverGrantedAddress = ({ entry }: OwnNodeState): boolean =>
   entry?.body.kind === 'record' && entry.body.claims.some(({ used }) => used)
 
-const codeOf = (error: unknown): { code?: string } =>
+const errorCodeField = (error: unknown): { code?: string } =>
   error instanceof Error && 'code' in error ? { code: String(error.code) } : {}

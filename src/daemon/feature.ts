@@ -19,7 +19,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
    * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature
    * is always enabled.
    */
-  isOn?(config: Config & SettingValuesOf<FeatureFields>): boolean
+  isEnabled?(config: Config & SettingValuesOf<FeatureFields>): boolean
   readonly checkWhileOff?: ProblemCheckWhileFeatureIsOff
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
@@ -47,7 +47,7 @@ export async function loadFeatures(
   features: readonly DaemonFeature[],
   config: Config,
 ): Promise<LoadedFeatures> {
-  const on = features.filter((feature) => feature.isOn?.(config) ?? true)
+  const on = features.filter((feature) => feature.isEnabled?.(config) ?? true)
   const off = features.filter((feature) => !on.includes(feature))
   const parts = await Promise.all(on.flatMap((feature) => feature.part?.(config) ?? []))
   return {

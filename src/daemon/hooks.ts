@@ -32,10 +32,10 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
    */
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExit | undefined>
   /** Tells the core about sources of peers other than the seeds. */
-  readonly coreConfigOverrides?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
+  readonly coreConfigOverrides?: Pick<CoreConfig, 'isDiscoveryEnabled' | 'hasInventory'>
   discovery?(options: DiscoveryOptions): Discovery
   service?(
-    context: Pick<DaemonContext<FeatureFields>, 'config' | 'operator' | 'remote'>,
+    context: Pick<DaemonContext<FeatureFields>, 'config' | 'agentControl' | 'peerRpc'>,
   ): FeatureGrpcService
   /** Opens listeners. Runs before the agent changes the host, so that a port conflict aborts start-up early. */
   listen?(context: DaemonContext<FeatureFields>): Promise<RunningFeature | undefined>
@@ -74,13 +74,13 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly clock: Clock
   readonly log: Log
   readonly bootId: string
-  readonly operator: AgentControl
+  readonly agentControl: AgentControl
   readonly effects: FeatureEffectSource
-  readonly remote: PeerRpc
+  readonly peerRpc: PeerRpc
   readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkCache
   readonly traffic: TrafficCounters
   /** A histogram of how long route writes took. */
-  readonly applied: DurationHistogram
+  readonly routeWriteDurations: DurationHistogram
   readonly offers: ApisOfferedByFeatures
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
@@ -91,7 +91,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   wallMs(): number
   /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
-  recent(count: number): readonly TimestampedLogNote[]
-  inabilities(): Promise<readonly api.MissingPrivilegeInfo[]>
+  recentNotes(count: number): readonly TimestampedLogNote[]
+  listMissingPrivileges(): Promise<readonly api.MissingPrivilegeInfo[]>
   explain(address: Address): Promise<api.ExplainResponse>
 }

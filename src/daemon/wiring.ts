@@ -45,13 +45,13 @@ export const netlinkOptions = (config: Config, node: string): NetlinkOptions => 
     ...(config.interface === undefined ? {} : { interface: config.interface }),
     nextHops: config.nextHops,
     bridge: config.bridge,
-    seedAddresses: () =>
-      resolveSeedAddresses([...config.seeds, ...nodeAddress(config)], config.port),
+    resolveSeedAddresses: () =>
+      resolveSeedAddresses([...config.seeds, ...kubernetesNodeAddress(config)], config.port),
   },
 })
 
 /** On Kubernetes, returns the address at which peers dial this Node. The manifest passes it in NODE_IP. */
-const nodeAddress = ({ kubernetes }: Config): string[] =>
+const kubernetesNodeAddress = ({ kubernetes }: Config): string[] =>
   kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
 export const transportOptions = (
@@ -61,11 +61,11 @@ export const transportOptions = (
 ): Libp2pOptions => ({
   keys,
   cluster: config.cluster,
-  clusterKeys: () => clusterKeys.withIds(agent.forTransport.keyIds()),
+  clusterKeys: () => clusterKeys.acceptedKeys(agent.transportView.keyIds()),
   credentials: {
     required: admission.mode === 'signed',
-    own: () => agent.forTransport.certificate(),
-    refusal: (peer, certificate) => agent.forTransport.refusal(peer, certificate),
+    ownCertificate: () => agent.transportView.certificate(),
+    refusalReason: (peer, certificate) => agent.transportView.refusalReason(peer, certificate),
   },
   listen: config.listen.map(({ text }) => text),
   port: config.port,
@@ -74,7 +74,7 @@ export const transportOptions = (
   dialNetworks: config.dialNetworks,
   publicAddresses: config.publicAddresses.map(({ text }) => text),
   isPublic: config.publicAddresses.length > 0 || config.encryption !== undefined,
-  ...agent.forTransport,
+  ...agent.transportView,
   nodesMax: config.limits.nodes,
   watchMs: config.timing.watchMs,
   clock: systemClock,
@@ -85,10 +85,16 @@ export const transportOptions = (
 export function coreConfig(deps: CoreDeps): AgentConfig {
   const { keys, wireguardKey, snapshot, bootId, admission, features } = deps
   // Strip the secrets from the configuration, so that the core never sees them.
-  const { clusterKey, clusterKeyAccept, clusterKeysAccepted, keyChanges, joinToken, ...open } =
-    deps.config
+  const {
+    clusterKey,
+    clusterKeyAccept,
+    clusterKeysAccepted,
+    keyChanges,
+    joinToken,
+    ...withoutSecrets
+  } = deps.config
   const { keyring } = deps.clusterKeys
-  const { table, firewall, tunnel, encryption, ...config } = open
+  const { table, firewall, tunnel, encryption, ...config } = withoutSecrets
   return {
     ...features.hooks.reduce(
       (all, { coreConfigOverrides }) => Object.assign(all, coreConfigOverrides),
@@ -100,9 +106,9 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     wallOffsetMs: wallClockOffsetMs,
     self: keys.id,
     software: version,
-    seal: createEntrySigner(keys),
+    signEntry: createEntrySigner(keys),
     hash: hashText,
-    health: createHealthReportCodec(keys, features.describe),
+    healthCodec: createHealthReportCodec(keys, features.describe),
     ...(keyring && { keyring }),
     ...(table !== mainRoutingTableId && { table }),
     ...(firewall && { firewall }),
@@ -110,14 +116,14 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     ...(encryption &&
       wireguardKey && {
         encryption: {
-          offer: { ...encryption, ...wireguardKey.proven },
-          isProven: verifyWireguardKeyOwnership,
+          advertised: { ...encryption, ...wireguardKey.publicKeyWithProof },
+          isKeyProven: verifyWireguardKeyOwnership,
         },
       }),
-    seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
+    hasSeeds: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,
     offChecks: features.offChecks,
-    tables: features.ownTables.filter((table) => !baseNftTables.includes(table)),
+    featureTables: features.ownTables.filter((table) => !baseNftTables.includes(table)),
     wireguardDevice: wireguardDeviceNameFor(config.protocol),
     refusesUnclaimed: config.refuseUnclaimed,
   }

@@ -12,5 +12,5 @@ export type Feature<FeatureFields extends SettingFields = Record<never, never>> 
 
 /** Declares a feature, and erases the types of its settings, which only the feature itself needs. */
 export const defineFeature = <FeatureFields extends SettingFields>(
-  described: Feature<FeatureFields>,
-): Feature => described as unknown as Feature
+  definition: Feature<FeatureFields>,
+): Feature => definition as unknown as Feature

@@ -79,7 +79,7 @@ export interface DockerContainersView {
   /** Increases whenever the data about Docker's containers changes. */
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
-  at(address: string): DockerContainerView | undefined
+  containerAt(address: string): DockerContainerView | undefined
   /**
    * The containers' addresses on Docker networks other than starling's, from which they may send DNS queries to the
    * agent.
@@ -113,7 +113,7 @@ export interface ContainerNamesView {
    */
   resolve(query: NameQuery, turn: number): readonly Address[]
   /** Whether any name exists under this name, as `db.shop` does under `shop`. */
-  hasBelow(query: NameQuery): boolean
+  hasSubdomains(query: NameQuery): boolean
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
@@ -153,7 +153,7 @@ export interface ServiceDnsAnswer {
    * A container on one of the DNS client's other Docker networks may have the same name as this service. If true, the
    * name resolves to the service rather than to that container. Never true for a service without containers.
    */
-  readonly isFirm: boolean
+  readonly takesPrecedence: boolean
 }
 
 export interface ServiceView {

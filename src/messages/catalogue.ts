@@ -46,9 +46,9 @@ export function buildMessageCatalogue(features: readonly FeatureMessageCodes[]):
       .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
   const describe: LogNoteFormatter = (note) => {
-    const message = messages.get(note.code)
-    invariant(message !== undefined, 'every code is declared')
-    return message.describe(note)
+    const definition = messages.get(note.code)
+    invariant(definition !== undefined, 'every code is declared')
+    return definition.describe(note)
   }
   return { topics, messages, failures, describe }
 }
@@ -60,12 +60,12 @@ const isMessage = (
 /** Returns the message for a built-in log event. Does not cover the events that features define. */
 export const describeBuiltInLogNote: LogNoteFormatter = buildMessageCatalogue([]).describe
 
-export const isProblem = (message: LogEventDefinition): message is ProblemDefinition =>
-  'check' in message
+export const isProblem = (definition: LogEventDefinition): definition is ProblemDefinition =>
+  'check' in definition
 
 /** Returns the log levels that a message can have. Most messages have only one. */
-export const logLevelsOf = (message: LogEventDefinition): readonly SeverityLevel[] => [
-  ...new Set(message.examples.map((note) => message.describe(note).level)),
+export const logLevelsOf = (definition: LogEventDefinition): readonly SeverityLevel[] => [
+  ...new Set(definition.examples.map((note) => definition.describe(note).level)),
 ]
 
 /** Returns the names of the fields that a log event has in JSON output, apart from `code`. */

@@ -4,5 +4,5 @@
  */
 
 export interface AsyncResult<T> {
-  then(answered: (value: T) => void, failed: (error: unknown) => void): unknown
+  then(onFulfilled: (value: T) => void, onRejected: (error: unknown) => void): unknown
 }

@@ -15,11 +15,11 @@ export const sleep = (clock: Clock, ms: Millis): Promise<void> =>
 /** Polls until the condition holds or the time is up. */
 export async function pollUntil(
   clock: Clock,
-  holds: () => boolean | Promise<boolean>,
+  condition: () => boolean | Promise<boolean>,
   { everyMs, withinMs = Number.POSITIVE_INFINITY }: { everyMs: Millis; withinMs?: Millis },
 ): Promise<void> {
   const endsAt = clock.now() + withinMs
-  while (!(await holds()) && clock.now() < endsAt) await sleep(clock, everyMs)
+  while (!(await condition()) && clock.now() < endsAt) await sleep(clock, everyMs)
 }
 
 /**
@@ -29,7 +29,7 @@ export async function pollUntil(
 export function runRepeatedly(
   clock: Clock,
   work: () => Promise<Millis | undefined>,
-): { readonly first: Promise<void>; stop(): Promise<void> } {
+): { readonly firstRun: Promise<void>; stop(): Promise<void> } {
   let cancel = (): void => {}
   let isStopped = false
   const attempt = async (): Promise<void> => {
@@ -39,10 +39,10 @@ export function runRepeatedly(
       latest = attempt()
     })
   }
-  const first = attempt()
-  let latest = first
+  const firstRun = attempt()
+  let latest = firstRun
   return {
-    first,
+    firstRun,
     stop: async () => {
       isStopped = true
       cancel()

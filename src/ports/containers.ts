@@ -6,6 +6,6 @@ import type { AsyncResult } from './async-result.ts'
 export interface ContainerInspector {
   /** Returns the liveness of each container, in order, or `unknown` where it cannot be determined. Never rejects. */
   inspect(
-    questions: readonly ContainerLivenessQuery[],
+    queries: readonly ContainerLivenessQuery[],
   ): AsyncResult<readonly ContainerLivenessResult[]>
 }

@@ -23,12 +23,12 @@ export interface DiscoveryOptions {
 export interface Discovery {
   /**
    * Starts discovery, and delivers the complete list of neighbours whenever it changes. Only neighbours with an address
-   * on the link given to `follow` are listed. The list is bounded, malformed packets never throw, and floods are
+   * on the link given to `setUplink` are listed. The list is bounded, malformed packets never throw, and floods are
    * dropped unread.
    */
   start(deliver: (event: DiscoveryEvent) => void): void
   /** Moves discovery to the given link, or suspends it if `link` is an empty string. Idempotent. */
-  follow(uplink: { readonly link: string; readonly nextHops: readonly Address[] }): void
+  setUplink(uplink: { readonly link: string; readonly nextHops: readonly Address[] }): void
   /** Stops discovery, and announces on the local network that this node is leaving. */
   stop(): Promise<void>
 }

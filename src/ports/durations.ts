@@ -15,9 +15,9 @@ export const emptyHistogram = (boundsMs: readonly Millis[]): DurationHistogram =
   sumMs: 0,
 })
 
-export function addDurationToHistogram(durations: DurationHistogram, tookMs: Millis): void {
-  const place = durations.boundsMs.findIndex((bound) => tookMs <= bound)
-  const index = place < 0 ? durations.boundsMs.length : place
-  durations.counts[index] = (durations.counts[index] ?? 0) + 1
-  durations.sumMs += tookMs
+export function addDurationToHistogram(histogram: DurationHistogram, durationMs: Millis): void {
+  const bucket = histogram.boundsMs.findIndex((bound) => durationMs <= bound)
+  const index = bucket < 0 ? histogram.boundsMs.length : bucket
+  histogram.counts[index] = (histogram.counts[index] ?? 0) + 1
+  histogram.sumMs += durationMs
 }

@@ -11,10 +11,10 @@ export interface Firewall {
    */
   reconcile(request: FirewallRequest): AsyncResult<ResourceReconcileResult>
   /**
-   * Calls `changed` when another program is seen to modify the rules that `reconcile` maintains. A burst of changes
+   * Calls `onChange` when another program is seen to modify the rules that `reconcile` maintains. A burst of changes
    * causes a single call.
    */
-  watch(changed: () => void): void
-  tables(): LastWrittenNftTables
+  watch(onChange: () => void): void
+  lastWrittenTables(): LastWrittenNftTables
   stop(): Promise<void>
 }

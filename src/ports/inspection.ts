@@ -17,26 +17,26 @@ import type { AgentView } from '../core/view.ts'
  * unknown.
  */
 export interface HostInspector {
-  lookUp(to: Address): Promise<RouteLookup>
+  lookUpRoute(to: Address): Promise<RouteLookup>
   /**
    * Looks up the route for a packet that arrives on `ifindex`. Returns undefined if the kernel gives no result.
    */
-  lookUpIncoming(packet: {
+  lookUpIncomingRoute(packet: {
     from: Address
     to: Address
     ifindex: number
   }): Promise<InboundRouteLookupResult | undefined>
   /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
-  neighbour(address: Address, ifindex: number): Promise<NeighbourState>
+  neighbourState(address: Address, ifindex: number): Promise<NeighbourState>
   /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */
-  answers(ends: { from: Address; to: Address }): Promise<boolean>
-  forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
-  firewall(packet: Packet): Promise<FirewallVerdict>
+  isReachable(endpoints: { from: Address; to: Address }): Promise<boolean>
+  forwardingState(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
+  firewallVerdict(packet: Packet): Promise<FirewallVerdict>
   /**
    * Returns the state of starling's own nftables tables. An inspector that only queries the kernel lacks this method.
    */
-  tables?(): LastWrittenNftTables
-  readonly evaluators?: readonly FlowTraceHook[]
+  lastWrittenTables?(): LastWrittenNftTables
+  readonly traceHooks?: readonly FlowTraceHook[]
 }
 
 /**

@@ -59,7 +59,7 @@ export interface Kernel {
   /** Performs all changes in order, even if some fail. Returns one result per change. */
   apply(changes: readonly RouteChange[]): AsyncResult<readonly RouteChangeResult[]>
   lookUpNextHops(questions: readonly NextHopQuery[]): AsyncResult<readonly NextHopAnswer[]>
-  lookUpUsage(
+  lookUpEffectiveRoutes(
     questions: readonly EffectiveRouteQuery[],
   ): AsyncResult<readonly EffectiveRouteResult[]>
   /**
@@ -82,7 +82,7 @@ export interface Kernel {
     wanted: DesiredWireguardState | undefined,
   ): AsyncResult<ResourceReconcileResult>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
-  checkForwarding(
+  ensureForwarding(
     families: readonly (4 | 6)[],
     links: readonly string[],
   ): AsyncResult<ForwardingCheckResult>
@@ -95,6 +95,6 @@ export interface Kernel {
    */
   scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourScanResult>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
-  readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixesWithRecentTraffic>
+  readRecentTraffic(families: readonly (4 | 6)[]): AsyncResult<PrefixesWithRecentTraffic>
   stop(): Promise<void>
 }

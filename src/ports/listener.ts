@@ -11,9 +11,9 @@ export function describeListenError(
   { host, port }: { readonly host: string; readonly port: number },
   flag: string,
 ): readonly [problem: string, fix: string] {
-  const place = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+  const endpoint = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
   return [
-    `cannot listen on ${place} (${code ?? message})`,
+    `cannot listen on ${endpoint} (${code ?? message})`,
     code === 'EADDRINUSE'
       ? `stop the program that uses the port, or set ${flag} to another one`
       : `set ${flag} to an address of this host`,

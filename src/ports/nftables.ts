@@ -3,16 +3,16 @@
 export interface NftChange {
   /** The table's family and name, such as `inet starling`. */
   readonly table: string
-  readonly of: 'elements' | 'base chain' | 'other'
+  readonly objectKind: 'elements' | 'base chain' | 'other'
   /** The name of the set that was declared, deleted or modified. Empty if the change does not concern a set. */
   readonly set: string
 }
 
-/** Every transaction after the listener starts is reported exactly once, through either `committed` or `missed`. */
+/** Every transaction after the listener starts is reported exactly once, through either `onCommit` or `onMissed`. */
 export interface NftChangeHandlers {
-  committed(changes: readonly NftChange[]): void
+  onCommit(changes: readonly NftChange[]): void
   /** Reports how many transactions' notifications were lost. The count is Infinity if it is unknown. */
-  missed(transactions: number): void
+  onMissed(transactions: number): void
 }
 
 export interface NftListener {

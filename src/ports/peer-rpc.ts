@@ -12,5 +12,5 @@ export interface PeerRpc {
    * Sets the handler for calls from other nodes. Each node is limited to a few concurrent calls. The handler must not
    * reject.
    */
-  answerCalls(answer: (request: Uint8Array) => Promise<Uint8Array>): void
+  setCallHandler(handler: (request: Uint8Array) => Promise<Uint8Array>): void
 }

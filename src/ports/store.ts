@@ -12,12 +12,12 @@ export interface Store {
    */
   load(): Promise<Omit<StoredState, 'leases'>>
   /** Stores this node's own state, and resolves once it is durable. A crash leaves either the old or the new state. */
-  persistOwn(own: OwnNodeState): AsyncResult<void>
+  persistOwnState(own: OwnNodeState): AsyncResult<void>
   /**
    * Caches the signed records and tombstones of other nodes. A crash may lose the latest write, but never leaves a
    * partial write.
    */
-  persistKnown(known: readonly SignedEntryWithTtl[]): AsyncResult<void>
+  persistKnownEntries(known: readonly SignedEntryWithTtl[]): AsyncResult<void>
   /**
    * Replaces the stored copy of the lists that one node publishes, such as its container list. Removes the copy if the
    * node has no lists. Calls must not overlap.

@@ -29,35 +29,39 @@ export interface MessageAndByteCounts {
 }
 
 export function emptyTrafficCounters(): TrafficCounters {
-  const none = (): MessageAndByteCounts => ({ messages: 0, bytes: 0 })
-  const noWords = (): Record<SyncMessageKind, MessageAndByteCounts> => ({
-    probe: none(),
-    match: none(),
-    buckets: none(),
-    summary: none(),
-    delta: none(),
-    welcome: none(),
-    agreed: none(),
-    clock: none(),
-    trust: none(),
-    papers: none(),
-    path: none(),
-    nat: none(),
-    survey: none(),
-    health: none(),
-    'want-pages': none(),
-    pages: none(),
-    beat: none(),
-    broken: none(),
+  const zeroCounts = (): MessageAndByteCounts => ({ messages: 0, bytes: 0 })
+  const zeroCountsByKind = (): Record<SyncMessageKind, MessageAndByteCounts> => ({
+    probe: zeroCounts(),
+    match: zeroCounts(),
+    buckets: zeroCounts(),
+    summary: zeroCounts(),
+    delta: zeroCounts(),
+    welcome: zeroCounts(),
+    agreed: zeroCounts(),
+    clock: zeroCounts(),
+    trust: zeroCounts(),
+    papers: zeroCounts(),
+    path: zeroCounts(),
+    nat: zeroCounts(),
+    survey: zeroCounts(),
+    health: zeroCounts(),
+    'want-pages': zeroCounts(),
+    pages: zeroCounts(),
+    beat: zeroCounts(),
+    broken: zeroCounts(),
   })
   return {
-    gossip: { sent: none(), received: none() },
-    sync: { sent: noWords(), received: noWords() },
+    gossip: { sent: zeroCounts(), received: zeroCounts() },
+    sync: { sent: zeroCountsByKind(), received: zeroCountsByKind() },
     verdicts: { accept: 0, ignore: 0, reject: 0 },
   }
 }
 
-export function addToMessageCounts(flow: MessageAndByteCounts, bytes: number, messages = 1): void {
-  flow.messages += messages
-  flow.bytes += bytes
+export function addToMessageCounts(
+  counts: MessageAndByteCounts,
+  bytes: number,
+  messages = 1,
+): void {
+  counts.messages += messages
+  counts.bytes += bytes
 }

@@ -38,7 +38,7 @@ export interface Transport {
    */
   start(deliver: (event: TransportEvent) => void): Promise<void>
   /** While online, the transport keeps dialling the seeds. Going offline closes all connections and stops dialling. */
-  goOnline(isOnline: boolean): void
+  setOnline(isOnline: boolean): void
   /**
    * Gossips a signed record or tombstone to all peers. A record is also sent directly to new peers that gossip does not
    * reach yet. Failures are ignored, because anti-entropy repairs them.
@@ -48,17 +48,17 @@ export interface Transport {
   reportVerdict(id: number, verdict: GossipVerdict): void
   /** Sends a message, preserving the order per peer. Drops it if the peer has disconnected or its queue is full. */
   send(peer: NodeId, message: SyncMessage): void
-  digest(root: string): void
+  setDigest(root: string): void
   /**
    * Sets the complete list of peers to stay connected to. In each pair, the node with the lower id redials, with a
    * backoff of up to 10 s.
    */
-  connect(peers: readonly WantedPeer[]): void
+  setWantedPeers(peers: readonly WantedPeer[]): void
   /**
    * Replaces the list of agents discovered on the LAN. The transport keeps dialling each agent until it connects, as
    * it does with seeds. Addresses outside the `dialNetworks` setting are not dialled.
    */
-  seek(neighbours: readonly DiscoveredHost[]): void
+  setDiscoveredHosts(neighbours: readonly DiscoveredHost[]): void
   /**
    * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed` within a second or two. If
    * the peer does not respond, its existing connection is closed before that event.

@@ -8,7 +8,7 @@ export class AgentCommandChannel implements AgentControl {
   readonly view: AgentControl['view']
   readonly watch: AgentControl['watch']
   readonly #push: (event: AgentEvent) => void
-  readonly #waiting = new Map<number, (result: CommandResult) => void>()
+  readonly #pendingReplies = new Map<number, (result: CommandResult) => void>()
   #nextId = 1
   #isClosed = false
 
@@ -19,28 +19,28 @@ export class AgentCommandChannel implements AgentControl {
   }
 
   command(command: AgentCommand): Promise<CommandResult> {
-    if (this.#isClosed) return Promise.resolve(stopping)
+    if (this.#isClosed) return Promise.resolve(stoppingResult)
     const id = this.#nextId
     this.#nextId += 1
     return new Promise((resolve) => {
-      this.#waiting.set(id, resolve)
+      this.#pendingReplies.set(id, resolve)
       this.#push({ type: 'command', id, command })
     })
   }
 
   readonly reply = (id: number, result: CommandResult): void => {
-    this.#waiting.get(id)?.(result)
-    this.#waiting.delete(id)
+    this.#pendingReplies.get(id)?.(result)
+    this.#pendingReplies.delete(id)
   }
 
   close(): void {
     this.#isClosed = true
-    for (const resolve of this.#waiting.values()) resolve(stopping)
-    this.#waiting.clear()
+    for (const resolve of this.#pendingReplies.values()) resolve(stoppingResult)
+    this.#pendingReplies.clear()
   }
 }
 
-const stopping: CommandResult = {
+const stoppingResult: CommandResult = {
   ok: false,
   code: 'stopping',
   message: 'the agent is stopping: try again when it runs',

@@ -29,21 +29,21 @@ export interface EffectRunnerDeps {
   readonly firewall: Pick<Firewall, 'reconcile'>
   readonly transport: Omit<Transport, 'start' | 'stop'>
   /** Absent if discovery is off. */
-  readonly discovery?: Pick<Discovery, 'follow'>
+  readonly discovery?: Pick<Discovery, 'setUplink'>
   /** Absent if no feature adapters run, as in a dry run. */
   readonly features?: Pick<FeatureEffectDispatcher, 'dispatch'>
   readonly telemetry: Telemetry
   readonly deliver: (event: AgentEvent) => void
   readonly reply: (id: number, result: CommandResult) => void
   readonly stop: (exitCode: number) => void
-  readonly applied?: ((tookMs: Millis) => void) | undefined
+  readonly onRoutesApplied?: ((tookMs: Millis) => void) | undefined
 }
 
 export class EffectRunner {
   readonly #options: EffectRunnerDeps
   /** The queue of kernel requests. They run one at a time, so a dump includes all earlier writes. */
-  #kernelWork: (() => void)[] = []
-  #kernelSince: Millis | undefined
+  #kernelQueue: (() => void)[] = []
+  #kernelRequestStartedAt: Millis | undefined
 
   constructor(options: EffectRunnerDeps) {
     this.#options = options
@@ -51,7 +51,9 @@ export class EffectRunner {
 
   /** The age of the pending kernel request, or 0 if there is none. */
   get kernelWaitMs(): Millis {
-    return this.#kernelSince === undefined ? 0 : this.#options.clock.now() - this.#kernelSince
+    return this.#kernelRequestStartedAt === undefined
+      ? 0
+      : this.#options.clock.now() - this.#kernelRequestStartedAt
   }
 
   /**
@@ -59,26 +61,26 @@ export class EffectRunner {
    * messages to peers.
    */
   readonly perform = (effects: readonly Effect[]): void => {
-    for (const effect of effects) if (!isDeferred(effect)) this.#perform(effect)
-    for (const effect of effects) if (isDeferred(effect)) this.#perform(effect)
+    for (const effect of effects) if (!isDeferred(effect)) this.#performEffect(effect)
+    for (const effect of effects) if (isDeferred(effect)) this.#performEffect(effect)
   }
 
-  #perform(effect: Effect): void {
+  #performEffect(effect: Effect): void {
     const { kernel, transport, store, leases, containers } = this.#options
     switch (effect.type) {
       case 'persist-own':
-        return this.#write(store.persistOwn(effect.own), 'own-persisted')
+        return this.#deliverWriteResult(store.persistOwnState(effect.own), 'own-persisted')
       case 'persist-known':
         return this.#deliverResult(
-          store.persistKnown(effect.known),
-          () => unwritable(undefined),
-          unwritable,
+          store.persistKnownEntries(effect.known),
+          () => storeUnwritableEvent(undefined),
+          storeUnwritableEvent,
         )
       case 'persist-lists':
-        return this.#write(store.persistLists(effect), 'lists-persisted')
+        return this.#deliverWriteResult(store.persistLists(effect), 'lists-persisted')
       case 'persist-leases': {
         const written = effect.anew ? leases.replace(effect.changes) : leases.commit(effect.changes)
-        return this.#write(written, 'leases-persisted')
+        return this.#deliverWriteResult(written, 'leases-persisted')
       }
       case 'inspect-containers':
         return this.#deliverResult(
@@ -104,7 +106,7 @@ export class EffectRunner {
         // Ignore failures: the kernel detects a stale neighbour by itself after half a minute.
         return void kernel.forgetNeighbours(effect.addresses).then(ignore, ignore)
       case 'go-online':
-        return transport.goOnline(effect.isOnline)
+        return transport.setOnline(effect.isOnline)
       case 'publish':
         return transport.publish(effect.entry)
       case 'verdict':
@@ -118,20 +120,20 @@ export class EffectRunner {
       case 'dial-back':
         return transport.dialBack(effect.peer, effect.addresses)
       case 'digest':
-        return transport.digest(effect.root)
+        return transport.setDigest(effect.root)
       case 'connect':
-        return transport.connect(effect.peers)
+        return transport.setWantedPeers(effect.peers)
       case 'discover':
-        return this.#options.discovery?.follow(effect)
+        return this.#options.discovery?.setUplink(effect)
       case 'seek':
-        return transport.seek(effect.neighbours)
+        return transport.setDiscoveredHosts(effect.neighbours)
       case 'apply-routes':
-        return this.#apply(effect.changes)
+        return this.#applyRoutes(effect.changes)
       case 'dump-kernel':
         return this.#enqueueKernelRequest(
           () => kernel.dump(),
           (dump) => ({ type: 'kernel-dumped', dump }),
-          unreadable,
+          kernelUnreadableEvent,
         )
       case 'look-up-next-hops':
         return this.#enqueueKernelRequest(
@@ -139,13 +141,13 @@ export class EffectRunner {
           (answers) => ({ type: 'next-hops-looked-up', answers }),
           // Report a failed lookup as `kernel-unreadable`. Do not use the `kernel-overrun` event: the core responds to
           // it by rereading the kernel's state and repeating the lookup, so a persistent failure would loop forever.
-          unreadable,
+          kernelUnreadableEvent,
         )
       case 'look-up-usage':
         return this.#enqueueKernelRequest(
-          () => kernel.lookUpUsage(effect.questions),
+          () => kernel.lookUpEffectiveRoutes(effect.questions),
           (answers) => ({ type: 'usage-looked-up', answers }),
-          unreadable,
+          kernelUnreadableEvent,
         )
       case 'locate-uplink':
         // Locating the uplink may spend seconds resolving a seed's host name. Run it outside the queue of kernel
@@ -153,7 +155,7 @@ export class EffectRunner {
         return this.#deliverResult(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),
-          unreadable,
+          kernelUnreadableEvent,
         )
       case 'reconcile':
         return this.#reconcile(effect)
@@ -161,7 +163,7 @@ export class EffectRunner {
         return this.#options.probes.send(effect)
       case 'read-activity':
         return this.#deliverResult(
-          kernel.readActivity(effect.families),
+          kernel.readRecentTraffic(effect.families),
           (activity) => ({ type: 'activity-read', ...activity }),
           (reason) => ({ type: 'activity-read', sent: [], heard: [], error: `reading: ${reason}` }),
         )
@@ -181,53 +183,58 @@ export class EffectRunner {
   #reconcile(request: ResourceReconcileRequest): void {
     const { kernel, firewall } = this.#options
     const { resource } = request
-    const answered = (outcome: ResourceReconcileResult): AgentEvent => ({
+    const toResultEvent = (outcome: ResourceReconcileResult): AgentEvent => ({
       type: 'reconciled',
       resource,
       outcome,
     })
-    const ended = (error: string | undefined): AgentEvent => answered({ error })
+    const toErrorEvent = (error: string | undefined): AgentEvent => toResultEvent({ error })
     // nft is slow. Run it outside the queue of kernel requests, so that it does not delay them.
-    if (request.table) return this.#deliverResult(firewall.reconcile(request), answered, ended)
+    if (request.table)
+      return this.#deliverResult(firewall.reconcile(request), toResultEvent, toErrorEvent)
     switch (request.resource) {
       case 'bridge':
         return this.#enqueueKernelRequest(
           () => kernel.configureBridge(request.desired),
-          ended,
-          ended,
+          toErrorEvent,
+          toErrorEvent,
         )
       case 'tunnel':
         return this.#enqueueKernelRequest(
           () => kernel.configureTunnel(request.desired),
-          ended,
-          ended,
+          toErrorEvent,
+          toErrorEvent,
         )
       case 'wireguard':
         // wireguard-go may hang. Call it outside the queue of kernel requests, so that it cannot block them.
-        return this.#deliverResult(kernel.configureWireguard(request.desired), answered, ended)
+        return this.#deliverResult(
+          kernel.configureWireguard(request.desired),
+          toResultEvent,
+          toErrorEvent,
+        )
       case 'forwarding': {
         const { families, links } = request.desired
         return this.#enqueueKernelRequest(
-          () => kernel.checkForwarding(families, links),
-          answered,
-          ended,
+          () => kernel.ensureForwarding(families, links),
+          toResultEvent,
+          toErrorEvent,
         )
       }
       default:
-        return this.#deliverResult(firewall.reconcile(request), answered, ended)
+        return this.#deliverResult(firewall.reconcile(request), toResultEvent, toErrorEvent)
     }
   }
 
-  #apply(changes: readonly RouteChange[]): void {
-    const { kernel, clock, applied } = this.#options
-    let from = 0
+  #applyRoutes(changes: readonly RouteChange[]): void {
+    const { kernel, clock, onRoutesApplied } = this.#options
+    let startedAt = 0
     this.#enqueueKernelRequest(
       () => {
-        from = clock.now()
+        startedAt = clock.now()
         return kernel.apply(changes)
       },
       (results) => {
-        applied?.(clock.now() - from)
+        onRoutesApplied?.(clock.now() - startedAt)
         return { type: 'routes-applied', results }
       },
       (error) => ({
@@ -239,17 +246,20 @@ export class EffectRunner {
 
   #deliverResult<T>(
     answer: AsyncResult<T>,
-    answered: (value: T) => AgentEvent,
-    failed: (reason: string) => AgentEvent,
+    toSuccessEvent: (value: T) => AgentEvent,
+    toFailureEvent: (reason: string) => AgentEvent,
   ): void {
     const { deliver } = this.#options
     answer.then(
-      (value) => deliver(answered(value)),
-      (error) => deliver(failed(errorMessageOf(error))),
+      (value) => deliver(toSuccessEvent(value)),
+      (error) => deliver(toFailureEvent(errorMessageOf(error))),
     )
   }
 
-  #write(written: AsyncResult<unknown>, type: `${'own' | 'lists' | 'leases'}-persisted`): void {
+  #deliverWriteResult(
+    written: AsyncResult<unknown>,
+    type: `${'own' | 'lists' | 'leases'}-persisted`,
+  ): void {
     this.#deliverResult(
       written,
       () => ({ type }),
@@ -258,37 +268,40 @@ export class EffectRunner {
   }
 
   #enqueueKernelRequest<T>(
-    ask: () => AsyncResult<T>,
-    answered: (value: T) => AgentEvent,
-    failed: (reason: string) => AgentEvent,
+    request: () => AsyncResult<T>,
+    toSuccessEvent: (value: T) => AgentEvent,
+    toFailureEvent: (reason: string) => AgentEvent,
   ): void {
-    this.#kernelWork.push(() => {
+    this.#kernelQueue.push(() => {
       const end = (event: AgentEvent): AgentEvent => {
-        this.#kernelSince = undefined
-        this.#nextKernelWork()
+        this.#kernelRequestStartedAt = undefined
+        this.#runNextKernelRequest()
         return event
       }
       this.#deliverResult(
-        ask(),
-        (value) => end(answered(value)),
-        (reason) => end(failed(reason)),
+        request(),
+        (value) => end(toSuccessEvent(value)),
+        (reason) => end(toFailureEvent(reason)),
       )
     })
-    this.#nextKernelWork()
+    this.#runNextKernelRequest()
   }
 
-  #nextKernelWork(): void {
-    if (this.#kernelSince !== undefined) return
-    const work = this.#kernelWork.shift()
+  #runNextKernelRequest(): void {
+    if (this.#kernelRequestStartedAt !== undefined) return
+    const work = this.#kernelQueue.shift()
     if (!work) return
-    this.#kernelSince = this.#options.clock.now()
+    this.#kernelRequestStartedAt = this.#options.clock.now()
     work()
   }
 }
 
-const unreadable = (reason: string): AgentEvent => ({ type: 'kernel-unreadable', reason })
+const kernelUnreadableEvent = (reason: string): AgentEvent => ({
+  type: 'kernel-unreadable',
+  reason,
+})
 
-const unwritable = (reason: string | undefined): AgentEvent => ({
+const storeUnwritableEvent = (reason: string | undefined): AgentEvent => ({
   type: 'problem-reported',
   report: {
     code: 'store-unwritable',

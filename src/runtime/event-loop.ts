@@ -18,14 +18,14 @@ export interface EventLoopOptions {
   readonly machine: StateMachine
   readonly clock: Clock
   /** Schedules a callback after all work that is already queued. Defaults to `queueMicrotask`. */
-  readonly soon?: (callback: () => void) => void
+  readonly defer?: (callback: () => void) => void
   /**
    * Starts, in order, the effects that the state machine produced for one batch of events. Their results come back as
    * new events.
    */
   readonly perform: (effects: readonly Effect[]) => void
   /** Called if the state machine or an effect throws. The loop runs nothing after that. */
-  readonly failed: (error: unknown) => void
+  readonly onError: (error: unknown) => void
 }
 
 /**
@@ -37,10 +37,10 @@ const deadlineStepsMax = 100
 export class EventLoop {
   readonly #options: EventLoopOptions
   /** The event queue. It needs no limit, because each source limits or coalesces its own events. */
-  #waiting: AgentEvent[] = []
+  #queue: AgentEvent[] = []
   #state: 'idle' | 'busy' | 'closed' = 'idle'
   #cancelTimer: () => void = () => undefined
-  #armedFor: Millis = Number.POSITIVE_INFINITY
+  #timerDueAt: Millis = Number.POSITIVE_INFINITY
 
   constructor(options: EventLoopOptions) {
     this.#options = options
@@ -52,23 +52,23 @@ export class EventLoop {
 
   push(event: AgentEvent): void {
     if (this.#state === 'closed') return
-    this.#waiting.push(event)
+    this.#queue.push(event)
     // Process the queue a moment later, so that events that arrive together form one batch. The deadline timer is then
     // set only once for the whole batch.
-    this.#drainSoon()
+    this.#scheduleDrain()
   }
 
   close(): void {
     this.#state = 'closed'
-    this.#waiting = []
+    this.#queue = []
     this.#cancelTimer()
   }
 
-  #drainSoon(): void {
+  #scheduleDrain(): void {
     if (this.#state !== 'idle') return
     this.#state = 'busy'
-    const { soon = queueMicrotask } = this.#options
-    soon(() => this.#drain())
+    const { defer = queueMicrotask } = this.#options
+    defer(() => this.#drain())
   }
 
   #drain(): void {
@@ -77,18 +77,18 @@ export class EventLoop {
       this.#options.perform(this.#stepAll())
     } catch (error) {
       this.close()
-      return this.#options.failed(error)
+      return this.#options.onError(error)
     }
     if (this.isClosed) return
     this.#state = 'idle'
-    if (this.#waiting.length > 0) this.#drainSoon()
-    else this.#arm()
+    if (this.#queue.length > 0) this.#scheduleDrain()
+    else this.#armTimer()
   }
 
   #stepAll(): Effect[] {
     const { machine, clock } = this.#options
     const effects: Effect[] = []
-    for (const event of this.#waiting.splice(0)) effects.push(...machine.step(event, clock.now()))
+    for (const event of this.#queue.splice(0)) effects.push(...machine.step(event, clock.now()))
     // Read the time only once. A deadline that falls due during this loop then waits for the next timer, so that
     // pending I/O can run between the batches of a long task.
     const now = clock.now()
@@ -100,16 +100,16 @@ export class EventLoop {
     return effects
   }
 
-  #arm(): void {
+  #armTimer(): void {
     const { machine, clock } = this.#options
     const { at } = machine.nextDeadline()
-    if (at === this.#armedFor) return
+    if (at === this.#timerDueAt) return
     this.#cancelTimer()
-    this.#armedFor = at
+    this.#timerDueAt = at
     if (!Number.isFinite(at)) return
     this.#cancelTimer = clock.schedule(at, () => {
-      this.#armedFor = Number.POSITIVE_INFINITY
-      this.#drainSoon()
+      this.#timerDueAt = Number.POSITIVE_INFINITY
+      this.#scheduleDrain()
     })
   }
 }

@@ -45,7 +45,7 @@ import {
 } from './shape.ts'
 
 /** The protocol version that this code writes. Bodies of newer versions are still read, ignoring unknown fields. */
-const protocol = 1
+const protocolVersion = 1
 
 export interface Envelope {
   readonly payload: Uint8Array
@@ -78,16 +78,16 @@ export function decodeEnvelope(packed: Uint8Array): Envelope {
 }
 
 export function encodeEntryBody(body: RecordOrTombstone): Uint8Array {
-  return pack(body.kind === 'record' ? packedRecord(body) : packedTombstone(body))
+  return pack(body.kind === 'record' ? packRecord(body) : packTombstone(body))
 }
 
 export interface EntryDecodingContext {
-  readonly parsed: AddressParseCache
+  readonly parseCache: AddressParseCache
   /**
    * Decodes the signed node record inside a tombstone. This is the record that the tombstone revokes. Throws on
    * malformed input.
    */
-  ended(envelope: Uint8Array): SignedEntry<NodeRecord>
+  decodeRevokedRecord(envelope: Uint8Array): SignedEntry<NodeRecord>
 }
 
 /**
@@ -97,22 +97,22 @@ export interface EntryDecodingContext {
 export function decodeEntryBody(
   payload: Uint8Array,
   author: NodeId,
-  reader: EntryDecodingContext,
+  context: EntryDecodingContext,
 ): RecordOrTombstone | undefined {
   const fields = expectMap(unpack(payload), 'the body')
   expectNonNegativeInteger(fields.protocol, 'protocol')
   switch (fields.kind) {
     case 'record':
-      return recordFrom(fields, author, reader.parsed)
+      return decodeRecord(fields, author, context.parseCache)
     case 'tombstone':
-      return tombstoneFrom(fields, author, reader)
+      return decodeTombstone(fields, author, context)
     default:
       return undefined
   }
 }
 
-const packedRecord = (record: NodeRecord) => ({
-  protocol,
+const packRecord = (record: NodeRecord) => ({
+  protocol: protocolVersion,
   kind: 'record',
   cluster: record.cluster,
   version: [record.version.incarnation, record.version.seqno],
@@ -130,10 +130,10 @@ const packedRecord = (record: NodeRecord) => ({
   ]),
   extras: record.extras.map((extra) => extra.text),
   exclusions: record.exclusions.map((exclusion) => exclusion.text),
-  ...(record.witnessed.length > 0 ? { witnessed: record.witnessed.map(packedWitnessed) } : {}),
-  ...(record.observed.length > 0 ? { observed: record.observed.map(packedObserved) } : {}),
-  ...(record.kept.length > 0 ? { kept: record.kept.map(packedList) } : {}),
-  ...(record.awarded.length > 0 ? { awarded: record.awarded.map(packedAward) } : {}),
+  ...(record.witnessed.length > 0 ? { witnessed: record.witnessed.map(packVote) } : {}),
+  ...(record.observed.length > 0 ? { observed: record.observed.map(packFailureReport) } : {}),
+  ...(record.kept.length > 0 ? { kept: record.kept.map(packAddressList) } : {}),
+  ...(record.awarded.length > 0 ? { awarded: record.awarded.map(packOwnershipDecision) } : {}),
   draining: record.draining,
   software: record.software,
   ...(record.moves === undefined ? {} : { moves: record.moves }),
@@ -142,49 +142,52 @@ const packedRecord = (record: NodeRecord) => ({
   ...packReachabilityFields(record),
   ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
   ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
-  ...(record.lists && { lists: record.lists.map(packedHead) }),
+  ...(record.lists && { lists: record.lists.map(packListHeader) }),
   ...Object.fromEntries(record.extensions ?? []),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
-const packedHead = ({ name, root, added, removed }: ListVersionHeader) => [
+const packListHeader = ({ name, root, added, removed }: ListVersionHeader) => [
   name,
   root,
   added,
   removed,
 ]
 
-const packedWitnessed = ({ prefix, holder }: VoteOnPrefixHolder) => [prefix.text, holder]
+const packVote = ({ prefix, holder }: VoteOnPrefixHolder) => [prefix.text, holder]
 
-const packedObserved = ({ node, incarnation, observer, state }: FailureReport) => [
+const packFailureReport = ({ node, incarnation, observer, state }: FailureReport) => [
   node,
   incarnation,
   observer,
-  failings.indexOf(state),
+  failureStates.indexOf(state),
 ]
 
-const packedList = ({ prefix, packed }: PackedAddressList) => [prefix.text, packed]
+const packAddressList = ({ prefix, packed }: PackedAddressList) => [prefix.text, packed]
 
-const packedAward = (award: AddressOwnershipDecision) => [award.node, ...packedList(award)]
+const packOwnershipDecision = (award: AddressOwnershipDecision) => [
+  award.node,
+  ...packAddressList(award),
+]
 
 /** The failure states. Each is encoded on the wire as its index in this list. */
-const failings: readonly NodeFailureState[] = ['agent-down', 'host-down', 'displaced']
+const failureStates: readonly NodeFailureState[] = ['agent-down', 'host-down', 'displaced']
 
-const packedTombstone = (tombstone: Tombstone) => ({
-  protocol,
+const packTombstone = (tombstone: Tombstone) => ({
+  protocol: protocolVersion,
   kind: 'tombstone',
   reason: tombstone.reason,
   ended: tombstone.ended.envelope,
   ...(tombstone.certificate ? { certificate: tombstone.certificate } : {}),
 })
 
-function recordFrom(
+function decodeRecord(
   fields: Record<string, unknown>,
   author: NodeId,
-  parsed: AddressParseCache,
+  parseCache: AddressParseCache,
 ): NodeRecord {
   const hops = expectList(fields.nextHops, recordLimits.nextHops, 'nextHops', (hop) =>
-    parsed.address(hop, 'a next hop'),
+    parseCache.address(hop, 'a next hop'),
   )
   if (hops.length === 2 && hops[0]?.family === hops[1]?.family)
     return throwMalformed('two next hops of one family')
@@ -192,7 +195,7 @@ function recordFrom(
     kind: 'record',
     origin: author,
     cluster: expectPrintable(fields.cluster, recordLimits.nameLength, 'cluster'),
-    version: versionFrom(fields.version),
+    version: decodeVersion(fields.version),
     name: expectPrintable(fields.name, recordLimits.nameLength, 'name'),
     bootedAtMs: expectNonNegativeInteger(fields.bootedAtMs, 'bootedAtMs'),
     nextHops: hops,
@@ -200,36 +203,36 @@ function recordFrom(
       expectMultiaddr(value, 'an address'),
     ),
     pools: expectList(fields.pools, recordLimits.pools, 'pools', (value) =>
-      poolFrom(value, parsed),
+      decodePool(value, parseCache),
     ),
     claims: expectList(fields.claims, recordLimits.claims, 'claims', (value) =>
-      claimFrom(value, parsed),
+      decodeClaim(value, parseCache),
     ),
     extras: expectList(fields.extras, recordLimits.extras, 'extras', (value) =>
-      parsed.prefix(value, 'an extra'),
+      parseCache.prefix(value, 'an extra'),
     ),
     exclusions: expectList(fields.exclusions, recordLimits.exclusions, 'exclusions', (value) =>
-      parsed.prefix(value, 'an exclusion'),
+      parseCache.prefix(value, 'an exclusion'),
     ),
-    witnessed: allWitnessedFrom(fields.witnessed, parsed),
-    observed: allObservedFrom(fields.observed),
-    kept: allKeptFrom(fields.kept, parsed),
-    awarded: allAwardedFrom(fields.awarded, parsed),
+    witnessed: decodeVotes(fields.witnessed, parseCache),
+    observed: decodeFailureReports(fields.observed),
+    kept: decodeKeptAddresses(fields.kept, parseCache),
+    awarded: decodeOwnershipDecisions(fields.awarded, parseCache),
     draining: expectBoolean(fields.draining, 'draining'),
     software: expectPrintable(fields.software, recordLimits.nameLength, 'software'),
-    ...placesFrom(fields, parsed),
-    ...decodeReachabilityFields(fields, parsed),
-    ...(fields.keys !== undefined && { keys: keysFrom(fields.keys) }),
+    ...decodeLocationFields(fields, parseCache),
+    ...decodeReachabilityFields(fields, parseCache),
+    ...(fields.keys !== undefined && { keys: decodeKeyProofs(fields.keys) }),
     ...(fields.staged !== undefined && {
-      staged: expectList(fields.staged, recordLimits.staged, 'staged', stagedFrom),
+      staged: expectList(fields.staged, recordLimits.staged, 'staged', decodeStagedSetting),
     }),
-    ...(fields.lists !== undefined && { lists: headsFrom(fields.lists) }),
-    ...extensionsFrom(fields),
-    ...certificateFrom(fields),
+    ...(fields.lists !== undefined && { lists: decodeListHeaders(fields.lists) }),
+    ...extractExtensions(fields),
+    ...extractCertificate(fields),
   }
 }
 
-function keysFrom(value: unknown): ProofsOfKeyPossession {
+function decodeKeyProofs(value: unknown): ProofsOfKeyPossession {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
     serial: expectNonNegativeInteger(serial, 'a serial'),
@@ -239,7 +242,7 @@ function keysFrom(value: unknown): ProofsOfKeyPossession {
   }
 }
 
-function stagedFrom(value: unknown): StagedSetting {
+function decodeStagedSetting(value: unknown): StagedSetting {
   const [setting, isReady] = expectTuple(value, 16, 'a staged setting')
   return {
     setting: expectString(setting, 64, 'a setting'),
@@ -247,7 +250,7 @@ function stagedFrom(value: unknown): StagedSetting {
   }
 }
 
-function headsFrom(value: unknown): ListVersionHeader[] {
+function decodeListHeaders(value: unknown): ListVersionHeader[] {
   const heads = expectList(value, replicatedListLimits.lists, 'lists', (each) => {
     const [name, root, added, removed] = expectTuple(each, 16, 'a list')
     return {
@@ -261,28 +264,28 @@ function headsFrom(value: unknown): ListVersionHeader[] {
   return names.size === heads.length ? heads : throwMalformed('two lists of one name')
 }
 
-const baseTexts = ['kind', 'cluster', 'name', 'software']
+const builtInStringFields = ['kind', 'cluster', 'name', 'software']
 
 /**
  * Collects the fields that features add to a record. These are all its string fields except the built-in ones in
- * `baseTexts`.
+ * `builtInStringFields`.
  */
-function extensionsFrom(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
+function extractExtensions(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
   const extensions = Object.entries(fields)
     .filter(
       (field): field is [string, string] =>
-        typeof field[1] === 'string' && !baseTexts.includes(field[0]),
+        typeof field[1] === 'string' && !builtInStringFields.includes(field[0]),
     )
     .slice(0, recordLimits.extensions)
   return extensions.length > 0 ? { extensions } : {}
 }
 
-function placesFrom(
+function decodeLocationFields(
   { moves, formerly, copies }: Record<string, unknown>,
-  parsed: AddressParseCache,
+  parseCache: AddressParseCache,
 ): Pick<NodeRecord, 'moves' | 'formerly' | 'copies'> {
-  const read = (value: unknown, most: number, what: string) =>
-    expectList(value, most, what, (place) => parsed.address(place, `an address of ${what}`))
+  const read = (value: unknown, countMax: number, what: string) =>
+    expectList(value, countMax, what, (place) => parseCache.address(place, `an address of ${what}`))
   return {
     ...(moves !== undefined && { moves: expectNonNegativeInteger(moves, 'moves') }),
     ...(formerly !== undefined && { formerly: read(formerly, recordLimits.nextHops, 'formerly') }),
@@ -290,32 +293,34 @@ function placesFrom(
   }
 }
 
-function tombstoneFrom(
+function decodeTombstone(
   fields: Record<string, unknown>,
   author: NodeId,
-  reader: EntryDecodingContext,
+  context: EntryDecodingContext,
 ): Tombstone {
   const reason = fields.reason
   if (reason !== 'left' && reason !== 'evicted')
     return throwMalformed('a tombstone without a known reason')
-  const ended = reader.ended(
+  const ended = context.decodeRevokedRecord(
     expectBytes(fields.ended, recordLimits.recordBytes, 'the ended record'),
   )
   if (reason === 'left' && ended.body.origin !== author)
     return throwMalformed('a leave that another node wrote')
-  return createTombstoneFor(ended, { reason, author, ...certificateFrom(fields) })
+  return createTombstoneFor(ended, { reason, author, ...extractCertificate(fields) })
 }
 
 /**
  * Extracts the optional `certificate` field as raw bytes. Its signature is checked elsewhere, against the operator's
  * public key.
  */
-const certificateFrom = ({ certificate }: Record<string, unknown>): { certificate?: Uint8Array } =>
+const extractCertificate = ({
+  certificate,
+}: Record<string, unknown>): { certificate?: Uint8Array } =>
   certificate === undefined
     ? {}
     : { certificate: expectBytes(certificate, credentialLimits.bytes, 'the certificate') }
 
-function versionFrom(value: unknown): RecordVersion {
+function decodeVersion(value: unknown): RecordVersion {
   const [incarnation, seqno] = expectList(value, 2, 'version', (part) =>
     expectIntegerAtMost(part, versionNumberLimits.version, 'a version number'),
   )
@@ -324,20 +329,20 @@ function versionFrom(value: unknown): RecordVersion {
     : { incarnation, seqno }
 }
 
-function poolFrom(value: unknown, parsed: AddressParseCache): Pool {
+function decodePool(value: unknown, parseCache: AddressParseCache): Pool {
   const [packedPrefix, length] = expectTuple(value, 2, 'a pool')
-  const prefix = parsed.prefix(packedPrefix, 'a pool')
+  const prefix = parseCache.prefix(packedPrefix, 'a pool')
   const subnetLength = expectNonNegativeInteger(length, 'a subnet length')
   return subnetLength >= prefix.length && subnetLength <= addressBits(prefix.family)
     ? { prefix, subnetLength }
     : throwMalformed('a pool that cannot be divided so')
 }
 
-function claimFrom(value: unknown, parsed: AddressParseCache): SubnetClaim {
+function decodeClaim(value: unknown, parseCache: AddressParseCache): SubnetClaim {
   // Later versions may append fields, so only the known ones are read.
   const [packedPrefix, fence, confirmed, used, confirmedAtMs] = expectTuple(value, 16, 'a claim')
   return {
-    prefix: parsed.prefix(packedPrefix, 'a claim'),
+    prefix: parseCache.prefix(packedPrefix, 'a claim'),
     fence: expectIntegerAtMost(fence, versionNumberLimits.fence, 'a fence'),
     state: expectBoolean(confirmed, 'confirmed') ? 'confirmed' : 'tentative',
     used: expectBoolean(used, 'used'),
@@ -349,37 +354,37 @@ function claimFrom(value: unknown, parsed: AddressParseCache): SubnetClaim {
  * Decodes the record's `witnessed` field. When several nodes claim the same prefix, this field says which of them the
  * record's author saw holding it first. The field is omitted if no prefix is contested.
  */
-function allWitnessedFrom(value: unknown, parsed: AddressParseCache): VoteOnPrefixHolder[] {
+function decodeVotes(value: unknown, parseCache: AddressParseCache): VoteOnPrefixHolder[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
-    witnessedFrom(each, parsed),
+    decodeVote(each, parseCache),
   )
   const prefixes = new Set(all.map(({ prefix }) => prefix.text))
   return prefixes.size === all.length ? all : throwMalformed('two holders of one prefix')
 }
 
-function witnessedFrom(value: unknown, parsed: AddressParseCache): VoteOnPrefixHolder {
+function decodeVote(value: unknown, parseCache: AddressParseCache): VoteOnPrefixHolder {
   const [packedPrefix, holder] = expectTuple(value, 2, 'a witnessed prefix')
   return {
-    prefix: parsed.prefix(packedPrefix, 'a witnessed prefix'),
+    prefix: parseCache.prefix(packedPrefix, 'a witnessed prefix'),
     holder: expectString(holder, 64, 'a holder') as NodeId,
   }
 }
 
 /** Decodes `observed`, which is omitted if the node reports no other node as down. */
-function allObservedFrom(value: unknown): FailureReport[] {
-  const all = expectList(value ?? [], recordLimits.observed, 'observed', observedFrom)
+function decodeFailureReports(value: unknown): FailureReport[] {
+  const all = expectList(value ?? [], recordLimits.observed, 'observed', decodeFailureReport)
   const nodes = new Set(all.map(({ node }) => node))
   return nodes.size === all.length ? all : throwMalformed('two words about one node')
 }
 
-function observedFrom(value: unknown): FailureReport {
+function decodeFailureReport(value: unknown): FailureReport {
   const [node, incarnation, observer, state] = expectTuple(value, 16, 'an observation')
-  const failing = failings[expectNonNegativeInteger(state, 'a state')]
+  const failureState = failureStates[expectNonNegativeInteger(state, 'a state')]
   return {
     node: expectString(node, 64, 'an observed node') as NodeId,
     incarnation: expectIntegerAtMost(incarnation, versionNumberLimits.version, 'an incarnation'),
     observer: expectIntegerAtMost(observer, versionNumberLimits.version, 'an incarnation'),
-    state: failing ?? throwMalformed('an unknown state'),
+    state: failureState ?? throwMalformed('an unknown state'),
   }
 }
 
@@ -387,14 +392,14 @@ function observedFrom(value: unknown): FailureReport {
  * Decodes a node record's optional `kept` field. The field lists the addresses that the node's containers still use in
  * subnets that the node has lost.
  */
-function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressList[] {
+function decodeKeptAddresses(value: unknown, parseCache: AddressParseCache): PackedAddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {
     const [packedPrefix, packed] = expectTuple(each, 16, 'a list of addresses')
-    return addressListFrom(packedPrefix, packed, parsed)
+    return decodeAddressList(packedPrefix, packed, parseCache)
   })
   const prefixes = new Set(all.map(({ prefix }) => prefix.text))
   if (prefixes.size < all.length) return throwMalformed('two lists of one prefix')
-  return within(all, recordLimits.keptBytes)
+  return expectTotalSizeAtMost(all, recordLimits.keptBytes)
 }
 
 /**
@@ -402,31 +407,34 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressLi
  * addresses in it. The new owner decides which node gets each of those addresses, and lists its decisions in this
  * field.
  */
-function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipDecision[] {
+function decodeOwnershipDecisions(
+  value: unknown,
+  parseCache: AddressParseCache,
+): AddressOwnershipDecision[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {
     const [node, packedPrefix, packed] = expectTuple(each, 16, 'an award')
     return {
       node: expectString(node, 64, 'a node') as NodeId,
-      ...addressListFrom(packedPrefix, packed, parsed),
+      ...decodeAddressList(packedPrefix, packed, parseCache),
     }
   })
-  return within(all, recordLimits.awardedBytes)
+  return expectTotalSizeAtMost(all, recordLimits.awardedBytes)
 }
 
-function within<T extends PackedAddressList>(lists: T[], bytesMax: number): T[] {
+function expectTotalSizeAtMost<T extends PackedAddressList>(lists: T[], bytesMax: number): T[] {
   const size = lists.reduce((sum, { packed }) => sum + packed.length, 0)
   return size <= bytesMax
     ? lists
     : throwMalformed(`lists of addresses are longer than ${bytesMax} bytes`)
 }
 
-function addressListFrom(
+function decodeAddressList(
   prefix: unknown,
   packed: unknown,
-  parsed: AddressParseCache,
+  parseCache: AddressParseCache,
 ): PackedAddressList {
   const found = {
-    prefix: parsed.prefix(prefix, 'the prefix of a list'),
+    prefix: parseCache.prefix(prefix, 'the prefix of a list'),
     packed: expectBytes(packed, recordLimits.keptBytes, 'a list of addresses'),
   }
   return isAddressListWellFormed(found)

@@ -42,7 +42,7 @@ export const createKeyring = (key: string, changes: readonly AppliedKeyChange[])
   rotations: changes.map((change) => ({
     serial: change.serial,
     key: createClusterKey(change.key),
-    former: createClusterKey(change.former),
+    previousKey: createClusterKey(change.former),
     roster: new Set(change.roster),
     lockedOut: change.lockedOut,
   })),
@@ -71,11 +71,11 @@ export function encodeKeyChange({
  * Parses a key change, or returns an error message. Also accepts the whole `starling key switch` line, and ignores line
  * breaks added by email.
  */
-export function parseKeyChange(written: string): ClusterKeyChange | string {
-  const [, word] = written.replace(/[\s'"]/g, '').split(encodedKeyChangePrefix)
-  if (word === undefined) return `does not start with "${encodedKeyChangePrefix}"`
-  const body = word.slice(0, -9)
-  if (word.slice(-9) !== `.${checksumOf(body)}`) return 'is damaged or cut off'
+export function parseKeyChange(text: string): ClusterKeyChange | string {
+  const [, encoded] = text.replace(/[\s'"]/g, '').split(encodedKeyChangePrefix)
+  if (encoded === undefined) return `does not start with "${encodedKeyChangePrefix}"`
+  const body = encoded.slice(0, -9)
+  if (encoded.slice(-9) !== `.${checksumOf(body)}`) return 'is damaged or cut off'
   const [format, key = '', serial = '', replaces = '', roster = '', lockedOut = ''] =
     body.split('.')
   if (format !== '1') return 'is from a later version of starling'

@@ -53,29 +53,29 @@ export function decodeEntry(
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
 ): DecodeResult<SignedEntry> {
-  if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
+  if (packed.length > recordLimits.envelopeBytes) return malformedResult('the envelope is too long')
   try {
-    const read = readEntry(packed, verified)
+    const read = decodeWithoutVerifying(packed, verified)
     if (!read) return { ok: false, code: 'unsupported', reason: 'a kind of a newer version' }
     const { entry, unchecked } = read
     if (unchecked.length === 0) return { ok: true, value: entry }
-    if (limit?.mayCheck(entry.body, unchecked.length) === false) {
+    if (limit?.mayVerify(entry.body, unchecked.length) === false) {
       return { ok: false, code: 'overdrawn', reason: 'too many entries in too short a time' }
     }
     for (const { payload, author, signature } of unchecked) {
       if (verifySignature(payload, author, signature)) continue
-      limit?.noteForgery()
+      limit?.recordForgery()
       return { ok: false, code: 'forged', reason: `the signature is not that of ${author.id}` }
     }
     for (const part of unchecked) verified.add(part.entry, part.author)
     return { ok: true, value: entry }
   } catch (thrown) {
-    return malformed(reasonOf(thrown))
+    return malformedResult(reasonOf(thrown))
   }
 }
 
 /** A decoded record or tombstone whose signature has not been checked yet. */
-interface Unchecked {
+interface UnverifiedEntry {
   readonly entry: SignedEntry
   readonly payload: Uint8Array
   readonly signature: Uint8Array
@@ -86,13 +86,13 @@ interface Unchecked {
  * Decodes an entry, and returns it with the signatures that still have to be verified. Returns undefined for an entry
  * from a newer version. Throws on malformed input.
  */
-function readEntry(
+function decodeWithoutVerifying(
   packed: Uint8Array,
   verified: VerifiedEntryCache,
-): { readonly entry: SignedEntry; readonly unchecked: readonly Unchecked[] } | undefined {
+): { readonly entry: SignedEntry; readonly unchecked: readonly UnverifiedEntry[] } | undefined {
   const envelope = new Uint8Array(packed)
   const hash = hashEnvelope(envelope)
-  const known = verified.entry(hash)
+  const known = verified.findEntry(hash)
   if (known) return { entry: known, unchecked: [] }
   // Pass a throwaway view of the bytes. msgpackr attaches a DataView to its input, which would otherwise stay in memory
   // along with `envelope`.
@@ -102,14 +102,14 @@ function readEntry(
   if (Buffer.compare(encodeEnvelope({ payload, publicKey, signature }), envelope) !== 0) {
     return throwMalformed('the envelope is not canonical')
   }
-  const author = verified.author(publicKey)
-  let inside: readonly Unchecked[] = []
+  const author = verified.signerFor(publicKey)
+  let nestedUnverified: readonly UnverifiedEntry[] = []
   const body = decodeEntryBody(payload, author.id, {
-    parsed: verified.parsed,
-    ended: (bytes) => {
-      const read = readEntry(bytes, verified)
+    parseCache: verified.parseCache,
+    decodeRevokedRecord: (bytes) => {
+      const read = decodeWithoutVerifying(bytes, verified)
       if (!read || !isRecord(read.entry)) return throwMalformed('it does not end a record')
-      inside = read.unchecked
+      nestedUnverified = read.unchecked
       return read.entry
     },
   })
@@ -118,7 +118,7 @@ function readEntry(
     return throwMalformed('the record is too long')
   }
   const entry = { body, envelope, hash }
-  return { entry, unchecked: [...inside, { entry, payload, signature, author }] }
+  return { entry, unchecked: [...nestedUnverified, { entry, payload, signature, author }] }
 }
 
 export function encodeMessage(message: SyncMessage): Uint8Array {
@@ -183,31 +183,31 @@ export function decodeMessage(
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
 ): DecodeResult<SyncMessage> {
-  if (packed.length > syncLimits.messageBytes) return malformed('the message is too long')
+  if (packed.length > syncLimits.messageBytes) return malformedResult('the message is too long')
   try {
     const fields = expectTuple(unpack(packed), 16, 'the message')
-    const message = messageFrom(fields, verified, limit)
+    const message = decodeMessageFields(fields, verified, limit)
     return message
       ? { ok: true, value: message }
       : { ok: false, code: 'unsupported', reason: 'a message of a newer version' }
   } catch (thrown) {
-    return malformed(reasonOf(thrown))
+    return malformedResult(reasonOf(thrown))
   }
 }
 
 /**
- * Splits an encoded `delta` sync message into several, each with at most `entries` records or tombstones. Signatures
+ * Splits an encoded `delta` sync message into several, each with at most `entriesMax` records or tombstones. Signatures
  * are not verified. Any other message is returned unchanged.
  */
-export function splitDeltaMessage(packed: Uint8Array, entries: number): Uint8Array[] {
+export function splitDeltaMessage(packed: Uint8Array, entriesMax: number): Uint8Array[] {
   try {
     const [type, carried, want, last, ...rest] = expectTuple(unpack(packed), 16, 'the message')
     const all = type === 'delta' ? expectTuple(carried, syncLimits.stamps, 'entries') : []
-    if (all.length <= entries) return [packed]
-    return Array.from({ length: Math.ceil(all.length / entries) }, (_, at) => {
-      const end = (at + 1) * entries
+    if (all.length <= entriesMax) return [packed]
+    return Array.from({ length: Math.ceil(all.length / entriesMax) }, (_, at) => {
+      const end = (at + 1) * entriesMax
       const ending = end < all.length ? [[], false] : [want, last]
-      return pack([type, all.slice(end - entries, end), ...ending, ...rest])
+      return pack([type, all.slice(end - entriesMax, end), ...ending, ...rest])
     })
   } catch {
     // Return a malformed message unchanged, so that `decodeMessage` reports the error.
@@ -215,7 +215,7 @@ export function splitDeltaMessage(packed: Uint8Array, entries: number): Uint8Arr
   }
 }
 
-function messageFrom(
+function decodeMessageFields(
   fields: readonly unknown[],
   verified: VerifiedEntryCache,
   limit: RateLimitOnSignatureChecks | undefined,
@@ -225,16 +225,16 @@ function messageFrom(
     case 'probe':
     case 'match':
     case 'agreed':
-      return { type, root: digest(fields[1]) }
+      return { type, root: expectDigest(fields[1]) }
     case 'buckets': {
-      const buckets = expectList(fields[2], syncLimits.buckets, 'buckets', digest)
-      return { type, root: digest(fields[1]), buckets }
+      const buckets = expectList(fields[2], syncLimits.buckets, 'buckets', expectDigest)
+      return { type, root: expectDigest(fields[1]), buckets }
     }
     case 'summary': {
       const buckets = expectList(fields[1], syncLimits.buckets, 'buckets', (value) =>
         expectNonNegativeInteger(value, 'a bucket'),
       )
-      const stamps = expectList(fields[2], syncLimits.stamps, 'stamps', stampFrom)
+      const stamps = expectList(fields[2], syncLimits.stamps, 'stamps', decodeVersionStamp)
       return { type, buckets, stamps, last: expectBoolean(fields[3], 'last') }
     }
     case 'delta': {
@@ -262,9 +262,9 @@ function messageFrom(
     case 'clock':
       return { type, wallMs: expectNonNegativeInteger(fields[1], 'a time') }
     case 'trust':
-      return { type, digest: digest(fields[1]), asks: expectBoolean(fields[2], 'asks') }
+      return { type, digest: expectDigest(fields[1]), asks: expectBoolean(fields[2], 'asks') }
     case 'papers': {
-      const credentials = expectList(fields[1], credentialLimits.sent, 'papers', (value) =>
+      const credentials = expectList(fields[1], credentialLimits.perMessage, 'papers', (value) =>
         expectBytes(value, credentialLimits.bytes, 'a credential'),
       )
       return { type, credentials }
@@ -284,16 +284,16 @@ function messageFrom(
       return {
         type,
         dialled: expectString(fields[1], 128, 'a multiaddr'),
-        outside: addressFrom(fields[2]),
+        outside: decodeOptionalAddress(fields[2]),
       }
     case 'path':
-      return pathMessageFrom(fields)
+      return decodePathMessage(fields)
     default:
       return undefined
   }
 }
 
-function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefined {
+function decodePathMessage(fields: readonly unknown[]): PathTestMessage | undefined {
   const [, name, family, candidate, test, mtu, seenAt, from, to] = fields
   const step = pathTestMessageKinds.find((known) => known === name)
   return (
@@ -304,7 +304,7 @@ function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefine
       candidate: expectString(candidate, 128, 'a candidate'),
       test: expectNonNegativeInteger(test, 'a test'),
       mtu: expectNonNegativeInteger(mtu, 'an MTU'),
-      seenAt: addressFrom(seenAt),
+      seenAt: decodeOptionalAddress(seenAt),
       ...(fields.at(-1) === true && { sharesGateway: true }),
       ...(to !== undefined && {
         relayed: {
@@ -316,12 +316,12 @@ function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefine
   )
 }
 
-const addressFrom = (value: unknown): Address | undefined =>
+const decodeOptionalAddress = (value: unknown): Address | undefined =>
   value === null ? undefined : expectCanonicalAddress(value, 'an address')
 
-const digest = (value: unknown): string => expectString(value, 64, 'a digest')
+const expectDigest = (value: unknown): string => expectString(value, 64, 'a digest')
 
-function stampFrom(value: unknown): VersionStamp {
+function decodeVersionStamp(value: unknown): VersionStamp {
   const [id, first, second, hash] = expectTuple(value, 4, 'a stamp')
   return {
     id: expectString(id, 64, 'an id'),
@@ -364,7 +364,7 @@ export function decodeSignedEntryWithTtl(
   }
 }
 
-const malformed = (reason: string): DecodeResult<never> => ({
+const malformedResult = (reason: string): DecodeResult<never> => ({
   ok: false,
   code: 'malformed',
   reason,

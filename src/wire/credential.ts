@@ -46,15 +46,15 @@ export interface JoinToken {
   readonly bytes: Uint8Array
 }
 
-const version = 1
+const formatVersion = 1
 
 export const signCertificate = (
   content: Omit<Certificate, 'kind' | 'token'>,
   operator: KeyPair,
-): Uint8Array => signed(certificatePayload(content, undefined), operator)
+): Uint8Array => signEnvelope(certificatePayload(content, undefined), operator)
 
 export const signRevocation = (content: Omit<Revocation, 'kind'>, operator: KeyPair): Uint8Array =>
-  signed(revocationPayload(content), operator)
+  signEnvelope(revocationPayload(content), operator)
 
 /** Creates a join token. `seed` is 32 random bytes from which the token's key pair is derived. */
 export function createJoinToken(
@@ -63,7 +63,7 @@ export function createJoinToken(
   seed: Uint8Array,
 ): JoinToken {
   const keys = keyPairFromSeed(seed)
-  return { keys, grant, bytes: signed(tokenPayload(grant, keys.publicKey), operator) }
+  return { keys, grant, bytes: signEnvelope(tokenPayload(grant, keys.publicKey), operator) }
 }
 
 /** Creates the certificate that a node with a join token signs for itself. */
@@ -74,63 +74,63 @@ export function signCertificateWithJoinToken(
 ): Uint8Array {
   const { cluster, serial, notAfterMs } = token.grant
   const content = { cluster, serial, node, name, pinned: [], announce: [], notAfterMs }
-  return signed(certificatePayload(content, token.bytes), token.keys)
+  return signEnvelope(certificatePayload(content, token.bytes), token.keys)
 }
 
 /**
- * Creates a caching verifier for credentials. It accepts those signed by one of the `operators` (32-byte public keys),
+ * Creates a caching verifier for credentials. It accepts those signed by one of the `operatorKeys` (32-byte public keys),
  * or by any key if the list is empty.
  */
-export function createCredentialVerifier(operators: readonly Uint8Array[]): CredentialVerifier {
+export function createCredentialVerifier(operatorKeys: readonly Uint8Array[]): CredentialVerifier {
   const isOperator = (key: Uint8Array): boolean =>
-    operators.length === 0 || operators.some((each) => Buffer.compare(each, key) === 0)
-  const known = new Map<string, Credential | InvalidCredentialReason>()
+    operatorKeys.length === 0 || operatorKeys.some((each) => Buffer.compare(each, key) === 0)
+  const cache = new Map<string, Credential | InvalidCredentialReason>()
   return (packed) => {
     if (packed.length > credentialLimits.bytes) return 'malformed'
     const hash = hashEnvelope(packed)
-    const before = known.get(hash)
-    if (before !== undefined) return before
-    const credential = read(new Uint8Array(packed), hash, isOperator)
+    const cached = cache.get(hash)
+    if (cached !== undefined) return cached
+    const credential = verifyCredential(new Uint8Array(packed), hash, isOperator)
     // Cache only valid credentials, so that an attacker cannot flush the cache with invalid ones.
     if (typeof credential === 'object') {
-      if (known.size >= rememberedMax) known.clear()
-      known.set(hash, credential)
+      if (cache.size >= cacheSizeMax) cache.clear()
+      cache.set(hash, credential)
     }
     return credential
   }
 }
 
-const rememberedMax = 4 * credentialLimits.kept
+const cacheSizeMax = 4 * credentialLimits.stored
 
-function read(
+function verifyCredential(
   packed: Uint8Array,
   hash: string,
   isOperator: (key: Uint8Array) => boolean,
 ): Credential | InvalidCredentialReason {
   try {
-    const { payload, publicKey } = opened(packed)
+    const { payload, publicKey } = verifyEnvelope(packed)
     const fields = expectTuple(unpack(payload), 10, 'a credential')
     if (fields[0] === 'revocation') {
-      const content = revocationFrom(fields)
-      if (!isSame(payload, revocationPayload(content))) return 'malformed'
+      const content = decodeRevocation(fields)
+      if (!areBytesEqual(payload, revocationPayload(content))) return 'malformed'
       return isOperator(publicKey)
         ? { kind: 'revocation', ...content, bytes: packed, hash }
         : 'foreign-operator'
     }
     if (fields[0] !== 'certificate') return 'malformed'
-    const content = certificateFrom(fields)
+    const content = decodeCertificate(fields)
     const tokenBytes =
       fields[9] === null ? undefined : expectBytes(fields[9], credentialLimits.bytes, 'a token')
-    if (!isSame(payload, certificatePayload(content, tokenBytes))) return 'malformed'
+    if (!areBytesEqual(payload, certificatePayload(content, tokenBytes))) return 'malformed'
     if (!tokenBytes) {
       return isOperator(publicKey)
         ? { kind: 'certificate', ...content, token: undefined, bytes: packed, hash }
         : 'foreign-operator'
     }
-    const token = tokenFrom(tokenBytes)
+    const token = decodeSignedGrant(tokenBytes)
     if (!isOperator(token.signer)) return 'foreign-operator'
     const isHolder = Buffer.compare(token.publicKey, publicKey) === 0
-    if (!isHolder || !allows(token.grant, content)) return 'forged'
+    if (!isHolder || !isAllowedByToken(token.grant, content)) return 'forged'
     const id = nodeIdOf(publicKey)
     return { kind: 'certificate', ...content, token: id, bytes: packed, hash }
   } catch (thrown) {
@@ -144,7 +144,10 @@ class ForgedError extends Error {}
  * Whether a certificate signed with a join token claims only what the token allows. The name must match the token's
  * pattern, and the expiry must equal the token's. A token never allows a node to pin or announce prefixes.
  */
-function allows(grant: JoinTokenGrant, content: Omit<Certificate, 'kind' | 'token'>): boolean {
+function isAllowedByToken(
+  grant: JoinTokenGrant,
+  content: Omit<Certificate, 'kind' | 'token'>,
+): boolean {
   return (
     content.cluster === grant.cluster &&
     content.serial === grant.serial &&
@@ -177,9 +180,9 @@ export function matchesNamePattern(name: string, pattern: string): boolean {
  * Decodes and verifies a signed envelope. Throws if its encoding is not canonical, or if its signature does not match
  * the public key that it contains.
  */
-function opened(packed: Uint8Array): { payload: Uint8Array; publicKey: Uint8Array } {
+function verifyEnvelope(packed: Uint8Array): { payload: Uint8Array; publicKey: Uint8Array } {
   const envelope = decodeEnvelope(packed.subarray())
-  if (!isSame(encodeEnvelope(envelope), packed))
+  if (!areBytesEqual(encodeEnvelope(envelope), packed))
     return throwMalformed('the envelope is not canonical')
   const { payload, publicKey, signature } = envelope
   if (!verifySignature(payload, new SignerIdentity(publicKey), signature))
@@ -187,7 +190,7 @@ function opened(packed: Uint8Array): { payload: Uint8Array; publicKey: Uint8Arra
   return { payload, publicKey }
 }
 
-function signed(payload: Uint8Array, { publicKey, privateKey }: KeyPair): Uint8Array {
+function signEnvelope(payload: Uint8Array, { publicKey, privateKey }: KeyPair): Uint8Array {
   const signature = sign(null, payload, privateKey)
   return encodeEnvelope({ payload, publicKey, signature })
 }
@@ -198,7 +201,7 @@ const certificatePayload = (
 ): Uint8Array =>
   pack([
     'certificate',
-    version,
+    formatVersion,
     content.cluster,
     content.serial,
     content.node,
@@ -210,12 +213,12 @@ const certificatePayload = (
   ])
 
 const revocationPayload = (content: Omit<Revocation, 'kind'>): Uint8Array =>
-  pack(['revocation', version, content.cluster, content.serial, content.subject])
+  pack(['revocation', formatVersion, content.cluster, content.serial, content.subject])
 
 const tokenPayload = (grant: JoinTokenGrant, publicKey: Uint8Array): Uint8Array =>
   pack([
     'token',
-    version,
+    formatVersion,
     grant.cluster,
     grant.serial,
     publicKey,
@@ -223,7 +226,7 @@ const tokenPayload = (grant: JoinTokenGrant, publicKey: Uint8Array): Uint8Array 
     grant.notAfterMs ?? null,
   ])
 
-function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' | 'token'> {
+function decodeCertificate(fields: readonly unknown[]): Omit<Certificate, 'kind' | 'token'> {
   const [, , cluster, serial, node, name, pinned, announce, notAfterMs] = fields
   const prefixes = expectList(pinned, credentialLimits.pinned, 'pinned', (each) =>
     expectCanonicalPrefix(each, 'a pinned prefix'),
@@ -239,11 +242,11 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
     announce: expectList(announce, credentialLimits.announce, 'announce', (each) =>
       expectCanonicalPrefix(each, 'an announced prefix'),
     ),
-    notAfterMs: timeFrom(notAfterMs),
+    notAfterMs: decodeOptionalTime(notAfterMs),
   }
 }
 
-const revocationFrom = (fields: readonly unknown[]): Omit<Revocation, 'kind'> => ({
+const decodeRevocation = (fields: readonly unknown[]): Omit<Revocation, 'kind'> => ({
   cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
   serial: expectNonNegativeInteger(fields[3], 'serial'),
   subject: expectString(fields[4], 64, 'subject') as NodeId,
@@ -255,8 +258,8 @@ interface SignedGrant {
   readonly signer: Uint8Array
 }
 
-function tokenFrom(packed: Uint8Array): SignedGrant {
-  const { payload, publicKey: signer } = opened(packed)
+function decodeSignedGrant(packed: Uint8Array): SignedGrant {
+  const { payload, publicKey: signer } = verifyEnvelope(packed)
   const fields = expectTuple(unpack(payload), 7, 'a token')
   if (fields[0] !== 'token') return throwMalformed('a token of another kind')
   const publicKey = expectBytes(fields[4], 32, "the token's key")
@@ -264,36 +267,36 @@ function tokenFrom(packed: Uint8Array): SignedGrant {
     cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
     serial: expectNonNegativeInteger(fields[3], 'serial'),
     names: expectPrintable(fields[5], recordLimits.nameLength, 'names'),
-    notAfterMs: timeFrom(fields[6]),
+    notAfterMs: decodeOptionalTime(fields[6]),
   }
-  return isSame(payload, tokenPayload(grant, publicKey))
+  return areBytesEqual(payload, tokenPayload(grant, publicKey))
     ? { grant, publicKey, signer }
     : throwMalformed('the token is not canonical')
 }
 
-const timeFrom = (value: unknown): number | undefined =>
+const decodeOptionalTime = (value: unknown): number | undefined =>
   value === null ? undefined : expectNonNegativeInteger(value, 'a time')
 
-const isSame = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
+const areBytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 
-const marks = {
+const textPrefixes = {
   credential: 'starling-paper:',
   token: 'starling-token:',
   operator: 'starling-operator:',
 } as const
 
 export const formatCredential = (packed: Uint8Array): string =>
-  `${marks.credential}${base64(packed)}`
+  `${textPrefixes.credential}${base64(packed)}`
 
 /**
  * Extracts the credentials from a string, one per line, skipping blank lines and comments. Returns undefined if any
  * line is invalid.
  */
-export function parseCredentials(written: string): Uint8Array[] | undefined {
+export function parseCredentials(text: string): Uint8Array[] | undefined {
   const found: Uint8Array[] = []
-  for (const line of written.split('\n').map((each) => each.trim())) {
+  for (const line of text.split('\n').map((each) => each.trim())) {
     if (line === '' || line.startsWith('#')) continue
-    const packed = marked(line, marks.credential)
+    const packed = decodePrefixedBase64(line, textPrefixes.credential)
     if (!packed || packed.length > credentialLimits.bytes) return undefined
     found.push(packed)
   }
@@ -301,23 +304,25 @@ export function parseCredentials(written: string): Uint8Array[] | undefined {
 }
 
 export const formatJoinToken = ({ keys, bytes: packed }: JoinToken): string =>
-  `${marks.token}${base64(pack([keys.seed, packed]))}`
+  `${textPrefixes.token}${base64(pack([keys.seed, packed]))}`
 
 /**
  * Parses a join token, or returns undefined if it is invalid. Whether its signer is the operator is checked later, by
  * the cluster.
  */
-export function parseJoinToken(written: string): JoinToken | undefined {
-  const packed = marked(written.trim(), marks.token)
+export function parseJoinToken(text: string): JoinToken | undefined {
+  const packed = decodePrefixedBase64(text.trim(), textPrefixes.token)
   if (!packed || packed.length > credentialLimits.bytes) return undefined
   try {
-    const [seed, of] = expectList(unpack(packed), 2, 'a token', (part) =>
+    const [seed, signedGrant] = expectList(unpack(packed), 2, 'a token', (part) =>
       expectBytes(part, credentialLimits.bytes, 'a token'),
     )
-    if (seed?.length !== 32 || !of) return undefined
+    if (seed?.length !== 32 || !signedGrant) return undefined
     const keys = keyPairFromSeed(seed)
-    const { grant, publicKey } = tokenFrom(of)
-    return isSame(publicKey, keys.publicKey) ? { keys, grant, bytes: of } : undefined
+    const { grant, publicKey } = decodeSignedGrant(signedGrant)
+    return areBytesEqual(publicKey, keys.publicKey)
+      ? { keys, grant, bytes: signedGrant }
+      : undefined
   } catch {
     // Any decoding error means that the string is not a token.
     return undefined
@@ -325,17 +330,17 @@ export function parseJoinToken(written: string): JoinToken | undefined {
 }
 
 export const formatOperatorKey = (publicKey: Uint8Array): string =>
-  `${marks.operator}${base64(publicKey)}`
+  `${textPrefixes.operator}${base64(publicKey)}`
 
-export function parseOperatorKey(written: string): Uint8Array | undefined {
-  const key = marked(written, marks.operator)
-  return key?.length === 32 && written === formatOperatorKey(key) ? key : undefined
+export function parseOperatorKey(text: string): Uint8Array | undefined {
+  const key = decodePrefixedBase64(text, textPrefixes.operator)
+  return key?.length === 32 && text === formatOperatorKey(key) ? key : undefined
 }
 
 const base64 = (packed: Uint8Array): string => Buffer.from(packed).toString('base64url')
 
-function marked(written: string, mark: string): Uint8Array | undefined {
-  if (!written.startsWith(mark)) return undefined
-  const rest = written.slice(mark.length)
+function decodePrefixedBase64(text: string, textPrefix: string): Uint8Array | undefined {
+  if (!text.startsWith(textPrefix)) return undefined
+  const rest = text.slice(textPrefix.length)
   return /^[A-Za-z0-9_-]+$/.test(rest) ? new Uint8Array(Buffer.from(rest, 'base64url')) : undefined
 }

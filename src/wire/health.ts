@@ -26,16 +26,16 @@ export const createHealthReportCodec = (
   describe: HealthReportCodec['describe'],
 ): HealthReportCodec => ({
   describe,
-  seal(report) {
-    const payload = pack(packedReport(report))
+  sign(report) {
+    const payload = pack(packReport(report))
     const signature = sign(null, payload, keys.privateKey)
     return encodeEnvelope({ payload, publicKey: keys.publicKey, signature })
   },
-  open(envelope) {
+  verify(envelope) {
     try {
       const { payload, publicKey, signature } = decodeEnvelope(envelope)
       const author = new SignerIdentity(publicKey)
-      const report = { node: author.id, ...reportFrom(unpack(payload)) }
+      const report = { node: author.id, ...decodeReport(unpack(payload)) }
       return verifySignature(payload, author, signature) ? report : undefined
     } catch {
       // A malformed report is treated as no response from the node.
@@ -48,7 +48,7 @@ export const createHealthReportCodec = (
  * The signed payload of a health report. It includes `kind`, so that a report cannot be passed off as a node record,
  * which is signed with the same key.
  */
-const packedReport = ({ query, convergence, problems, problemCount }: HealthReport) => ({
+const packReport = ({ query, convergence, problems, problemCount }: HealthReport) => ({
   protocol: 1,
   kind: 'health',
   query,
@@ -63,12 +63,17 @@ const packedReport = ({ query, convergence, problems, problemCount }: HealthRepo
   problemCount,
 })
 
-function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
+function decodeReport(value: unknown): Omit<HealthReport, 'node'> {
   const fields = expectMap(value, 'a report')
   if (fields.kind !== 'health') return throwMalformed('it is not a health report')
   const flags = expectTuple(fields.convergence, 16, 'convergence')
   const flagAt = (index: number) => expectBoolean(flags[index], 'a part of convergence')
-  const problems = expectList(fields.problems, healthReportLimits.problems, 'problems', problemFrom)
+  const problems = expectList(
+    fields.problems,
+    healthReportLimits.problems,
+    'problems',
+    decodeProblem,
+  )
   return {
     query: expectString(fields.query, 32, 'a query'),
     convergence: {
@@ -86,7 +91,7 @@ function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
   }
 }
 
-function problemFrom(value: unknown): ProblemWithMessage {
+function decodeProblem(value: unknown): ProblemWithMessage {
   const [code, level, message, fix] = expectTuple(value, 16, 'a problem')
   return {
     code: expectString(code, 64, 'a code'),

@@ -28,8 +28,8 @@ import {
  * The first 128 bits of SHA-256. The buffer is truncated before encoding, because a sliced string would keep the full
  * string in memory.
  */
-export const hashText: StringHasher = (written) =>
-  hash('sha256', written, 'buffer').toString('base64url', 0, 16)
+export const hashText: StringHasher = (text) =>
+  hash('sha256', text, 'buffer').toString('base64url', 0, 16)
 
 export function packListSyncMessage(message: ListSyncMessage): unknown[] {
   if (message.type === 'pages') return [message.type, message.id, message.lists, message.isCut]
@@ -44,17 +44,17 @@ export function decodeListSyncMessage(
 ): ListSyncMessage {
   const id = expectNonNegativeInteger(packedId, 'the id of a request')
   if (type === 'pages') {
-    const lists = expectList(packedLists, replicatedListLimits.wants, 'lists', (pages) =>
-      expectList(pages, replicatedListLimits.pages, 'pages', pageFrom),
+    const lists = expectList(packedLists, replicatedListLimits.listsPerRequest, 'lists', (pages) =>
+      expectList(pages, replicatedListLimits.pages, 'pages', decodePage),
     )
     return { type, id, lists, isCut: expectBoolean(isCut, 'isCut') }
   }
-  const lists = expectList(packedLists, replicatedListLimits.wants, 'lists', (each) => {
+  const lists = expectList(packedLists, replicatedListLimits.listsPerRequest, 'lists', (each) => {
     const [node, name, hashes] = expectTuple(each, 16, 'a wanted list')
     return {
       node: expectString(node, 64, 'a node') as NodeId,
-      name: nameFrom(name),
-      hashes: hashesFrom(hashes),
+      name: decodeListName(name),
+      hashes: decodeHashes(hashes),
     }
   })
   return { type, id, lists }
@@ -74,25 +74,25 @@ export const packPagedList = ([name, { root, hashes, pages }]: readonly [string,
 /** Decodes a container list's name, pages and hashes. Throws on malformed input. */
 export function decodePagedList(value: unknown): [name: string, list: PagedList] {
   const [name, root, packedHashes, packedPages] = expectTuple(value, 16, 'a list')
-  const hashes = hashesFrom(packedHashes)
+  const hashes = decodeHashes(packedHashes)
   const pages = expectList(packedPages, replicatedListLimits.pages, 'pages', (page) =>
     expectString(page, replicatedListLimits.pageBytes, 'a page'),
   )
   if (pages.length + hashes.length < 2 * replicatedListLimits.pages)
     return throwMalformed('a list lacks pages')
   const size = pages.reduce((sum, { length }) => sum + length, 0)
-  return [nameFrom(name), { root: expectString(root, 64, 'a root'), hashes, pages, size }]
+  return [decodeListName(name), { root: expectString(root, 64, 'a root'), hashes, pages, size }]
 }
 
-const nameFrom = (value: unknown): string =>
+const decodeListName = (value: unknown): string =>
   expectString(value, recordLimits.nameLength, 'the name of a list')
 
-const hashesFrom = (value: unknown): string[] =>
+const decodeHashes = (value: unknown): string[] =>
   expectList(value, replicatedListLimits.pages, 'hashes', (each) =>
     expectString(each, 64, 'a hash'),
   )
 
-function pageFrom(value: unknown): ListPage {
+function decodePage(value: unknown): ListPage {
   const [index, packed] = expectTuple(value, 2, 'a page')
   const lines = expectString(packed, replicatedListLimits.pageBytes, 'a page')
   if (

@@ -21,61 +21,74 @@ import {
   throwMalformed,
 } from './shape.ts'
 
-type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
+type ReachabilityFields = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 
-export const packReachabilityFields = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
-  ...(tunnel && { tunnel: packedTunnel(tunnel) }),
-  ...(paths && { paths: packedPaths(paths) }),
-  ...(nat && { nat: packedNat(nat) }),
-  ...(wireguard && { wireguard: packedWireguard(wireguard) }),
+export const packReachabilityFields = ({
+  tunnel,
+  paths,
+  nat,
+  wireguard,
+}: ReachabilityFields): object => ({
+  ...(tunnel && { tunnel: packTunnelSettings(tunnel) }),
+  ...(paths && { paths: packProbeSettings(paths) }),
+  ...(nat && { nat: packNatLocation(nat) }),
+  ...(wireguard && { wireguard: packWireguardSettings(wireguard) }),
 })
 
 /** Decodes the fields of a node record that say how to reach the node's host. Throws on malformed input. */
 export const decodeReachabilityFields = (
   { tunnel, paths, nat, wireguard }: Record<string, unknown>,
-  parsed: AddressParseCache,
-): Offers => ({
-  ...(tunnel !== undefined && { tunnel: tunnelFrom(tunnel) }),
-  ...(paths !== undefined && { paths: pathsFrom(paths, parsed) }),
-  ...(nat !== undefined && { nat: natFrom(nat, parsed) }),
-  ...(wireguard !== undefined && { wireguard: wireguardFrom(wireguard) }),
+  parseCache: AddressParseCache,
+): ReachabilityFields => ({
+  ...(tunnel !== undefined && { tunnel: decodeTunnelSettings(tunnel) }),
+  ...(paths !== undefined && { paths: decodeProbeSettings(paths, parseCache) }),
+  ...(nat !== undefined && { nat: decodeNatLocation(nat, parseCache) }),
+  ...(wireguard !== undefined && { wireguard: decodeWireguardSettings(wireguard) }),
 })
 
-const packedTunnel = ({ port, isAlways, hasGateway }: AdvertisedTunnelSettings) => [
+const packTunnelSettings = ({ port, isUsedOnLan, hasGateway }: AdvertisedTunnelSettings) => [
   port,
-  isAlways,
+  isUsedOnLan,
   hasGateway,
 ]
 
-const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: AdvertisedProbeSettings) => [
+const packProbeSettings = ({
+  probePort,
+  mtu,
+  publicAddresses,
+  alternates,
+}: AdvertisedProbeSettings) => [
   probePort,
   mtu,
   ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
 ]
 
-const packedWireguard = (offer: AdvertisedWireguardSettings) => [
-  offer.port,
-  Buffer.from(offer.publicKey, 'base64'),
-  Buffer.from(offer.proof, 'base64'),
-  offer.isRequired,
-  offer.isRelay,
-  offer.isUserspace,
-  offer.relays,
+const packWireguardSettings = (settings: AdvertisedWireguardSettings) => [
+  settings.port,
+  Buffer.from(settings.publicKey, 'base64'),
+  Buffer.from(settings.proof, 'base64'),
+  settings.isRequired,
+  settings.isRelay,
+  settings.isUserspace,
+  settings.relays,
 ]
 
-function tunnelFrom(value: unknown): AdvertisedTunnelSettings {
+function decodeTunnelSettings(value: unknown): AdvertisedTunnelSettings {
   // Allow extra elements in the tuple, because later versions may append fields.
   const [port, isAlways, hasGateway] = expectTuple(value, 16, 'a tunnel')
   return {
     port: expectIntegerAtMost(port, 65_535, 'a port'),
-    isAlways: expectBoolean(isAlways, 'isAlways'),
+    isUsedOnLan: expectBoolean(isAlways, 'isAlways'),
     hasGateway: expectBoolean(hasGateway, 'hasGateway'),
   }
 }
 
-function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedProbeSettings {
+function decodeProbeSettings(
+  value: unknown,
+  parseCache: AddressParseCache,
+): AdvertisedProbeSettings {
   const [probePort, mtu, publicAddresses, alternates] = expectTuple(value, 16, 'paths')
-  const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
+  const endpoint = (each: unknown) => parseCache.address(each, 'an endpoint')
   return {
     probePort: expectIntegerAtMost(probePort, 65_535, 'a port'),
     mtu: expectNonNegativeInteger(mtu, 'an MTU'),
@@ -89,15 +102,15 @@ function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedProbeSe
   }
 }
 
-function packedNat({ outside, site, isSeen, former }: LocationBehindNat): unknown[] {
+function packNatLocation({ outside, site, isSeen, former }: LocationBehindNat): unknown[] {
   return [outside.text, site, ...(former ? [!!isSeen, former] : isSeen ? [true] : [])]
 }
 
-function natFrom(value: unknown, parsed: AddressParseCache): LocationBehindNat {
+function decodeNatLocation(value: unknown, parseCache: AddressParseCache): LocationBehindNat {
   const [outside, site, isSeen, former] = expectTuple(value, 16, 'nat')
   const siteFrom = (one: unknown) => expectNonNegativeInteger(one, 'a site')
   return {
-    outside: parsed.address(outside, 'an outside address'),
+    outside: parseCache.address(outside, 'an outside address'),
     site: siteFrom(site),
     ...(isSeen === true && { isSeen }),
     ...(former !== undefined && {
@@ -106,7 +119,7 @@ function natFrom(value: unknown, parsed: AddressParseCache): LocationBehindNat {
   }
 }
 
-function wireguardFrom(value: unknown): AdvertisedWireguardSettings {
+function decodeWireguardSettings(value: unknown): AdvertisedWireguardSettings {
   const [port, publicKey, proof, isRequired, isRelay, isUserspace, relays] = expectTuple(
     value,
     16,
@@ -114,8 +127,8 @@ function wireguardFrom(value: unknown): AdvertisedWireguardSettings {
   )
   return {
     port: expectIntegerAtMost(port, 65_535, 'a port'),
-    publicKey: base64From(publicKey, 32, 'a WireGuard key'),
-    proof: base64From(proof, 96, 'a proof'),
+    publicKey: expectBytesAsBase64(publicKey, 32, 'a WireGuard key'),
+    proof: expectBytesAsBase64(proof, 96, 'a proof'),
     isRequired: expectBoolean(isRequired, 'isRequired'),
     isRelay: expectBoolean(isRelay, 'isRelay'),
     isUserspace: expectBoolean(isUserspace, 'isUserspace'),
@@ -128,7 +141,7 @@ function wireguardFrom(value: unknown): AdvertisedWireguardSettings {
   }
 }
 
-function base64From(value: unknown, length: number, what: string): string {
+function expectBytesAsBase64(value: unknown, length: number, what: string): string {
   const found = expectBytes(value, length, what)
   return found.length === length
     ? Buffer.from(found).toString('base64')

@@ -23,11 +23,11 @@ export function expectList<T>(
   value: unknown,
   countMax: number,
   what: string,
-  item: (value: unknown) => T,
+  decodeItem: (value: unknown) => T,
 ): T[] {
   if (!Array.isArray(value)) return throwMalformed(`${what} is not a list`)
   if (value.length > countMax) return throwMalformed(`${what} has more than ${countMax} items`)
-  return value.map((each) => item(each))
+  return value.map((each) => decodeItem(each))
 }
 
 /** Checks for a tuple: an array whose elements the caller validates individually. */
@@ -60,8 +60,8 @@ export function expectMultiaddr(value: unknown, what: string): string {
   const [, family, address, port] =
     /^\/ip([46])\/([0-9a-f.:]+)\/tcp\/([1-9][0-9]{0,4})$/.exec(written) ?? []
   const parsed = address === undefined ? undefined : parseAddress(address)
-  const isPlain = parsed?.text === address && parsed?.family === Number(family)
-  return isPlain && Number(port) < 65_536
+  const isCanonical = parsed?.text === address && parsed?.family === Number(family)
+  return isCanonical && Number(port) < 65_536
     ? written
     : throwMalformed(`${what} is no address and port`)
 }
@@ -100,30 +100,37 @@ export function expectCanonicalAddress(value: unknown, what: string): Address {
  * The capacity of each cache in `AddressParseCache`. A node's record adds only a few prefixes and addresses, of about
  * 200 bytes each.
  */
-const textsMax = 2_048
+const cacheSizeMax = 2_048
 
 /** Caches parsed prefixes and addresses, because most stay the same between versions of a node's record. */
 export class AddressParseCache {
-  readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: textsMax })
-  readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: textsMax })
+  readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: cacheSizeMax })
+  readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: cacheSizeMax })
 
   /** Parses a prefix in canonical notation. Throws MalformedError for anything else. */
   prefix(value: unknown, what: string): Prefix {
-    return this.#prefixes.get(value) ?? keep(this.#prefixes, expectCanonicalPrefix(value, what))
+    return (
+      this.#prefixes.get(value) ?? addToCache(this.#prefixes, expectCanonicalPrefix(value, what))
+    )
   }
 
   /** Parses an address in canonical notation. Throws MalformedError for anything else. */
   address(value: unknown, what: string): Address {
-    return this.#addresses.get(value) ?? keep(this.#addresses, expectCanonicalAddress(value, what))
+    return (
+      this.#addresses.get(value) ?? addToCache(this.#addresses, expectCanonicalAddress(value, what))
+    )
   }
 }
 
-function keep<T extends { readonly text: string }>(among: QuickLRU<unknown, T>, parsed: T): T {
-  among.set(parsed.text, parsed)
+function addToCache<T extends { readonly text: string }>(
+  cache: QuickLRU<unknown, T>,
+  parsed: T,
+): T {
+  cache.set(parsed.text, parsed)
   return parsed
 }
 
-export const expectIntegerAtMost = (value: unknown, most: number, what: string): number => {
+export const expectIntegerAtMost = (value: unknown, max: number, what: string): number => {
   const number = expectNonNegativeInteger(value, what)
-  return number <= most ? number : throwMalformed(`${what} is above ${most}`)
+  return number <= max ? number : throwMalformed(`${what} is above ${max}`)
 }

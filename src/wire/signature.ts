@@ -35,10 +35,10 @@ export function nodeIdOf(publicKey: Uint8Array): NodeId {
   return base58btc.baseEncode(Buffer.concat([peerIdHeader, publicKey])) as NodeId
 }
 
-export function isNodeId(written: string): written is NodeId {
+export function isNodeId(text: string): text is NodeId {
   try {
-    const bytes = base58btc.baseDecode(written)
-    return bytes.length === peerIdHeader.length + 32 && nodeIdOf(bytes.slice(-32)) === written
+    const bytes = base58btc.baseDecode(text)
+    return bytes.length === peerIdHeader.length + 32 && nodeIdOf(bytes.slice(-32)) === text
   } catch {
     // The text is not base58.
     return false

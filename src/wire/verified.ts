@@ -15,17 +15,17 @@ const authorsMax = 512
 /** Limits the rate at which one peer can make us verify the signatures of records and tombstones. */
 export interface RateLimitOnSignatureChecks {
   /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
-  mayCheck(body: RecordOrTombstone, signatures: number): boolean
-  noteForgery(): void
+  mayVerify(body: RecordOrTombstone, signatures: number): boolean
+  recordForgery(): void
 }
 
 export class VerifiedEntryCache {
-  readonly parsed = new AddressParseCache()
+  readonly parseCache = new AddressParseCache()
   readonly #entries = new QuickLRU<string, SignedEntry>({ maxSize: entriesMax })
   readonly #authors = new QuickLRU<string, SignerIdentity>({ maxSize: authorsMax })
 
   /** Looks up a verified entry by the hash of its whole envelope, including the signature. */
-  entry(hash: string): SignedEntry | undefined {
+  findEntry(hash: string): SignedEntry | undefined {
     return this.#entries.get(hash)
   }
 
@@ -35,12 +35,12 @@ export class VerifiedEntryCache {
    */
   add(entry: SignedEntry, author: SignerIdentity): void {
     this.#entries.set(entry.hash, entry)
-    this.#authors.set(nameOf(author.publicKey), author)
+    this.#authors.set(cacheKeyOf(author.publicKey), author)
   }
 
-  author(publicKey: Uint8Array): SignerIdentity {
-    return this.#authors.get(nameOf(publicKey)) ?? new SignerIdentity(publicKey)
+  signerFor(publicKey: Uint8Array): SignerIdentity {
+    return this.#authors.get(cacheKeyOf(publicKey)) ?? new SignerIdentity(publicKey)
   }
 }
 
-const nameOf = (publicKey: Uint8Array): string => Buffer.from(publicKey).toString('latin1')
+const cacheKeyOf = (publicKey: Uint8Array): string => Buffer.from(publicKey).toString('latin1')

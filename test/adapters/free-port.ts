@@ -6,12 +6,12 @@ import { createServer } from 'node:net'
  * Stay below the ephemeral range, which starts at 32768. Another test's outgoing connection could take a port there at
  * any moment.
  */
-const lowest = 12_000
-const highest = 32_767
+const lowestPort = 12_000
+const highestPort = 32_767
 
 export async function findFreePort(): Promise<number> {
   for (;;) {
-    const port = lowest + Math.floor(Math.random() * (highest - lowest + 1))
+    const port = lowestPort + Math.floor(Math.random() * (highestPort - lowestPort + 1))
     if (await isFree(port)) return port
   }
 }

@@ -29,34 +29,34 @@ after(async () => {
 })
 afterEach(() => {
   agent.view = healthyView()
-  agent.result = (command) => ({ ok: true, message: `did ${command.type}` })
+  agent.resultFor = (command) => ({ ok: true, message: `did ${command.type}` })
   agent.commands.length = 0
 })
 
 describe('a waiting status', () => {
   test('is answered at once if the agent has converged', async () => {
-    const state = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
-    assert.equal(state.convergence.converged, true)
+    const status = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
+    assert.equal(status.convergence.converged, true)
     assert.deepEqual(agent.commands, [])
   })
 
   test('is answered when an event says that the agent has converged', async () => {
     agent.view = viewWithProblems()
-    agent.result = () => {
+    agent.resultFor = () => {
       // The first probe shows that the wait has begun.
       agent.view = healthyView()
-      agent.note({ code: 'in-sync', by: 'peer' })
+      agent.emitNote({ code: 'in-sync', by: 'peer' })
       return { ok: true, message: '' }
     }
-    const state = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
-    assert.equal(state.convergence.converged, true)
+    const status = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
+    assert.equal(status.convergence.converged, true)
     assert.deepEqual(agent.commands, [{ type: 'probe' }])
-    assert.equal(agent.watching(), 0)
+    assert.equal(agent.watcherCount(), 0)
   })
 
   test('is answered without an event once a probe has made the digests equal', async () => {
     agent.view = viewWithProblems()
-    agent.result = () => {
+    agent.resultFor = () => {
       if (agent.commands.length === 2) agent.view = healthyView()
       return { ok: true, message: '' }
     }
@@ -71,9 +71,9 @@ describe('a waiting status', () => {
 
   test('is answered at its timeout in any case', async () => {
     agent.view = viewWithProblems()
-    const state = await client.call('Status', { wait: true, timeoutMs: 50 }, 5_000)
-    assert.equal(state.convergence.converged, false)
-    assert.equal(agent.watching(), 0)
+    const status = await client.call('Status', { wait: true, timeoutMs: 50 }, 5_000)
+    assert.equal(status.convergence.converged, false)
+    assert.equal(agent.watcherCount(), 0)
   })
 
   test('is dropped when its caller goes away', async () => {
@@ -92,9 +92,9 @@ describe('a waiting status', () => {
       request,
       () => {},
     )
-    await until('the call waits', async () => agent.watching() === 1)
+    await until('the call waits', async () => agent.watcherCount() === 1)
     call.cancel()
-    await until('the wait has ended', async () => agent.watching() === 0, 10_000)
+    await until('the wait has ended', async () => agent.watcherCount() === 0, 10_000)
     impatient.close()
   })
 
@@ -132,7 +132,7 @@ describe('a command', () => {
 
   test("that the agent refuses returns the agent's code and message", async () => {
     const refusal = { code: 'unknown-node', message: 'no node is named z – see peers' } as const
-    agent.result = () => ({ ok: false, ...refusal })
+    agent.resultFor = () => ({ ok: false, ...refusal })
     await assert.rejects(client.call('Evict', { node: 'z' }, 5_000), refusal)
   })
 })
@@ -144,8 +144,8 @@ describe('watching', () => {
     await client.watch(
       stop.signal,
       () => {
-        agent.note({ code: 'node-joined', node: agent.view.self, name: 'b' })
-        agent.note({ code: 'kernel-forbidden' })
+        agent.emitNote({ code: 'node-joined', node: agent.view.self, name: 'b' })
+        agent.emitNote({ code: 'kernel-forbidden' })
       },
       (event) => {
         events.push(event)
@@ -166,7 +166,7 @@ describe('watching', () => {
   // Without the limit, a missing event would make the test wait for ever.
   const bounded = { timeout: 20_000 }
   test('begins with recent events if asked to, without gaps or repetitions', bounded, async () => {
-    agent.recent = ['b', 'c', 'd'].map((name, index) => ({
+    agent.recentNotes = ['b', 'c', 'd'].map((name, index) => ({
       note: { code: 'bridge-failed', name, error: '' },
       timeMs: index,
     }))
@@ -174,7 +174,7 @@ describe('watching', () => {
     const stop = new AbortController()
     await client.watch(
       stop.signal,
-      () => agent.note({ code: 'bridge-failed', name: 'e', error: '' }),
+      () => agent.emitNote({ code: 'bridge-failed', name: 'e', error: '' }),
       (event) => {
         events.push(event)
         if (events.length === 3) stop.abort()
@@ -205,7 +205,7 @@ describe('watching', () => {
     const stop = streamLogNotes(
       {
         describe: describeBuiltInLogNote,
-        operator: {
+        agentControl: {
           view: healthyView,
           command: async () => ({ ok: true, message: '' }),
           watch: (wanted) => {

@@ -34,16 +34,16 @@ for (const [folder, paths] of Map.groupBy(
       paths.map((path) => [basename(path), readFileSync(join(projectRoot, path), 'utf8')]),
     )
     const operator = texts.get('starling.proto')
-    const isPart = folder !== base
+    const isFeature = folder !== base
     if (operator)
       t.assert.fileSnapshot(
-        generateMessageTypes(at('starling.proto'), { isPart }),
+        generateMessageTypes(at('starling.proto'), { isFeature }),
         at('starling.ts'),
         {
           serializers: [String],
         },
       )
-    if (!isPart) texts.set('reflection_v1alpha.proto', reflectionProto('v1alpha'))
+    if (!isFeature) texts.set('reflection_v1alpha.proto', reflectionProto('v1alpha'))
     t.assert.fileSnapshot(compiled(texts), at('files.json'), {
       serializers: [(files) => JSON.stringify(files, null, 2)],
     })

@@ -19,14 +19,14 @@ const to = addressOf('172.16.0.9')
 /** A second agent on the host of `healthyView`, and the questions that wait there. */
 function otherAgent() {
   let answer: (request: Uint8Array) => Promise<Uint8Array> = async () => new Uint8Array()
-  const operator: AgentControl = {
+  const agentControl: AgentControl = {
     view: healthyView,
     command: async () => ({ ok: true, message: '' }),
     watch: () => () => undefined,
   }
-  const remote: PeerRpc = {
+  const peerRpc: PeerRpc = {
     call: (_node, _addresses, request) => answer(request),
-    answerCalls: (given) => {
+    setCallHandler: (given) => {
       answer = given
     },
   }
@@ -38,13 +38,13 @@ function otherAgent() {
       return () => undefined
     },
   }
-  serveForwardedCalls(remote, [], { operator, inspection: fakeHostInspector, clock })
-  return { ask: createFlowInspector(remote), waiting }
+  serveForwardedCalls(peerRpc, [], { agentControl, inspector: fakeHostInspector, clock })
+  return { ask: createFlowInspector(peerRpc), waiting }
 }
 
 /** Answers every question with the same bytes. */
 const askWho = (answer: Uint8Array) =>
-  createFlowInspector({ call: async () => answer, answerCalls: () => undefined })
+  createFlowInspector({ call: async () => answer, setCallHandler: () => undefined })
 
 const record = healthyView().own
 const way = { from, to }

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import protobuf from 'protobufjs'
 
-const scalars: Readonly<Record<string, string>> = {
+const scalarTypes: Readonly<Record<string, string>> = {
   string: 'string',
   bool: 'boolean',
   uint32: 'number',
@@ -12,12 +12,12 @@ const scalars: Readonly<Record<string, string>> = {
 }
 
 /**
- * Generates TypeScript types from a .proto file. Set `isPart` if the file belongs to a feature, and so adds calls and
+ * Generates TypeScript types from a .proto file. Set `isFeature` if the file belongs to a feature, and so adds calls and
  * status fields to the base API.
  */
 export function generateMessageTypes(
   path: string,
-  { isPart }: { readonly isPart: boolean },
+  { isFeature }: { readonly isFeature: boolean },
 ): string {
   const parsed = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
   const all = parsed.root.lookup(parsed.package ?? '') as protobuf.Namespace
@@ -26,11 +26,11 @@ export function generateMessageTypes(
   const calls = (service?.methodsArray ?? [])
     .filter(({ responseStream }) => !responseStream)
     .map((call) => `  readonly ${call.name}: [${call.requestType}, ${call.responseType}]`)
-  const status = isPart ? messages.find(({ name }) => name === 'StatusResponse') : undefined
+  const status = isFeature ? messages.find(({ name }) => name === 'StatusResponse') : undefined
   const added = (status?.fieldsArray ?? []).map(
-    (field) => `  readonly ${field.name}?: ${typeOf(field)}`,
+    (field) => `  readonly ${field.name}?: ${fieldTypeOf(field)}`,
   )
-  const head = isPart
+  const head = isFeature
     ? [
         "declare module '../../../wire/proto/starling.ts' {",
         ...['interface Calls {', ...calls, '}', 'interface StatusResponse {', ...added, '}'].map(
@@ -46,25 +46,25 @@ export function generateMessageTypes(
   return [
     '/** Generated from starling.proto by test/api/descriptor.test.ts. */\n',
     ...head,
-    ...messages.filter((each) => each !== status).map(interfaceOf),
+    ...messages.filter((each) => each !== status).map(renderInterface),
     '',
   ].join('\n')
 }
 
-function interfaceOf({ name, fieldsArray }: protobuf.Type): string {
+function renderInterface({ name, fieldsArray }: protobuf.Type): string {
   if (fieldsArray.length === 0) return `\nexport type ${name} = Readonly<Record<never, never>>`
-  const fields = fieldsArray.map((field) => `  readonly ${field.name}: ${typeOf(field)}`)
-  return ['', `export interface ${nameOf(name)} {`, ...fields, '}'].join('\n')
+  const fields = fieldsArray.map((field) => `  readonly ${field.name}: ${fieldTypeOf(field)}`)
+  return ['', `export interface ${typeNameOf(name)} {`, ...fields, '}'].join('\n')
 }
 
 /**
  * Returns a field's TypeScript type. A message field is nullable if its comment in the .proto contains the word
  * "Absent".
  */
-function typeOf({ type, repeated, comment }: protobuf.Field): string {
-  const scalar = scalars[type]
-  if (repeated) return `readonly ${scalar ?? nameOf(type)}[]`
-  return scalar ?? nameOf(type) + (/\bAbsent\b/.test(comment ?? '') ? ' | null' : '')
+function fieldTypeOf({ type, repeated, comment }: protobuf.Field): string {
+  const scalar = scalarTypes[type]
+  if (repeated) return `readonly ${scalar ?? typeNameOf(type)}[]`
+  return scalar ?? typeNameOf(type) + (/\bAbsent\b/.test(comment ?? '') ? ' | null' : '')
 }
 
 /** Clearer TypeScript names for some messages. Their names in the .proto are released, and cannot change. */
@@ -80,5 +80,5 @@ const clearerNames = new Map([
 ])
 
 /** Returns a message's TypeScript name. The suffix avoids clashes with the core's Route, Claim and Lease. */
-const nameOf = (message: string): string =>
+const typeNameOf = (message: string): string =>
   /(Request|Response)$/.test(message) ? message : (clearerNames.get(message) ?? `${message}Info`)

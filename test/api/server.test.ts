@@ -23,7 +23,7 @@ import {
 const directory = mkdtempSync(join(tmpdir(), 'starling-server-'))
 after(() => rmSync(directory, { recursive: true }))
 
-const operator: AgentControl = {
+const agentControl: AgentControl = {
   view: healthyView,
   command: async () => ({ ok: true, message: 'done' }),
   watch: () => () => {},
@@ -37,21 +37,21 @@ beforeEach(() => {
 })
 
 const serve = (
-  groups: { readonly group?: string; readonly readGroup?: string } = {},
+  groups: { readonly socketGroup?: string; readonly readOnlySocketGroup?: string } = {},
 ): Promise<AgentApiServer> =>
   serveApi({
     ...groups,
     socket,
-    remote: failingPeerRpc,
+    peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeHostInspector,
-    inabilities: fakeMissingPrivileges,
+    inspector: fakeHostInspector,
+    listMissingPrivileges: fakeMissingPrivileges,
     settings: [],
     features: [],
     offers: {},
     describe: describeBuiltInLogNote,
-    recent: () => [],
-    operator,
+    recentNotes: () => [],
+    agentControl,
     clock: realClock,
   })
 
@@ -73,7 +73,7 @@ describe('the socket', () => {
   })
 
   test('belongs to the configured group, and a second one to the group that may read', async () => {
-    const server = await serve({ group: '4242', readGroup: '4343' })
+    const server = await serve({ socketGroup: '4242', readOnlySocketGroup: '4343' })
     const reading = readOnlySocketPath(socket)
     assert.equal(reading, join(socket, '..', 'starling-read.sock'))
     for (const [path, group] of [
@@ -88,7 +88,7 @@ describe('the socket', () => {
   })
 
   test('for readers answers questions and refuses changes', async () => {
-    const server = await serve({ readGroup: '4343' })
+    const server = await serve({ readOnlySocketGroup: '4343' })
     const api = await connectApi(readOnlySocketPath(socket))
     try {
       await api.call('Status', { wait: false, timeoutMs: 0 }, 5_000)
@@ -107,7 +107,7 @@ describe('the socket', () => {
 
   test('is refused if the host does not have its group', async () => {
     await assert.rejects(
-      serve({ group: 'nobody-at-all' }),
+      serve({ socketGroup: 'nobody-at-all' }),
       refusal('socket-unusable', /no group nobody-at-all.*groupadd/),
     )
   })

@@ -17,7 +17,7 @@ before(async () => {
 after(() => agent.stop())
 afterEach(() => {
   agent.view = healthyView()
-  agent.result = (command) => ({ ok: true, message: `did ${command.type}` })
+  agent.resultFor = (command) => ({ ok: true, message: `did ${command.type}` })
   agent.commands.length = 0
 })
 
@@ -98,7 +98,7 @@ describe('status', () => {
 
   test('with --wait exits with 0 once converged, whatever the problems', async () => {
     agent.view = viewWithProblems()
-    agent.result = () => {
+    agent.resultFor = () => {
       agent.view = {
         ...healthyView(),
         problems: [{ code: 'uplink-missing', lack: { type: 'none' } }],
@@ -210,7 +210,7 @@ describe('changes', () => {
   }
 
   test('a refusal is one line with exit code 1, and its code is in the JSON', async () => {
-    agent.result = () => ({ ok: false, code: 'unknown-node', message: 'no node is named z' })
+    agent.resultFor = () => ({ ok: false, code: 'unknown-node', message: 'no node is named z' })
     const { code, out, err } = await cli('evict', 'z', '--json')
     assert.deepEqual([code, err], [1, 'starling: no node is named z\n'])
     assert.deepEqual(JSON.parse(out), {
@@ -224,7 +224,7 @@ describe('watch', () => {
     const child = startCli(['watch'], { STARLING_SOCKET: agent.socket, TZ: 'UTC' })
     const closed = once(child, 'close')
     await once(child.stderr, 'data')
-    agent.note({ code: 'uplink-missing', lack: { type: 'none' } })
+    agent.emitNote({ code: 'uplink-missing', lack: { type: 'none' } })
     const [line] = (await once(child.stdout, 'data')) as [Buffer]
     assert.match(
       line.toString(),
@@ -238,7 +238,7 @@ describe('watch', () => {
     const child = startCli(['watch', '--json'], { STARLING_SOCKET: agent.socket })
     const closed = once(child, 'close')
     await once(child.stderr, 'data')
-    agent.note({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
+    agent.emitNote({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
     const [line] = (await once(child.stdout, 'data')) as [Buffer]
     const event = JSON.parse(line.toString()) as { code: string; fields: unknown }
     assert.deepEqual(

@@ -11,20 +11,20 @@ import { settingsSchema } from '../product.ts'
  * invalid.
  */
 export async function subcommandThatWouldRun(line: string): Promise<string> {
-  const [, own = ''] = /\bstarling (.*?)(?: [<>|&;#].*|\).*|$)/.exec(line) ?? []
-  const words = own
+  const [, argumentText = ''] = /\bstarling (.*?)(?: [<>|&;#].*|\).*|$)/.exec(line) ?? []
+  const words = argumentText
     .match(/'[^']*'|"[^"]*"|\S+/g)
     ?.map((word) => word.replace(/^(['"])(.*)\1$/, '$2'))
   const program = await createProgram(features)
   addSettingsHelp(program, settingsSchema)
-  let taken = ''
+  let matchedCommand = ''
   for (const [name, command] of [['', program] as const, ...leafCommands(program)]) {
     command.exitOverride().configureOutput({ writeOut: () => undefined, writeErr: () => undefined })
-    for (const taker of [...command.options, ...command.registeredArguments])
-      takePlaceholders(taker)
+    for (const parameter of [...command.options, ...command.registeredArguments])
+      acceptPlaceholders(parameter)
     if (name === '') continue
     command.action(() => {
-      taken = name
+      matchedCommand = name
     })
   }
   try {
@@ -33,21 +33,21 @@ export async function subcommandThatWouldRun(line: string): Promise<string> {
     // Commander also throws after printing help, with exit code 0.
     if (!(thrown instanceof CommanderError) || thrown.exitCode !== 0) throw thrown
   }
-  return taken
+  return matchedCommand
 }
 
-export function* leafCommands(command: Command, above = ''): Generator<[string, Command]> {
+export function* leafCommands(command: Command, namePrefix = ''): Generator<[string, Command]> {
   for (const each of command.commands) {
-    const name = `${above}${each.name()}`
+    const name = `${namePrefix}${each.name()}`
     if (each.commands.length > 0) yield* leafCommands(each, `${name} `)
     else yield [name, each]
   }
 }
 
 /** Makes an option or argument accept upper-case placeholders such as `COUNT` or `SHELL`. */
-function takePlaceholders(taker: Option | Argument): void {
-  const { parseArg } = taker
+function acceptPlaceholders(parameter: Option | Argument): void {
+  const { parseArg } = parameter
   if (!parseArg) return
-  taker.parseArg = <T>(text: string, previous: T): T =>
-    /^[A-Z][A-Z-]*$/.test(text) ? previous : (parseArg.call(taker, text, previous) as T)
+  parameter.parseArg = <T>(text: string, previous: T): T =>
+    /^[A-Z][A-Z-]*$/.test(text) ? previous : (parseArg.call(parameter, text, previous) as T)
 }

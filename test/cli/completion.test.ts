@@ -98,8 +98,8 @@ describe('starling complete', () => {
   })
   after(() => agent.stop())
 
-  const words = (what: DynamicCompletionKind, line = ['starling', '--socket', agent.socket]) =>
-    fetchCompletions(what, line, 20_000)
+  const words = (kind: DynamicCompletionKind, line = ['starling', '--socket', agent.socket]) =>
+    fetchCompletions(kind, line, 20_000)
 
   test('prints names and prefixes, but nothing that a shell would execute', async () => {
     assert.deepEqual(await words('nodes'), ['b', 'c'])

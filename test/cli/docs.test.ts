@@ -59,7 +59,7 @@ before(async () => {
     query: '',
   }
   const health = [{ node: view.self, name: 'a', software: '0.3.0', report }]
-  agent.result = ({ type }) => ({ ok: true, message: `did ${type}`, health })
+  agent.resultFor = ({ type }) => ({ ok: true, message: `did ${type}`, health })
   engine = await startFakeDockerEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')
@@ -172,7 +172,7 @@ test('explain prints the documented JSON of an announced address', async () => {
 test('watch prints the documented JSON', async () => {
   const child = startCli(['watch', '--json'], { STARLING_SOCKET: agent.socket })
   await once(child.stderr, 'data')
-  agent.note({ code: 'kernel-forbidden' })
+  agent.emitNote({ code: 'kernel-forbidden' })
   const [line] = (await once(child.stdout, 'data')) as [Buffer]
   child.kill('SIGTERM')
   await once(child, 'close')

@@ -53,17 +53,17 @@ export interface FakeAgent {
   readonly socket: string
   readonly commands: AgentCommand[]
   view: AgentView
-  result: (command: AgentCommand) => CommandResult
-  note(note: LogNote): void
+  resultFor: (command: AgentCommand) => CommandResult
+  emitNote(note: LogNote): void
   /** The past events that the API returns to clients. */
-  recent: TimestampedLogNote[]
+  recentNotes: TimestampedLogNote[]
   /** How many clients are watching. */
-  readonly watching: () => number
+  readonly watcherCount: () => number
   readonly server: AgentApiServer
   stop(): Promise<void>
 }
 
-const closed = {
+const isolatedDirection = {
   isolated: true,
   reason: 'it belongs to the project shop',
   droppedPackets: 3,
@@ -71,7 +71,13 @@ const closed = {
 }
 const policy = {
   containers: async () => [
-    { name: 'db', addresses: ['172.16.0.9'], port: 'veth1', ingress: closed, egress: closed },
+    {
+      name: 'db',
+      addresses: ['172.16.0.9'],
+      port: 'veth1',
+      ingress: isolatedDirection,
+      egress: isolatedDirection,
+    },
   ],
   find: () => [],
 }
@@ -80,7 +86,7 @@ const policy = {
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
-  servicesOf: (operator: AgentControl) => FeatureGrpcService[] = () => [],
+  servicesOf: (agentControl: AgentControl) => FeatureGrpcService[] = () => [],
   settings: readonly SettingInfo[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
@@ -90,7 +96,7 @@ export async function startFakeAgent(
     view: () => agent.view,
     command: async (command) => {
       commands.push(command)
-      return agent.result(command)
+      return agent.resultFor(command)
     },
     watch: (listener) => {
       listeners.add(listener)
@@ -103,25 +109,25 @@ export async function startFakeAgent(
     describe: messageCatalogue.describe,
     socket,
     services: servicesOf(operator),
-    remote: failingPeerRpc,
+    peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeHostInspector,
-    inabilities: fakeMissingPrivileges,
+    inspector: fakeHostInspector,
+    listMissingPrivileges: fakeMissingPrivileges,
     settings,
-    recent: (count) => (count === 0 ? [] : agent.recent.slice(-count)),
-    operator,
+    recentNotes: (count) => (count === 0 ? [] : agent.recentNotes.slice(-count)),
+    agentControl: operator,
     clock: realClock,
   })
   const agent: FakeAgent = {
     socket,
     commands,
     view,
-    result: (command) => ({ ok: true, message: `did ${command.type}` }),
-    note: (note) => {
+    resultFor: (command) => ({ ok: true, message: `did ${command.type}` }),
+    emitNote: (note) => {
       for (const listener of listeners) listener(note)
     },
-    recent: [],
-    watching: () => listeners.size,
+    recentNotes: [],
+    watcherCount: () => listeners.size,
     server,
     stop: async () => {
       await server.close()
@@ -213,7 +219,7 @@ export const fakeSettings = [
 /** A stub for calls to other agents, which always fail. */
 export const failingPeerRpc: PeerRpc = {
   call: () => Promise.reject(new Error('no answer')),
-  answerCalls: () => undefined,
+  setCallHandler: () => undefined,
 }
 
 /**
@@ -221,7 +227,7 @@ export const failingPeerRpc: PeerRpc = {
  * uplink, and all neighbours respond.
  */
 export const fakeHostInspector: HostInspector = {
-  lookUp: async (to) => {
+  lookUpRoute: async (to) => {
     const found = { isOwned: true, isDown: false, error: '' }
     return containsAddress(prefixOf('172.16.0.0/22'), to)
       ? {
@@ -241,11 +247,11 @@ export const fakeHostInspector: HostInspector = {
           nextHop: addressOf('10.0.1.71'),
         }
   },
-  lookUpIncoming: async () => ({ ok: true }),
-  neighbour: async () => 'answers',
-  answers: async () => true,
-  forwarding: async () => 'on',
-  firewall: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
+  lookUpIncomingRoute: async () => ({ ok: true }),
+  neighbourState: async () => 'answers',
+  isReachable: async () => true,
+  forwardingState: async () => 'on',
+  firewallVerdict: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
 }
 
 export const fakeContainerNamesView: ContainerNamesView = {
@@ -254,7 +260,7 @@ export const fakeContainerNamesView: ContainerNamesView = {
   isLocalClient: () => false,
   revision: 1,
   resolve: () => [],
-  hasBelow: () => false,
+  hasSubdomains: () => false,
   nameOf: () => undefined,
   ownerOf: () => undefined,
   all: () => [{ names: ['db'], addresses: [addressOf('172.16.4.7')], node: nodeB }],

@@ -13,11 +13,11 @@ export interface FakeDockerEngine {
   /** The networks, in the Docker API's format. Networks that a client creates are appended. */
   networks: object[]
   /** If set, creating a network fails with this message. */
-  refusal: string
+  createNetworkError: string
   /** If set, the body of every response. */
-  raw: string
+  bodyOverride: string
   /** Queued responses by request path. Each is sent once, except that the last one repeats. */
-  readonly answers: Map<string, (readonly [status: number, body: object])[]>
+  readonly queuedResponses: Map<string, (readonly [status: number, body: object])[]>
   stop(): Promise<void>
 }
 
@@ -26,16 +26,18 @@ export async function startFakeDockerEngine(): Promise<FakeDockerEngine> {
   const socket = join(directory, 'docker.sock')
   const server = createServer((request, response) => {
     const answer = (status: number, body: object) =>
-      response.writeHead(status, { connection: 'close' }).end(engine.raw || JSON.stringify(body))
+      response
+        .writeHead(status, { connection: 'close' })
+        .end(engine.bodyOverride || JSON.stringify(body))
     void text(request).then((body) => {
-      const [next, another] = engine.answers.get(request.url ?? '') ?? []
-      if (another) engine.answers.get(request.url ?? '')?.shift()
+      const [next, another] = engine.queuedResponses.get(request.url ?? '') ?? []
+      if (another) engine.queuedResponses.get(request.url ?? '')?.shift()
       if (next) return answer(...next)
       if (request.url?.startsWith('/events')) return response.flushHeaders()
       if (request.url === '/version') return answer(200, { Version: engine.version })
       if (request.url === '/networks') return answer(200, engine.networks)
       if (request.url !== '/networks/create') return answer(404, { message: 'page not found' })
-      if (engine.refusal) return answer(500, { message: engine.refusal })
+      if (engine.createNetworkError) return answer(500, { message: engine.createNetworkError })
       engine.networks.push(JSON.parse(body) as object)
       return answer(201, { Id: 'f00', Warning: '' })
     })
@@ -45,9 +47,9 @@ export async function startFakeDockerEngine(): Promise<FakeDockerEngine> {
     host: `unix://${socket}`,
     version: '20.10.24+dfsg1',
     networks: [],
-    refusal: '',
-    raw: '',
-    answers: new Map(),
+    createNetworkError: '',
+    bodyOverride: '',
+    queuedResponses: new Map(),
     stop: async () => {
       await new Promise((resolve) => server.close(resolve))
       rmSync(directory, { recursive: true, force: true })

@@ -32,7 +32,8 @@ describe('the examples in the help of commands', () => {
 
   test('are valid command lines', async () => {
     for (const [name, own] of examples)
-      for (const { line } of own) assert.equal(await subcommandThatWouldRun(line), name, line)
+      for (const { commandLine } of own)
+        assert.equal(await subcommandThatWouldRun(commandLine), name, commandLine)
   })
 
   test("appear in the command's help, and the first of each in that of its group", async () => {
@@ -86,14 +87,17 @@ describe('the help of commands', async () => {
   })
 
   test('hides no setting from completion', () => {
-    const down = buildCompletionGrammar(described, []).steps.find(({ path }) => path[0] === 'down')
+    const down = buildCompletionGrammar(described, []).subcommands.find(
+      ({ path }) => path[0] === 'down',
+    )
     assert.ok(down?.flags.some(({ names }) => names.includes('--tombstone-ms')))
   })
 
   test('breaks long examples so that a shell reads the same words', () => {
     for (const [name, own] of examples) {
       const joined = texts.get(name)?.replace(/\\\n +/g, '') ?? ''
-      for (const { line } of own) assert.ok(joined.includes(`  ${line}\n`), line)
+      for (const { commandLine } of own)
+        assert.ok(joined.includes(`  ${commandLine}\n`), commandLine)
     }
   })
 })
@@ -110,8 +114,8 @@ describe('starling help CODE', () => {
   })
 
   test('says for every problem what to do, and how to find its cause', () => {
-    for (const [name, message] of messages) {
-      if (!isProblem(message)) continue
+    for (const [name, definition] of messages) {
+      if (!isProblem(definition)) continue
       assert.match(helpOf(name), /^ +-> \S.*\n(.*\n)*Check: \S/m, name)
     }
   })

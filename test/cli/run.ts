@@ -22,11 +22,11 @@ export const programUnderTest =
  * most of their time compiling.
  */
 const { PATH, NODE_COMPILE_CACHE } = process.env
-const inherited = { PATH, ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }) }
+const inheritedEnv = { PATH, ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }) }
 
 export function startCli(args: readonly string[], env: Record<string, string> = {}): CliProcess {
   return spawn(process.execPath, [programUnderTest, ...args], {
-    env: { ...inherited, ...env },
+    env: { ...inheritedEnv, ...env },
     stdio: ['ignore', 'pipe', 'pipe'],
   })
 }

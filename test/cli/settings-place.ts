@@ -16,10 +16,10 @@ export class SettingsFixture {
   readonly keyFile = join(this.directory, 'cluster.key')
   readonly #t: Pick<TestContext, 'after'>
 
-  constructor(t: Pick<TestContext, 'after'>, more = '') {
+  constructor(t: Pick<TestContext, 'after'>, extraYaml = '') {
     this.#t = t
     writeFileSync(this.keyFile, `${initialClusterKey}\n`, { mode: 0o600 })
-    const text = `clusterKeyFile: ${this.keyFile}\nstateDir: ${this.directory}\n${more}`
+    const text = `clusterKeyFile: ${this.keyFile}\nstateDir: ${this.directory}\n${extraYaml}`
     writeFileSync(this.file, text, { mode: 0o640 })
     t.after(() => rmSync(this.directory, { recursive: true, force: true }))
   }
@@ -32,10 +32,10 @@ export class SettingsFixture {
     return readFileSync(this.keyFile, 'utf8').trim()
   }
 
-  /** Starts a fake agent that reports having loaded the settings file, plus the settings in `more`. */
-  async startAgent(more: readonly SettingInfo[] = []): Promise<FakeAgent> {
+  /** Starts a fake agent that reports having loaded the settings file, plus the settings in `extraSettings`. */
+  async startAgent(extraSettings: readonly SettingInfo[] = []): Promise<FakeAgent> {
     const read = { key: 'clusterKeyFile', values: [this.keyFile], from: 'file' }
-    const settings = [{ ...read, where: `${this.file}:1` }, ...more]
+    const settings = [{ ...read, where: `${this.file}:1` }, ...extraSettings]
     const agent = await startFakeAgent(healthyView(), this.directory, () => [], settings)
     this.#t.after(() => agent.stop())
     return agent

@@ -69,7 +69,7 @@ describe('top', { concurrency: false }, () => {
     await screen.shows('2 of 2 routes are in the kernel')
     assert.ok(screen.shown.includes(entered))
     agent.view = viewWithProblems()
-    agent.note({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
+    agent.emitNote({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
     await screen.shows('another process removed route 172.16.4.0/22')
     await screen.shows('NOT CONVERGED')
     assert.ok(!screen.shown.includes(restored))
@@ -85,7 +85,7 @@ describe('top', { concurrency: false }, () => {
     const begun = performance.now()
     const draws = () => screen.shown.split('\x1b[H').length
     const before = draws()
-    const reporting = setInterval(() => agent.note({ code: 'kernel-forbidden' }), 5)
+    const reporting = setInterval(() => agent.emitNote({ code: 'kernel-forbidden' }), 5)
     try {
       while (draws() < before + 3) await screen.news()
     } finally {

@@ -44,10 +44,10 @@ const plan = (request: Partial<UpCommandRequest> = {}): UpCommandPlan =>
   planSettings({
     schema: settingsSchema,
     args: [],
-    others: [],
+    commandFlags: [],
     env: {},
     invitation: undefined,
-    used: [],
+    usedPrefixes: [],
     ...request,
     serviceEnv: { ...places(), ...request.serviceEnv },
   })
@@ -55,7 +55,7 @@ const poolOf = ({ config }: UpCommandPlan) => config.pools[0]?.prefix.text
 
 function applied(request?: Partial<UpCommandRequest>): UpCommandPlan {
   const made = plan(request)
-  for (const [path, text] of made.files) writeFileSync(path, text, { mode: 0o600 })
+  for (const [path, text] of made.filesToCreate) writeFileSync(path, text, { mode: 0o600 })
   return made
 }
 
@@ -164,28 +164,29 @@ describe('the settings', () => {
       const first = applied(request)
       assert.match(first.config.clusterKey ?? '', /^[0-9a-f]{64}$/)
       // The key has moved into a file meanwhile.
-      const planned = { ...first.config, clusterKeyFile: [...first.files.keys()][0] }
+      const planned = { ...first.config, clusterKeyFile: [...first.filesToCreate.keys()][0] }
       for (const again of [plan(request), plan()])
-        assert.deepEqual([again.config, again.files.size], [planned, 0])
+        assert.deepEqual([again.config, again.filesToCreate.size], [planned, 0])
     })
   }
 
   it('keep their prefix length when the pool in the file is widened', () => {
-    const { path = '', files } = applied()
-    writeFileSync(path, files.get(path)?.replace('10.48.0.0/12', '10.32.0.0/11') ?? '')
+    const { path = '', filesToCreate } = applied()
+    writeFileSync(path, filesToCreate.get(path)?.replace('10.48.0.0/12', '10.32.0.0/11') ?? '')
     assert.deepEqual([poolOf(plan()), plan().config.pools[0]?.subnetLength], ['10.32.0.0/11', 22])
   })
 
   it('get a pool that is clear of used networks, but not of default routes', () => {
     const among = (...texts: string[]) =>
-      plan({ used: texts.flatMap((text) => parsePrefix(text) ?? []) })
+      plan({ usedPrefixes: texts.flatMap((text) => parsePrefix(text) ?? []) })
     assert.equal(poolOf(among('0.0.0.0/0', '0.0.0.0/1')), '10.48.0.0/12')
     assert.equal(poolOf(among('10.0.0.0/8')), '100.80.0.0/12')
     assert.throws(() => among('10.0.0.0/8', '100.64.0.0/10', '198.18.0.1/32'), /--pool/)
   })
 
   it('do not fix the tiny subnets of a pool that may be a typo', () => {
-    const written = (pool: string) => [...plan({ args: ['--pool', pool] }).files.values()].join()
+    const written = (pool: string) =>
+      [...plan({ args: ['--pool', pool] }).filesToCreate.values()].join()
     assert.match(written('10.48.0.0/12'), /^prefixLength/m)
     assert.match(written('10.48.0.0/17'), /^prefixLength/m)
     assert.doesNotMatch(written('10.48.0.0/21'), /^prefixLength/m)
@@ -221,7 +222,10 @@ describe('the settings', () => {
   it('never drop a join token, or take --dry-run=true for a real run', () => {
     const args = ['--join-token', 'starling-token:abc']
     assert.throws(() => plan({ args }), /add --join/)
-    assert.throws(() => plan({ args: ['--dry-run=true'], others: ['--dry-run'] }), /takes no value/)
+    assert.throws(
+      () => plan({ args: ['--dry-run=true'], commandFlags: ['--dry-run'] }),
+      /takes no value/,
+    )
     applied()
     assert.throws(() => plan({ args }), /differs in joinToken/)
   })

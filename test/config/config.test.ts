@@ -175,7 +175,7 @@ describe('sources', () => {
     const path = file('tunnel: Always\n')
     const config = configured(['--config', path, '--log-level', 'WARN'], { STARLING_ENCRYPT: 'On' })
     assert.deepEqual(
-      [config.logLevel, config.encrypt, config.tunnel?.isAlways],
+      [config.logLevel, config.encrypt, config.tunnel?.isUsedOnLan],
       ['warn', 'on', true],
     )
   })
@@ -605,7 +605,7 @@ test('flags that belong to the caller are passed back', () => {
     schema: settingsSchema,
     args: ['--json', '--port', '1'],
     env: {},
-    others: ['--json'],
+    commandFlags: ['--json'],
     host,
   })
   assert.ok(result.ok)

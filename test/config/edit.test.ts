@@ -46,8 +46,8 @@ test('any value reads back as it was given, whatever the file held', () => {
   for (const text of ['', '# Nothing yet.\n', '{}\n', 'name: a\r\nseed: b # one\r\n', commented])
     for (const value of ['no', '007', 'a: b', '#1', '*', '[::1]:7871', "it's", '~', 'null']) {
       const after = edited(text, { name: [value], seed: [value, 'h2'] })
-      const { readings, problems } = readYaml(settingsSchema, after, 'file')
-      const read = (key: string) => readings.get(key)?.values.map((each) => each.text)
+      const { rawSettings, problems } = readYaml(settingsSchema, after, 'file')
+      const read = (key: string) => rawSettings.get(key)?.values.map((each) => each.text)
       assert.deepEqual([problems, read('name'), read('seed')], [[], [value], [value, 'h2']], after)
     }
 })

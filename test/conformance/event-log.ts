@@ -3,16 +3,16 @@
 import type { KernelChange } from '../../src/core/kernel/route.ts'
 import type { KernelEvent } from '../../src/ports/kernel.ts'
 
-const deadlineMs = 60_000
+const timeoutMs = 60_000
 
 export class EventLog {
   readonly events: KernelEvent[] = []
-  #wake: (() => void)[] = []
+  #waiters: (() => void)[] = []
 
   readonly deliver = (event: KernelEvent): void => {
     this.events.push(event)
-    const wake = this.#wake
-    this.#wake = []
+    const wake = this.#waiters
+    this.#waiters = []
     for (const resolve of wake) resolve()
   }
 
@@ -25,25 +25,25 @@ export class EventLog {
     this.events.length = 0
   }
 
-  /** Returns the first recorded change that matches `wanted`, waiting for it if necessary. */
-  change(what: string, wanted: (change: KernelChange) => boolean): Promise<KernelChange> {
-    return this.#first(what, () => this.changes.find(wanted))
+  /** Returns the first recorded change that matches `matches`, waiting for it if necessary. */
+  waitForChange(what: string, matches: (change: KernelChange) => boolean): Promise<KernelChange> {
+    return this.#waitUntilFound(what, () => this.changes.find(matches))
   }
 
-  event(what: string, wanted: (event: KernelEvent) => boolean): Promise<KernelEvent> {
-    return this.#first(what, () => this.events.find(wanted))
+  waitForEvent(what: string, matches: (event: KernelEvent) => boolean): Promise<KernelEvent> {
+    return this.#waitUntilFound(what, () => this.events.find(matches))
   }
 
-  async #first<T>(what: string, find: () => T | undefined): Promise<T> {
-    const expired = AbortSignal.timeout(deadlineMs)
+  async #waitUntilFound<T>(what: string, find: () => T | undefined): Promise<T> {
+    const expired = AbortSignal.timeout(timeoutMs)
     for (;;) {
       const found = find()
       if (found !== undefined) return found
       await new Promise<void>((resolve, reject) => {
-        const fail = () => reject(new Error(`no event within ${deadlineMs} ms: ${what}`))
+        const fail = () => reject(new Error(`no event within ${timeoutMs} ms: ${what}`))
         if (expired.aborted) return fail()
         expired.addEventListener('abort', fail, { once: true })
-        this.#wake.push(() => {
+        this.#waiters.push(() => {
           expired.removeEventListener('abort', fail)
           resolve()
         })

@@ -17,7 +17,7 @@ export interface StoreFixture {
   /** The store under test. */
   readonly store: Store
   /** Simulates a crash and reopens the store. */
-  crash(): Promise<Store>
+  crashAndReopen(): Promise<Store>
   close(): Promise<void>
 }
 
@@ -29,7 +29,7 @@ export function testKeyPair(index: number): KeyPair {
 
 /** Registers the conformance tests. `open` must return an empty store for the node with `keyPairOfStoreOwner`. */
 export function testStoreConformance(name: string, open: () => Promise<StoreFixture>): void {
-  const within = (check: (bench: StoreFixture) => Promise<void>) => async () => {
+  const withFixture = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()
     try {
       await check(bench)
@@ -41,7 +41,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
   describe(`store: ${name}`, () => {
     it(
       'returns an empty snapshot if nothing was stored',
-      within(async ({ store }) => {
+      withFixture(async ({ store }) => {
         const { own, known } = await store.load()
         assert.deepEqual(own, { entry: undefined, incarnation: 0, announced: [], gateways: [] })
         assert.deepEqual(known, [])
@@ -50,15 +50,18 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
 
     it(
       'still has after a crash what it reported as durable',
-      within(async ({ store, crash }) => {
-        await store.persistOwn(sampleOwnState(7))
-        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(7)))
+      withFixture(async ({ store, crashAndReopen }) => {
+        await store.persistOwnState(sampleOwnState(7))
+        assert.deepEqual(
+          await ownStateAfterCrash(crashAndReopen),
+          comparableOwnState(sampleOwnState(7)),
+        )
       }),
     )
 
     it(
       'keeps the lists of each node, and forgets those of a node that has none',
-      within(async ({ store, crash }) => {
+      withFixture(async ({ store, crashAndReopen }) => {
         const listsOf = (index: number, line: string): StoredContainerLists => ({
           node: testKeyPair(index).id,
           lists: [['names', replaceAllLinesOfList(emptyList, [line, 'größe 1'], hashText)]],
@@ -66,58 +69,65 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
         for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
         await store.persistLists(listsOf(2, 'new line'))
         await store.persistLists({ node: testKeyPair(3).id, lists: [] })
-        const { lists } = await (await crash()).load()
+        const { lists } = await (await crashAndReopen()).load()
         assert.deepEqual(lists, [listsOf(2, 'new line')])
       }),
     )
 
     it(
       'keeps an own state without a record',
-      within(async ({ store, crash }) => {
+      withFixture(async ({ store, crashAndReopen }) => {
         const own: OwnNodeState = { entry: undefined, incarnation: 3, announced: [], gateways: [] }
-        await store.persistOwn(own)
-        assert.deepEqual(await ownAfter(crash), plainOwn(own))
+        await store.persistOwnState(own)
+        assert.deepEqual(await ownStateAfterCrash(crashAndReopen), comparableOwnState(own))
       }),
     )
 
     it(
       'keeps a tombstone as the own entry',
-      within(async ({ store, crash }) => {
+      withFixture(async ({ store, crashAndReopen }) => {
         const own: OwnNodeState = {
-          entry: tombstone(keyPairOfStoreOwner),
+          entry: makeSignedTombstone(keyPairOfStoreOwner),
           incarnation: 4,
           announced: [],
           gateways: [],
         }
-        await store.persistOwn(own)
-        assert.deepEqual(await ownAfter(crash), plainOwn(own))
+        await store.persistOwnState(own)
+        assert.deepEqual(await ownStateAfterCrash(crashAndReopen), comparableOwnState(own))
       }),
     )
 
     it(
       'ends with the newest of many own states written at once, and answers every writer',
-      within(async ({ store, crash }) => {
+      withFixture(async ({ store, crashAndReopen }) => {
         await Promise.all(
-          Array.from({ length: 50 }, (_, index) => store.persistOwn(sampleOwnState(index))),
+          Array.from({ length: 50 }, (_, index) => store.persistOwnState(sampleOwnState(index))),
         )
-        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(49)))
+        assert.deepEqual(
+          await ownStateAfterCrash(crashAndReopen),
+          comparableOwnState(sampleOwnState(49)),
+        )
       }),
     )
 
     it(
       'keeps the newest of several own states',
-      within(async ({ store, crash }) => {
-        for (let index = 0; index < 5; index += 1) await store.persistOwn(sampleOwnState(index))
-        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(4)))
+      withFixture(async ({ store, crashAndReopen }) => {
+        for (let index = 0; index < 5; index += 1)
+          await store.persistOwnState(sampleOwnState(index))
+        assert.deepEqual(
+          await ownStateAfterCrash(crashAndReopen),
+          comparableOwnState(sampleOwnState(4)),
+        )
       }),
     )
 
     it(
       'has the old or the new own state after a crash during a write, never another',
-      within(async ({ store, crash }) => {
-        await store.persistOwn(sampleOwnState(1))
-        const write = store.persistOwn(sampleOwnState(2))
-        const after = await crash()
+      withFixture(async ({ store, crashAndReopen }) => {
+        await store.persistOwnState(sampleOwnState(1))
+        const write = store.persistOwnState(sampleOwnState(2))
+        const after = await crashAndReopen()
         await Promise.allSettled([write])
         const { incarnation } = (await after.load()).own
         assert.ok(incarnation === 1 || incarnation === 2, `incarnation ${incarnation}`)
@@ -126,51 +136,59 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
 
     it(
       'keeps known records, and tombstones with their remaining time, even an infinite one',
-      within(async ({ store }) => {
-        await store.persistKnown(knownEntries)
-        assert.deepEqual((await store.load()).known.map(plain), knownEntries.map(plain))
+      withFixture(async ({ store }) => {
+        await store.persistKnownEntries(knownEntries)
+        assert.deepEqual(
+          (await store.load()).known.map(comparableEntryWithTtl),
+          knownEntries.map(comparableEntryWithTtl),
+        )
       }),
     )
 
     it(
       'has one complete list of known entries after a crash',
-      within(async ({ store, crash }) => {
-        await store.persistKnown(knownEntries)
-        const write = store.persistKnown(knownEntries.slice(0, 1))
-        const after = await crash()
+      withFixture(async ({ store, crashAndReopen }) => {
+        await store.persistKnownEntries(knownEntries)
+        const write = store.persistKnownEntries(knownEntries.slice(0, 1))
+        const after = await crashAndReopen()
         await Promise.allSettled([write])
         const { known } = await after.load()
-        const wholes = [[], knownEntries, knownEntries.slice(0, 1)]
+        const completeLists = [[], knownEntries, knownEntries.slice(0, 1)]
         assert.ok(
-          wholes.some((whole) => JSON.stringify(hashes(whole)) === JSON.stringify(hashes(known))),
+          completeLists.some(
+            (whole) => JSON.stringify(hashes(whole)) === JSON.stringify(hashes(known)),
+          ),
         )
       }),
     )
 
     it(
       'keeps own state and known entries apart',
-      within(async ({ store, crash }) => {
-        await Promise.all([store.persistKnown(knownEntries), store.persistOwn(sampleOwnState(9))])
-        assert.equal((await (await crash()).load()).own.incarnation, 9)
+      withFixture(async ({ store, crashAndReopen }) => {
+        await Promise.all([
+          store.persistKnownEntries(knownEntries),
+          store.persistOwnState(sampleOwnState(9)),
+        ])
+        assert.equal((await (await crashAndReopen()).load()).own.incarnation, 9)
       }),
     )
   })
 }
 
-const ownAfter = async (crash: StoreFixture['crash']): Promise<OwnNodeState> =>
-  plainOwn((await (await crash()).load()).own)
+const ownStateAfterCrash = async (crash: StoreFixture['crashAndReopen']): Promise<OwnNodeState> =>
+  comparableOwnState((await (await crash()).load()).own)
 
-const plainOwn = (own: OwnNodeState): OwnNodeState =>
-  own.entry ? { ...own, entry: plainEntry(own.entry) } : own
+const comparableOwnState = (own: OwnNodeState): OwnNodeState =>
+  own.entry ? { ...own, entry: comparableEntry(own.entry) } : own
 
-const plain = ({ entry, remainMs }: SignedEntryWithTtl): SignedEntryWithTtl => ({
-  entry: plainEntry(entry),
+const comparableEntryWithTtl = ({ entry, remainMs }: SignedEntryWithTtl): SignedEntryWithTtl => ({
+  entry: comparableEntry(entry),
   remainMs,
 })
 
 // Copies a signed entry for `deepEqual`. The codec attaches an extra property to bytes that it has decoded, and copying
 // the bytes drops it.
-const plainEntry = (entry: SignedEntry): SignedEntry => ({
+const comparableEntry = (entry: SignedEntry): SignedEntry => ({
   ...entry,
   envelope: new Uint8Array(entry.envelope),
 })
@@ -222,7 +240,7 @@ export function makeSignedRecord(keys: KeyPair, incarnation: number): SignedEntr
   })
 }
 
-function tombstone(keys: KeyPair): SignedEntry<Tombstone> {
+function makeSignedTombstone(keys: KeyPair): SignedEntry<Tombstone> {
   return createEntrySigner(keys)(
     createTombstoneFor(makeSignedRecord(keys, 5), { reason: 'left', author: keys.id }),
   )
@@ -230,8 +248,8 @@ function tombstone(keys: KeyPair): SignedEntry<Tombstone> {
 
 const knownEntries: readonly SignedEntryWithTtl[] = [
   { entry: makeSignedRecord(testKeyPair(2), 1), remainMs: Number.POSITIVE_INFINITY },
-  { entry: tombstone(testKeyPair(3)), remainMs: 86_400_000 },
-  { entry: tombstone(testKeyPair(4)), remainMs: 0 },
+  { entry: makeSignedTombstone(testKeyPair(3)), remainMs: 86_400_000 },
+  { entry: makeSignedTombstone(testKeyPair(4)), remainMs: 0 },
 ]
 
 function prefix(text: string): Prefix {

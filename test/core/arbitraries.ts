@@ -21,33 +21,35 @@ export const plainObjectArbitrary = <T>(
 
 export const anyFamily = fc.constantFrom<Family>(4, 6)
 
-export const anyAddressOfFamily = (of: Family): fc.Arbitrary<Address> =>
+export const anyAddressOfFamily = (family: Family): fc.Arbitrary<Address> =>
   fc
     .oneof(
-      fc.bigInt(0n, (1n << BigInt(addressBits(of))) - 1n),
+      fc.bigInt(0n, (1n << BigInt(addressBits(family))) - 1n),
       // Also generate addresses with many zero groups, because runs of zeros are the hardest case for formatting.
       fc
         .array(fc.constantFrom<bigint[]>(0n, 0n, 0n, 1n, 0x80n, 0xffn, 0xffffn), {
-          minLength: of === 4 ? 2 : 8,
-          maxLength: of === 4 ? 2 : 8,
+          minLength: family === 4 ? 2 : 8,
+          maxLength: family === 4 ? 2 : 8,
         })
         .map((groups) => groups.reduce((value, group) => (value << 16n) | group, 0n)),
     )
-    .map((value) => address(of, value))
+    .map((value) => address(family, value))
 
 export const anyAddress = anyFamily.chain(anyAddressOfFamily)
 
 /** Generates prefixes that often contain or equal each other. Only the first byte and the prefix length vary. */
-export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
+export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((family) =>
   fc
-    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBits(of) }))
-    .map(([value, length]) => prefix(of, BigInt(value) << BigInt(addressBits(of) - 8), length)),
+    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBits(family) }))
+    .map(([value, length]) =>
+      prefix(family, BigInt(value) << BigInt(addressBits(family) - 8), length),
+    ),
 )
 
-export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
+export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((family) =>
   fc
-    .tuple(anyAddressOfFamily(of), fc.integer({ min: 0, max: addressBits(of) }))
-    .map(([{ value }, length]) => prefix(of, value, length)),
+    .tuple(anyAddressOfFamily(family), fc.integer({ min: 0, max: addressBits(family) }))
+    .map(([{ value }, length]) => prefix(family, value, length)),
 )
 
 /** Generates subnets of different lengths within 172.16.0.0/18, so that they overlap. */
@@ -66,8 +68,8 @@ export const anyClaim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({
   confirmedAtMs: fc.constantFrom(1, 2, 1_700_000_000_001, 1_700_000_000_002),
 }).map((claim) => (claim.state === 'tentative' ? { ...claim, confirmedAtMs: 0 } : claim))
 
-const origin = fc.integer({ min: 1, max: 8 }).map(testNode)
-const version = plainObjectArbitrary({
+const anyNode = fc.integer({ min: 1, max: 8 }).map(testNode)
+const anyVersion = plainObjectArbitrary({
   incarnation: fc.integer({ min: 1, max: 3 }),
   seqno: fc.integer({ min: 1, max: 3 }),
 })
@@ -77,12 +79,12 @@ const version = plainObjectArbitrary({
  * but different contents.
  */
 export const anySignedRecord: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
-  node: origin,
-  version,
+  node: anyNode,
+  version: anyVersion,
   claim: anyClaim,
   name: fc.constantFrom('a', 'b', 'c'),
 }).map(({ node, version: of, claim, name }) =>
-  node.seal(
+  node.signer(
     makeRecord(node, {
       version: of,
       name,
@@ -94,12 +96,12 @@ export const anySignedRecord: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjec
 
 export const anySignedTombstone: fc.Arbitrary<SignedEntry<Tombstone>> = plainObjectArbitrary({
   ended: anySignedRecord,
-  author: origin,
+  author: anyNode,
   isLeave: fc.boolean(),
 }).map(({ ended, author, isLeave }) => {
   const writer = isLeave ? findNodeFixture(ended.body.origin) : author
   const reason = isLeave ? ('left' as const) : ('evicted' as const)
-  return writer.seal(createTombstoneFor(ended, { reason, author: writer.id }))
+  return writer.signer(createTombstoneFor(ended, { reason, author: writer.id }))
 })
 
 export const anySignedEntry: fc.Arbitrary<SignedEntry> = fc.oneof(

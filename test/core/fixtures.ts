@@ -46,7 +46,7 @@ export interface NodeFixture {
   readonly id: NodeId
   readonly name: string
   readonly nextHop: Address
-  seal<B extends RecordOrTombstone>(body: B): SignedEntry<B>
+  signer<B extends RecordOrTombstone>(body: B): SignedEntry<B>
 }
 
 const fixtures = new Map<number, NodeFixture>()
@@ -57,15 +57,15 @@ export function testNode(number: number): NodeFixture {
   const seed = new Uint8Array(32)
   new DataView(seed.buffer).setUint32(0, number)
   const keys = keyPairFromSeed(seed)
-  const made: NodeFixture = {
+  const fixture: NodeFixture = {
     keys,
     id: keys.id,
     name: `node-${number}`,
     nextHop: addressOf(`10.0.${(number >>> 8) + 1}.${number & 255}`),
-    seal: createEntrySigner(keys),
+    signer: createEntrySigner(keys),
   }
-  fixtures.set(number, made)
-  return made
+  fixtures.set(number, fixture)
+  return fixture
 }
 
 /** Returns nodes 1 to `count`, sorted by id. */
@@ -79,9 +79,9 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   name: node.name,
   cluster: testClusterName,
   software: 'test',
-  seal: node.seal,
+  signEntry: node.signer,
   hash: hashText,
-  health: createHealthReportCodec(node.keys, describeBuiltInLogNote),
+  healthCodec: createHealthReportCodec(node.keys, describeBuiltInLogNote),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
@@ -91,21 +91,21 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   bridge: 'starling0',
   metric: { 4: 0, 6: 1024 },
   port: 7946,
-  seeded: false,
+  hasSeeds: false,
   timing: defaultTiming,
   limits: defaultLimits,
 })
 
-export const makeClaim = (prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim => ({
+export const makeClaim = (prefix: string, overrides: Partial<SubnetClaim> = {}): SubnetClaim => ({
   prefix: prefixOf(prefix),
   fence: 0,
   state: 'confirmed',
   used: false,
-  confirmedAtMs: more.state === 'tentative' ? 0 : 1_600_000_000_000,
-  ...more,
+  confirmedAtMs: overrides.state === 'tentative' ? 0 : 1_600_000_000_000,
+  ...overrides,
 })
 
-export const makeRecord = (node: NodeFixture, more: Partial<NodeRecord> = {}): NodeRecord => ({
+export const makeRecord = (node: NodeFixture, overrides: Partial<NodeRecord> = {}): NodeRecord => ({
   kind: 'record',
   origin: node.id,
   cluster: testClusterName,
@@ -124,7 +124,7 @@ export const makeRecord = (node: NodeFixture, more: Partial<NodeRecord> = {}): N
   awarded: [],
   draining: false,
   software: 'test',
-  ...more,
+  ...overrides,
 })
 
 /**
@@ -132,7 +132,7 @@ export const makeRecord = (node: NodeFixture, more: Partial<NodeRecord> = {}): N
  * itself.
  */
 export const makeTombstone = (record: NodeRecord, author?: NodeId): Tombstone =>
-  endOf(findNodeFixture(record.origin).seal(record), {
+  endOf(findNodeFixture(record.origin).signer(record), {
     reason: author ? 'evicted' : 'left',
     author: author ?? record.origin,
   })

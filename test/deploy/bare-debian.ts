@@ -20,7 +20,7 @@ export const rootLoginEnvironment = {
   DEBIAN_FRONTEND: 'noninteractive',
 }
 
-interface Installed {
+interface InstalledPackage {
   readonly name: string
   readonly essential: boolean
   /** The dependencies, as groups of alternatives. One package from each group is required. */
@@ -28,10 +28,10 @@ interface Installed {
   readonly provides: readonly string[]
 }
 
-const information = '/var/lib/dpkg/info'
-const merged = ['bin', 'sbin', 'lib', 'lib64']
+const dpkgInfoDirectory = '/var/lib/dpkg/info'
+const mergedUsrDirectories = ['bin', 'sbin', 'lib', 'lib64']
 /** Paths that are not copied, because no program under test reads them. */
-const superfluous = /^\/usr\/share\/(doc|man|info|locale|zoneinfo)\//
+const skippedPaths = /^\/usr\/share\/(doc|man|info|locale|zoneinfo)\//
 
 export class BareDebian {
   readonly root: string
@@ -42,12 +42,12 @@ export class BareDebian {
   }
 
   static async make(root: string, packages: readonly string[] = []): Promise<BareDebian> {
-    for (const name of merged) {
+    for (const name of mergedUsrDirectories) {
       await mkdir(join(root, 'usr', name), { recursive: true })
       await symlink(`usr/${name}`, join(root, name))
     }
     const machine = new BareDebian(root)
-    await machine.add(packages)
+    await machine.addPackages(packages)
     for (const name of ['passwd', 'group']) {
       const template = join(root, `usr/share/base-passwd/${name}.master`)
       await cp(template, join(root, 'etc', name))
@@ -58,7 +58,7 @@ export class BareDebian {
   }
 
   /**
-   * Unpacks a complete root filesystem of another release. Do not call `add` on the result, which would mix in this
+   * Unpacks a complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in this
    * machine's packages.
    */
   static async unpack(root: string, archive: string): Promise<BareDebian> {
@@ -69,9 +69,9 @@ export class BareDebian {
   }
 
   /** Adds packages and all their dependencies. */
-  async add(packages: readonly string[]): Promise<void> {
-    const known = await installed()
-    const wanted = closure(known, packages).filter((name) => !this.#packages.has(name))
+  async addPackages(packages: readonly string[]): Promise<void> {
+    const known = await listInstalledPackages()
+    const wanted = resolveDependencies(known, packages).filter((name) => !this.#packages.has(name))
     for (const name of wanted) this.#packages.add(name)
     await this.#copyFiles(wanted)
     const { stdout } = await run('dpkg-query', ['--status', ...this.#packages])
@@ -80,16 +80,16 @@ export class BareDebian {
   }
 
   /** Wraps a command so that it runs in the chroot, and in the network namespace `namespace` if given. */
-  command(words: readonly string[], namespace?: string): [string, ...string[]] {
+  wrapCommand(argv: readonly string[], namespace?: string): [string, ...string[]] {
     const script = `mount -t proc proc ${this.root}/proc && mount --rbind /dev ${this.root}/dev && exec chroot ${this.root} "$@"`
-    const inside = ['unshare', '--mount', 'sh', '-c', script, 'sh', ...words] as const
+    const inside = ['unshare', '--mount', 'sh', '-c', script, 'sh', ...argv] as const
     if (namespace === undefined) return [...inside]
     return ['nsenter', `--net=/run/netns/${namespace}`, ...inside]
   }
 
   /** Runs a command in the chroot. Resolves even if the command fails. */
-  run(...words: readonly string[]): Promise<LabProgramResult> {
-    return runAndCapture(this.command(words))
+  run(...argv: readonly string[]): Promise<LabProgramResult> {
+    return runAndCapture(this.wrapCommand(argv))
   }
 
   /** All files, except dpkg's own records. */
@@ -102,19 +102,24 @@ export class BareDebian {
   }
 
   async #copyFiles(packages: readonly string[]): Promise<void> {
-    const names = await readdir(information)
+    const names = await readdir(dpkgInfoDirectory)
     const ofPackage = Map.groupBy(names, (name) => name.replace(/(:[a-z0-9]+)?\.[a-z0-9]+$/, ''))
     // Copy each package's metadata from /var/lib/dpkg/info. Include the `format` file, which tells dpkg that the file
     // names in that directory contain the architecture.
-    const own = ['format', ...packages.flatMap((name) => ofPackage.get(name) ?? [])]
-    const lists = own.filter((name) => name.endsWith('.list'))
-    const texts = await Promise.all(lists.map((name) => readFile(join(information, name), 'utf8')))
+    const metadataFiles = ['format', ...packages.flatMap((name) => ofPackage.get(name) ?? [])]
+    const lists = metadataFiles.filter((name) => name.endsWith('.list'))
+    const texts = await Promise.all(
+      lists.map((name) => readFile(join(dpkgInfoDirectory, name), 'utf8')),
+    )
     const paths = texts
       .flatMap((text) => text.split('\n'))
-      .filter((path) => path !== '' && !superfluous.test(path) && existsSync(path))
+      .filter((path) => path !== '' && !skippedPaths.test(path) && existsSync(path))
       .map((path) => path.replace(/^\/(bin|sbin|lib|lib64)(?=\/)/, '/usr/$1').slice(1))
-      .filter((path) => !merged.includes(path))
-    const list = [...new Set(paths), ...own.map((name) => join(information, name).slice(1))]
+      .filter((path) => !mergedUsrDirectories.includes(path))
+    const list = [
+      ...new Set(paths),
+      ...metadataFiles.map((name) => join(dpkgInfoDirectory, name).slice(1)),
+    ]
     const archive = spawn('tar', ['-C', '/', '--no-recursion', '-cf', '-', '-T', '-'], {
       stdio: ['pipe', 'pipe', 'inherit'],
     })
@@ -143,7 +148,7 @@ export function runAndCapture(command: readonly [string, ...string[]]): Promise<
   })
 }
 
-async function installed(): Promise<readonly Installed[]> {
+async function listInstalledPackages(): Promise<readonly InstalledPackage[]> {
   const fields = ['Package', 'Essential', 'Pre-Depends', 'Depends', 'Provides', 'db:Status-Status']
   const format = `${fields.map((field) => `\${${field}}`).join('\\t')}\\n`
   const { stdout } = await run('dpkg-query', ['--show', '--showformat', format])
@@ -154,13 +159,13 @@ async function installed(): Promise<readonly Installed[]> {
     .map(([name = '', essential, before = '', depends = '', provides = '']) => ({
       name,
       essential: essential === 'yes',
-      depends: [...names(before), ...names(depends)],
-      provides: names(provides).flat(),
+      depends: [...parseDependencyField(before), ...parseDependencyField(depends)],
+      provides: parseDependencyField(provides).flat(),
     }))
 }
 
 /** Parses a dpkg dependency field into groups of package names, without versions and architectures. */
-const names = (field: string): string[][] =>
+const parseDependencyField = (field: string): string[][] =>
   field
     .split(',')
     .filter((part) => part.trim() !== '')
@@ -170,7 +175,10 @@ const names = (field: string): string[][] =>
  * Returns `packages`, the essential packages and all their dependencies. Throws if a requested package is not installed
  * on this machine.
  */
-function closure(known: readonly Installed[], packages: readonly string[]): string[] {
+function resolveDependencies(
+  known: readonly InstalledPackage[],
+  packages: readonly string[],
+): string[] {
   const byName = new Map(known.map((each) => [each.name, each]))
   for (const each of known)
     for (const name of each.provides) if (!byName.has(name)) byName.set(name, each)

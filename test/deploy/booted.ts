@@ -13,8 +13,16 @@ import { type BareDebian, runAndCapture } from './bare-debian.ts'
  * The systemd targets whose default units are disabled before booting. Those units would change the real machine's
  * sysctls and slow down the boot.
  */
-const wants = ['sysinit', 'sockets', 'timers', 'multi-user', 'graphical', 'local-fs', 'getty']
-const units = '/usr/lib/systemd/system'
+const targetsToClear = [
+  'sysinit',
+  'sockets',
+  'timers',
+  'multi-user',
+  'graphical',
+  'local-fs',
+  'getty',
+]
+const unitDirectory = '/usr/lib/systemd/system'
 
 export class BootedSystem {
   readonly #host: LabHost
@@ -29,17 +37,20 @@ export class BootedSystem {
   }
 
   static async boot(host: LabHost, debian: BareDebian): Promise<BootedSystem> {
-    for (const name of wants)
-      await rm(join(debian.root, units, `${name}.target.wants`), { recursive: true, force: true })
-    const release = await present(join(debian.root, 'usr/lib/os-release'))
+    for (const name of targetsToClear)
+      await rm(join(debian.root, unitDirectory, `${name}.target.wants`), {
+        recursive: true,
+        force: true,
+      })
+    const release = await readFileOrEmpty(join(debian.root, 'usr/lib/os-release'))
     // Offer cgroup v1 hierarchies only to Debian 12 (bookworm). In later releases, systemd refuses them.
-    const groups = await controlGroups(release.includes('bookworm') ? /^cgroup2?$/ : /^cgroup2$/)
-    const script = scriptOf(host.namespace, debian.root, groups)
+    const groups = await listCgroupMounts(release.includes('bookworm') ? /^cgroup2?$/ : /^cgroup2$/)
+    const script = bootScript(host.namespace, debian.root, groups)
     const words = [`--net=/run/netns/${host.namespace}`, 'sh', '-c', script]
     const child = spawn('nsenter', words, { stdio: ['ignore', 'inherit', 'inherit'] })
     const booted = new BootedSystem(host, debian, child)
     try {
-      await booted.#ready()
+      await booted.#waitUntilBooted()
       return booted
     } catch (error) {
       await booted.remove()
@@ -47,11 +58,11 @@ export class BootedSystem {
     }
   }
 
-  async #ready(): Promise<void> {
+  async #waitUntilBooted(): Promise<void> {
     const { pid } = this.#process
     this.#pid = await until('systemd starts', async () => {
-      const [first = ''] = (await present(`/proc/${pid}/task/${pid}/children`)).split(' ')
-      return (await present(`/proc/${first}/comm`)) === 'systemd\n' && Number(first)
+      const [first = ''] = (await readFileOrEmpty(`/proc/${pid}/task/${pid}/children`)).split(' ')
+      return (await readFileOrEmpty(`/proc/${first}/comm`)) === 'systemd\n' && Number(first)
     })
     await until(
       'systemd has booted',
@@ -64,13 +75,13 @@ export class BootedSystem {
   }
 
   /** Runs a command in the booted system. Resolves even if the command fails. */
-  run(...words: readonly string[]): Promise<LabProgramResult> {
+  run(...argv: readonly string[]): Promise<LabProgramResult> {
     const namespaces = ['--mount', '--net', '--pid', '--uts', '--ipc', '--cgroup', '--root', '--wd']
-    return runAndCapture(['nsenter', '--target', String(this.#pid), ...namespaces, ...words])
+    return runAndCapture(['nsenter', '--target', String(this.#pid), ...namespaces, ...argv])
   }
 
   /** Returns a property of a unit, as systemd prints it. */
-  async property(unit: string, name: string): Promise<string> {
+  async unitProperty(unit: string, name: string): Promise<string> {
     return (await this.run('systemctl', 'show', '--value', '--property', name, unit)).stdout.trim()
   }
 
@@ -80,7 +91,7 @@ export class BootedSystem {
     // Wait until all of the system's processes have exited. Only systemd needs watching: as PID 1, it is the last
     // process in its namespace to exit.
     await until('systemd has ended', async () =>
-      /^$|\) Z /.test(await present(`/proc/${this.#pid}/stat`)),
+      /^$|\) Z /.test(await readFileOrEmpty(`/proc/${this.#pid}/stat`)),
     )
     await removeControlGroups(this.#host.namespace)
   }
@@ -93,13 +104,13 @@ export class BootedSystem {
 }
 
 /** Reads a file. Returns an empty string on failure, as for the /proc files of a process that has exited. */
-const present = (file: string): Promise<string> => readFile(file, 'latin1').catch(() => '')
+const readFileOrEmpty = (file: string): Promise<string> => readFile(file, 'latin1').catch(() => '')
 
 /**
  * Lists the mount points of the cgroup hierarchies. Skips cpuset, because a process cannot join a new cpuset group
  * without further setup.
  */
-async function controlGroups(types: RegExp): Promise<string[]> {
+async function listCgroupMounts(types: RegExp): Promise<string[]> {
   const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n')
   return mounts
     .map((line) => line.split(' '))
@@ -112,14 +123,14 @@ async function controlGroups(types: RegExp): Promise<string[]> {
  * Returns a shell script that enters new cgroups and namespaces, and then boots systemd with `root` as the root
  * directory.
  */
-function scriptOf(name: string, root: string, groups: readonly string[]): string {
+function bootScript(name: string, root: string, groups: readonly string[]): string {
   return [
     'set -e',
     ...groups.flatMap((group) => [
       `mkdir -p ${group}/${name}`,
       `echo $$ > ${group}/${name}/cgroup.procs`,
     ]),
-    `exec unshare --mount --pid --fork --kill-child --uts --ipc --cgroup sh -c '${inside(name, root, groups)}'`,
+    `exec unshare --mount --pid --fork --kill-child --uts --ipc --cgroup sh -c '${mountAndInitScript(name, root, groups)}'`,
   ].join('\n')
 }
 
@@ -127,7 +138,7 @@ function scriptOf(name: string, root: string, groups: readonly string[]): string
  * Returns the script that mounts the kernel filesystems and starts systemd. Of the sysctls, only the network ones are
  * writable.
  */
-function inside(name: string, root: string, groups: readonly string[]): string {
+function mountAndInitScript(name: string, root: string, groups: readonly string[]): string {
   const top = '/sys/fs/cgroup'
   return [
     'set -e',

@@ -83,7 +83,7 @@ describe('the Debian package', () => {
   })
 
   it('is configured and purged even if its directories are gone or cannot be removed', async () => {
-    await debian.add(['mount'])
+    await debian.addPackages(['mount'])
     await done(['dpkg', '--unpack', deb(version)])
     const script = `
       rm -r /var/cache/starling && dpkg --configure starling
@@ -101,7 +101,10 @@ describe('the Debian package', () => {
 
   /** Runs an agent in the host's namespace until it leaves, as an operator would by hand. */
   async function withAgent(options: readonly string[], use: () => Promise<void>): Promise<void> {
-    const [program, ...words] = debian.command(['starling', 'agent', ...options], host.namespace)
+    const [program, ...words] = debian.wrapCommand(
+      ['starling', 'agent', ...options],
+      host.namespace,
+    )
     const agent = spawn(program, words, { env: rootLoginEnvironment, stdio: 'ignore' })
     const exited = once(agent, 'exit')
     try {
@@ -119,14 +122,14 @@ describe('the Debian package', () => {
     const log = '/var/log/starling'
 
     before(async () => {
-      await debian.add(['systemd', 'nftables', 'iptables', 'iproute2'])
+      await debian.addPackages(['systemd', 'nftables', 'iptables', 'iproute2'])
       machine = await BootedSystem.boot(host, debian)
     })
     after(() => machine?.remove())
 
     it('is not started by its installation, and systemd accepts its unit without warnings', async () => {
       await done(['dpkg', '--install', deb(version)], machine)
-      assert.equal(await machine.property(unit, 'ActiveState'), 'inactive')
+      assert.equal(await machine.unitProperty(unit, 'ActiveState'), 'inactive')
       const { stdout, stderr } = await debian.run('systemd-analyze', '--man=no', 'verify', unit)
       assert.equal(`${stdout}${stderr}`, '')
     })
@@ -176,7 +179,7 @@ describe('the Debian package', () => {
       const name = '/run/netns/later'
       const script = `touch ${name} && mount --bind /proc/self/ns/net ${name}`
       await done(['sh', '-c', script], machine)
-      const pid = await machine.property(unit, 'MainPID')
+      const pid = await machine.unitProperty(unit, 'MainPID')
       assert.match(
         await done(['cat', `/proc/${pid}/mounts`], machine),
         new RegExp(`^nsfs ${name} `, 'm'),
@@ -184,7 +187,7 @@ describe('the Debian package', () => {
     })
 
     it('gives the agent the capabilities of the unit and no others', async () => {
-      const pid = await machine.property(unit, 'MainPID')
+      const pid = await machine.unitProperty(unit, 'MainPID')
       const status = await done(['cat', `/proc/${pid}/status`], machine)
       // CAP_NET_ADMIN and CAP_CHOWN.
       for (const set of ['CapPrm', 'CapEff', 'CapBnd']) {
@@ -232,14 +235,14 @@ describe('the Debian package', () => {
 
     it('is upgraded, killed and restarted without a change of a route', async () => {
       const monitor = await RouteMonitor.start(host.namespace)
-      const former = await machine.property(unit, 'MainPID')
+      const former = await machine.unitProperty(unit, 'MainPID')
       await done(['dpkg', '--install', deb(`${version}+1`)], machine)
-      const upgraded = await machine.property(unit, 'MainPID')
+      const upgraded = await machine.unitProperty(unit, 'MainPID')
       assert.notEqual(upgraded, former)
       await done(['starling', 'status', '--wait'], machine)
       await done(['sh', '-c', `kill -KILL ${upgraded}`], machine)
       await until('systemd starts it again', async () => {
-        const pid = await machine.property(unit, 'MainPID')
+        const pid = await machine.unitProperty(unit, 'MainPID')
         return !['0', upgraded].includes(pid)
       })
       await until(
@@ -254,15 +257,15 @@ describe('the Debian package', () => {
       await done(['starling', 'leave'], machine)
       await until(
         'it has ended',
-        async () => (await machine.property(unit, 'ActiveState')) === 'inactive',
+        async () => (await machine.unitProperty(unit, 'ActiveState')) === 'inactive',
       )
       await configure({ STARLING_POOL: 'none' })
       await machine.run('systemctl', 'start', unit)
       await until(
         'it has ended',
-        async () => (await machine.property(unit, 'ActiveState')) === 'failed',
+        async () => (await machine.unitProperty(unit, 'ActiveState')) === 'failed',
       )
-      assert.equal(await machine.property(unit, 'ExecMainStatus'), '2')
+      assert.equal(await machine.unitProperty(unit, 'ExecMainStatus'), '2')
       assert.match(await done(['cat', log]), /STARLING_POOL/)
     })
 
@@ -270,7 +273,7 @@ describe('the Debian package', () => {
       await configure({ STARLING_SEED: seed.address })
       await done(['systemctl', 'restart', unit], machine)
       await done(['dpkg', '--purge', 'starling'], machine)
-      assert.equal(await machine.property(unit, 'ActiveState'), 'inactive')
+      assert.equal(await machine.unitProperty(unit, 'ActiveState'), 'inactive')
       const left = ['find', '/etc', '/usr', '/var/lib', '/var/cache', '/run', '-name', '*starling*']
       // The operator started this agent, so its routes end with a leave.
       assert.deepEqual(await done(left, machine), `/etc/systemd/system/${unit}.d\n`)
@@ -281,13 +284,13 @@ describe('the Debian package', () => {
       await writeFile(join(debian.root, 'etc/default/starling'), 'STARLING_NAME=mine')
       const up = async (...words: string[]) => await done(['starling', 'up', ...words], machine)
       assert.match(await up('--dry-run'), /would run systemctl/)
-      assert.equal(await machine.property(unit, 'ActiveState'), 'inactive')
+      assert.equal(await machine.unitProperty(unit, 'ActiveState'), 'inactive')
       const first = await up()
       assert.match(first, /^network +mine has 10\.48\.0\.0\/22; it is the only host/m)
-      assert.equal(await machine.property(unit, 'UnitFileState'), 'enabled')
-      const pid = await machine.property(unit, 'MainPID')
+      assert.equal(await machine.unitProperty(unit, 'UnitFileState'), 'enabled')
+      const pid = await machine.unitProperty(unit, 'MainPID')
       assert.equal((await up()).split('--join ')[1], first.split('--join ')[1])
-      assert.equal(await machine.property(unit, 'MainPID'), pid)
+      assert.equal(await machine.unitProperty(unit, 'MainPID'), pid)
       const variables = await done(['cat', '/etc/default/starling'])
       assert.equal(variables, 'STARLING_NAME=mine\nSTARLING_CONFIG=/etc/starling/starling.yaml\n')
     })
@@ -316,7 +319,7 @@ describe('the Debian package', () => {
     })
 
     it("encrypts within the unit's restrictions, also by wireguard-go", async () => {
-      await debian.add(['wireguard-go'])
+      await debian.addPackages(['wireguard-go'])
       await done(
         [
           'sh',

@@ -60,7 +60,7 @@ describe('the tarball', () => {
     return stdout
   }
   const traces = () => sh('find /etc /opt /usr /var -name "*starling*" 2> /dev/null || true')
-  const pid = () => machine.property('starling', 'MainPID')
+  const pid = () => machine.unitProperty('starling', 'MainPID')
 
   it('installs nothing in a dry run, or beside another installation', async () => {
     const plan = await sh(
@@ -88,7 +88,7 @@ describe('the tarball', () => {
     assert.match(await sh(`${up} --dns-resolver none`), /only host/)
     assert.equal(await sh('find /opt /etc ! -user root -o -name key'), '')
     await sh(`mv ${unpacked} elsewhere; systemctl restart starling; starling status`)
-    assert.equal(await machine.property('starling', 'UnitFileState'), 'enabled')
+    assert.equal(await machine.unitProperty('starling', 'UnitFileState'), 'enabled')
     assert.match(await sh(`cat /proc/${await pid()}/status`), /^CapBnd:\s*0*1001$/m)
     assert.match(await sh(`cat ${sysctls}`), /^net.core.rmem_max = /m)
     const dropIn = await sh('cat /etc/systemd/system/docker.service.d/*')

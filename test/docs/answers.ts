@@ -4,14 +4,17 @@ import { jsonShapeOfProtoMessage } from './proto-shapes.ts'
 import type { JsonShape } from './shape.ts'
 import { shapeOfJsonPrintedBy } from './type-shapes.ts'
 
-const event = jsonShapeOfProtoMessage('Event')
-const done = jsonShapeOfProtoMessage('CommandResponse')
-const leases = jsonShapeOfProtoMessage('LeaseResponse')
-const network = shapeOfJsonPrintedBy(
+const eventShape = jsonShapeOfProtoMessage('Event')
+const commandResponseShape = jsonShapeOfProtoMessage('CommandResponse')
+const leaseResponseShape = jsonShapeOfProtoMessage('LeaseResponse')
+const createdNetworkShape = shapeOfJsonPrintedBy(
   'src/cli/network-parameters.ts',
   'printOutcomeOfCreatingNetwork',
 )
-const removed = shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'printRemovedFiles')
+const removedFilesShape = shapeOfJsonPrintedBy(
+  'src/features/cni/cli/install.ts',
+  'printRemovedFiles',
+)
 
 export const jsonOutputShapes = {
   up: shapeOfJsonPrintedBy('src/cli/up/up.ts', 'upCommand'),
@@ -36,29 +39,29 @@ export const jsonOutputShapes = {
   'explain ADDRESS ADDRESS': jsonShapeOfProtoMessage('ExplainPathResponse'),
   doctor: shapeOfJsonPrintedBy('src/cli/doctor/doctor.ts', 'doctorCommand'),
   watch: {
-    ...event,
+    ...eventShape,
     // The API sends an event's `fields` property as a string, but `starling watch` parses it and prints an object.
-    fields: event.fields.map((field) =>
+    fields: eventShape.fields.map((field) =>
       field.name === 'fields' ? { ...field, type: 'object' } : field,
     ),
   },
-  announce: done,
-  withdraw: done,
-  evict: done,
-  leave: done,
-  purge: done,
-  resync: done,
-  'admin install': done,
+  announce: commandResponseShape,
+  withdraw: commandResponseShape,
+  evict: commandResponseShape,
+  leave: commandResponseShape,
+  purge: commandResponseShape,
+  resync: commandResponseShape,
+  'admin install': commandResponseShape,
   'ip list': jsonShapeOfProtoMessage('LeasesResponse'),
-  'ip allocate': leases,
-  'ip release': leases,
-  'ip adopt': leases,
-  'docker network': network,
-  'podman network': network,
+  'ip allocate': leaseResponseShape,
+  'ip release': leaseResponseShape,
+  'ip adopt': leaseResponseShape,
+  'docker network': createdNetworkShape,
+  'podman network': createdNetworkShape,
   'podman install': shapeOfJsonPrintedBy('src/features/podman/cli/podman.ts', 'install'),
-  'podman uninstall': removed,
-  'cni install': shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'report'),
-  'cni uninstall': removed,
+  'podman uninstall': removedFilesShape,
+  'cni install': shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'printInstallResult'),
+  'cni uninstall': removedFilesShape,
   'admin init': shapeOfJsonPrintedBy('src/cli/admin.ts', 'initOperatorKey'),
   'admin admit': shapeOfJsonPrintedBy('src/cli/admin.ts', 'admitNode'),
   'admin revoke': shapeOfJsonPrintedBy('src/cli/admin.ts', 'revokeCredential'),

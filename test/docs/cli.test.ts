@@ -33,7 +33,9 @@ test('every command with --json has a table, and no other', async () => {
 test('every field has a meaning, except for objects that their own fields explain', () => {
   const silent = all.flatMap((shape) =>
     [...fieldsIn(shape)]
-      .filter(({ meaning, shape }) => !meaning.endsWith('.') && !(shape && meaning === ''))
+      .filter(
+        ({ description, shape }) => !description.endsWith('.') && !(shape && description === ''),
+      )
       .map(({ name }) => `${shape.name}: ${name}`),
   )
   assert.deepEqual(silent, [])
@@ -110,15 +112,15 @@ const usualText = Object.entries(usual)
   .map(([name, [, meaning]]) => `\`${name}\` is ${meaning}`)
   .join('; ')
 
-const isUsual = ({ name, meaning }: JsonField): boolean =>
-  Object.entries(usual).some(([each, [start]]) => each === name && start.test(meaning))
+const isUsual = ({ name, description }: JsonField): boolean =>
+  Object.entries(usual).some(([each, [start]]) => each === name && start.test(description))
 
 const rows = (shape: JsonShape, shared: ReadonlySet<JsonShape>, above: string): readonly Row[] =>
   shape.fields.flatMap((field) => {
     const path = `${above}${field.name}${field.isList ? '[]' : ''}`
     const inner = field.shape && !shared.has(field.shape) ? field.shape : undefined
     const type = typeText(field, inner === undefined)
-    const meaning = isUsual(field) ? '' : field.meaning
+    const meaning = isUsual(field) ? '' : field.description
     return [
       ...(inner && meaning === '' ? [] : [{ path, type: type === 'string' ? '' : type, meaning }]),
       ...(inner ? rows(inner, shared, `${path}.`) : []),

@@ -23,38 +23,38 @@ function topic(
   title: string,
   messages: readonly (readonly [string, LogEventDefinition])[],
 ): string {
-  const problems = messages.flatMap(([code, message]) =>
-    isProblem(message) ? [problem(code, message)] : [],
+  const problems = messages.flatMap(([code, definition]) =>
+    isProblem(definition) ? [problem(code, definition)] : [],
   )
-  const others = messages.filter(([, message]) => !isProblem(message))
+  const others = messages.filter(([, definition]) => !isProblem(definition))
   const events = table(
     ['other events', 'level', 'meaning', 'facts'],
-    others.map(([code, message]) => [
+    others.map(([code, definition]) => [
       `\`${code}\``,
-      logLevelsOf(message).join(', '),
-      message.meaning,
-      factsIn(message),
+      logLevelsOf(definition).join(', '),
+      definition.meaning,
+      factsIn(definition),
     ]),
   )
   return [`## ${title}`, ...problems, ...(others.length > 0 ? [events] : [])].join('\n\n')
 }
 
-const problem = (code: string, message: ProblemDefinition): string =>
+const problem = (code: string, definition: ProblemDefinition): string =>
   [
     `### \`${code}\``,
-    message.meaning,
+    definition.meaning,
     [
       // Only errors are marked, because most are warnings.
-      ...(logLevelsOf(message).includes('error') ? ['- Level: error'] : []),
-      `- Check: ${message.check}`,
-      `- Fix: ${message.fix ?? fixOf(message)}`,
-      ...(fieldNamesOfLogEvent(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
+      ...(logLevelsOf(definition).includes('error') ? ['- Level: error'] : []),
+      `- Check: ${definition.check}`,
+      `- Fix: ${definition.fix ?? fixOf(definition)}`,
+      ...(fieldNamesOfLogEvent(definition).length > 0 ? [`- Facts: ${factsIn(definition)}`] : []),
     ].join('\n'),
   ].join('\n\n')
 
 /** Returns the message's own advice, as a sentence about any node. */
-function fixOf(message: ProblemDefinition): string {
-  const fixes = new Set(message.examples.map((note) => message.describe(note).fix))
+function fixOf(definition: ProblemDefinition): string {
+  const fixes = new Set(definition.examples.map((note) => definition.describe(note).fix))
   const [fix = ''] = fixes
   assert.equal(fixes.size, 1, `${fix}: one of several, so the problem needs a fix of its own`)
   const text = fix.replace(/\b12D3KooW\w+/g, 'NODE-ID')
@@ -62,8 +62,8 @@ function fixOf(message: ProblemDefinition): string {
   return `${isCommand ? text : text.charAt(0).toUpperCase() + text.slice(1)}.`
 }
 
-const factsIn = (message: LogEventDefinition): string =>
-  fieldNamesOfLogEvent(message)
+const factsIn = (definition: LogEventDefinition): string =>
+  fieldNamesOfLogEvent(definition)
     .map((fact) => `\`${fact}\``)
     .join(', ')
 

@@ -25,8 +25,8 @@ const names = new Set(
 
 for (const { path, text } of pages) {
   test(`the commands in ${path} exist`, async () => {
-    const { typed, quoted } = commandsIn(text)
-    const lines = [...typed, ...quoted.filter((line) => !names.has(line))]
+    const { inCodeBlocks, inInlineCode } = commandsIn(text)
+    const lines = [...inCodeBlocks, ...inInlineCode.filter((line) => !names.has(line))]
     const faults = await Promise.all(lines.map(faultOf))
     assert.deepEqual(
       faults.filter((fault) => fault !== ''),

@@ -37,7 +37,14 @@ function reference(): string {
 }
 
 function entry(key: string): string[] {
-  const { about, trade = '', bounds, unit = '', list, defaultText } = settingsSchema.fieldOf(key)
+  const {
+    about,
+    tradeOffs = '',
+    bounds,
+    unit = '',
+    list,
+    defaultText,
+  } = settingsSchema.fieldOf(key)
   const written = defaultValuesOf(settingsSchema.fieldOf(key), { hostname: '' }).join(', ')
   const usual = defaultText || (written === '' ? '' : `\`${written}\``)
   // The page describes these once for all.
@@ -51,7 +58,7 @@ function entry(key: string): string[] {
     '',
     `\`${flagNameOf(key)}\`, \`${environmentVariableOf(key)}\``,
     '',
-    `${about}${trade === '' ? '' : ` ${trade}`}`,
+    `${about}${tradeOffs === '' ? '' : ` ${tradeOffs}`}`,
     '',
     ...lines,
     ...(lines.length === 0 ? [] : ['']),

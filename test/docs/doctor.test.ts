@@ -19,7 +19,9 @@ function tables(): string {
     .map((group) => {
       const rows = checks
         .filter((check) => check.group === group)
-        .map(({ code, wrong, fix }) => `| \`${code}\` | ${wrong} | ${fix} |`)
+        .map(
+          ({ code, failureDescription, fix }) => `| \`${code}\` | ${failureDescription} | ${fix} |`,
+        )
       return [
         `\n## ${group}\n`,
         '| code | warns or fails | fix |',

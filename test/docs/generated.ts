@@ -4,18 +4,22 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 
 /**
- * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `made`. `mark` is the suffix that
+ * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `expected`. `markerSuffix` is the suffix that
  * identifies the pair of markers.
  */
-export function assertGeneratedSectionIsCurrent(path: URL, made: string, mark = ''): void {
+export function assertGeneratedSectionIsCurrent(
+  path: URL,
+  expected: string,
+  markerSuffix = '',
+): void {
   const text = readFileSync(path, 'utf8')
-  const start = text.indexOf('\n', text.indexOf(`<!-- generated${mark}`)) + 1
-  const end = text.indexOf(`<!-- end${mark} -->`)
+  const start = text.indexOf('\n', text.indexOf(`<!-- generated${markerSuffix}`)) + 1
+  const end = text.indexOf(`<!-- end${markerSuffix} -->`)
   assert.ok(start > 0 && end >= start, `${path.pathname} has no place for it`)
-  assertGeneratedPageIsCurrent(path, `${text.slice(0, start)}${made}${text.slice(end)}`)
+  assertGeneratedPageIsCurrent(path, `${text.slice(0, start)}${expected}${text.slice(end)}`)
 }
 
-export function assertGeneratedPageIsCurrent(path: URL, wanted: string): void {
-  if (process.env.UPDATE_DOCS) writeFileSync(path, wanted)
-  else assert.equal(readFileSync(path, 'utf8'), wanted, 'the page is old: npm run docs')
+export function assertGeneratedPageIsCurrent(path: URL, expected: string): void {
+  if (process.env.UPDATE_DOCS) writeFileSync(path, expected)
+  else assert.equal(readFileSync(path, 'utf8'), expected, 'the page is old: npm run docs')
 }

@@ -1,14 +1,14 @@
 /** Finds commands, scripts and links in Markdown. */
 
 /**
- * Finds the starling commands in a Markdown text. `typed` holds those in code blocks, including within pipelines.
- * `quoted` holds those in inline code.
+ * Finds the starling commands in a Markdown text. `inCodeBlocks` holds those in code blocks, including within pipelines.
+ * `inInlineCode` holds those in inline code.
  */
 export function commandsIn(text: string): {
-  readonly typed: readonly string[]
-  readonly quoted: readonly string[]
+  readonly inCodeBlocks: readonly string[]
+  readonly inInlineCode: readonly string[]
 } {
-  const { code, prose } = partsOf(text)
+  const { code, prose } = splitCodeAndProse(text)
   const typed = code
     .replace(/\\\n\s*/g, '')
     .split('\n')
@@ -18,7 +18,7 @@ export function commandsIn(text: string): {
   const quoted = codeSpansIn(prose).map((span) => span.replace(/\s+/g, ' ').replaceAll('\\|', '|'))
   // Skip lines with an upper-case placeholder for the subcommand, such as `starling COMMAND`.
   const isCommand = (line: string): boolean => /^starling (?![A-Z]+\b)\S/.test(line)
-  return { typed: typed.filter(isCommand), quoted: quoted.filter(isCommand) }
+  return { inCodeBlocks: typed.filter(isCommand), inInlineCode: quoted.filter(isCommand) }
 }
 
 /** Returns the names after `npm run`. */
@@ -28,7 +28,7 @@ export const npmScriptsIn = (text: string): readonly string[] =>
 /** Returns link targets within the repository. */
 export const linksIn = (text: string): readonly string[] =>
   [
-    ...partsOf(text)
+    ...splitCodeAndProse(text)
       .prose.replace(/`[^`]*`/g, '')
       .matchAll(/\]\(([^)\s]+)\)|\b(?:src|href)="([^"]+)"/g),
   ]
@@ -38,7 +38,9 @@ export const linksIn = (text: string): readonly string[] =>
 /** Returns the anchors that GitHub gives to headings. Repeated ones get a number. */
 export function anchorsIn(text: string): ReadonlySet<string> {
   const anchors = new Set<string>()
-  for (const [, heading = ''] of partsOf(text).prose.matchAll(/^#{1,6} +(.+?)(?: +#+)?$/gm)) {
+  for (const [, heading = ''] of splitCodeAndProse(text).prose.matchAll(
+    /^#{1,6} +(.+?)(?: +#+)?$/gm,
+  )) {
     const anchor = heading
       .replace(/\[([^\]]*)\]\([^)]*\)/g, '$1')
       .toLowerCase()
@@ -55,7 +57,7 @@ const codeSpansIn = (prose: string): readonly string[] =>
   [...prose.matchAll(/`([^`]+)`/g)].map(([, span = '']) => span)
 
 /** Splits Markdown into code and prose. A code block is fenced, or indented by four spaces after an empty line. */
-function partsOf(text: string): { readonly code: string; readonly prose: string } {
+function splitCodeAndProse(text: string): { readonly code: string; readonly prose: string } {
   const code: string[] = []
   const prose: string[] = []
   let isFenced = false

@@ -6,15 +6,15 @@ import { projectRoot } from '../tiers.ts'
 import type { JsonField, JsonShape } from './shape.ts'
 
 const { root } = protobuf.parse(joinedProto(projectRoot), { alternateCommentMode: true })
-const made = new Map<string, JsonShape>()
+const shapeCache = new Map<string, JsonShape>()
 
 /** Returns a message's JSON structure. Results are cached, so that shared messages can be recognised by identity. */
 export function jsonShapeOfProtoMessage(name: string): JsonShape {
-  const known = made.get(name)
+  const known = shapeCache.get(name)
   if (known) return known
   const { fieldsArray } = root.lookupType(`starling.v1.${name}`)
   const shape = { name, fields: fieldsArray.map(fieldOf) }
-  made.set(name, shape)
+  shapeCache.set(name, shape)
   return shape
 }
 
@@ -28,7 +28,7 @@ function fieldOf({ name, type, repeated, comment }: protobuf.Field): JsonField {
     // A non-scalar field may be null in JSON if its comment in the .proto file contains the word "Absent".
     isNullable: scalar === undefined && /\bAbsent\b/.test(text),
     isOptional: false,
-    meaning: text.replace(/\bAbsent\b/g, 'Null').replace(/"([a-z-]+)"/g, '`$1`'),
+    description: text.replace(/\bAbsent\b/g, 'Null').replace(/"([a-z-]+)"/g, '`$1`'),
     ...(scalar === undefined && { shape: jsonShapeOfProtoMessage(type) }),
   }
 }

@@ -14,7 +14,7 @@ export interface JsonField {
   readonly isNullable: boolean
   /** The field may be missing. */
   readonly isOptional: boolean
-  readonly meaning: string
+  readonly description: string
   /** The nested fields, if this field holds an object or a list of objects. */
   readonly shape?: JsonShape
 }
@@ -27,23 +27,24 @@ export function findShapeMismatches(
   shape: JsonShape,
   value: unknown,
   seen: Set<JsonField>,
-  at = '',
+  parentPath = '',
 ): string[] {
-  if (typeof value !== 'object' || value === null) return [`${at} is not an object`]
+  if (typeof value !== 'object' || value === null) return [`${parentPath} is not an object`]
   const names = new Set(shape.fields.map(({ name }) => name))
   const unknown = Object.keys(value).filter((name) => !names.has(name))
   return [
-    ...unknown.map((name) => `${at}.${name} is not documented`),
+    ...unknown.map((name) => `${parentPath}.${name} is not documented`),
     ...shape.fields.flatMap((field) => {
-      const path = `${at}.${field.name}`
-      const own: unknown = Reflect.get(value, field.name)
-      if (own === undefined) return field.isOptional ? [] : [`${path} is missing`]
+      const path = `${parentPath}.${field.name}`
+      const fieldValue: unknown = Reflect.get(value, field.name)
+      if (fieldValue === undefined) return field.isOptional ? [] : [`${path} is missing`]
       seen.add(field)
-      if (own === null) return field.isNullable ? [] : [`${path} is null`]
-      if (field.isList !== Array.isArray(own) && !field.type.includes('list')) {
+      if (fieldValue === null) return field.isNullable ? [] : [`${path} is null`]
+      if (field.isList !== Array.isArray(fieldValue) && !field.type.includes('list')) {
         return [`${path} is ${field.isList ? 'no' : 'a'} list`]
       }
-      const each: readonly unknown[] = field.isList && Array.isArray(own) ? own : [own]
+      const each: readonly unknown[] =
+        field.isList && Array.isArray(fieldValue) ? fieldValue : [fieldValue]
       return each.flatMap((one) => {
         if (field.shape) return findShapeMismatches(field.shape, one, seen, path)
         const type = Array.isArray(one) ? 'list' : typeof one

@@ -22,7 +22,7 @@ const files = [
   'src/cli/session.ts',
 ] as const
 
-const program = programOf(files.map((file) => `${directory}${file}`))
+const program = createCompilerProgram(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
 /**
@@ -32,7 +32,7 @@ const checker = program.getTypeChecker()
 export function shapeOfJsonPrintedBy(file: (typeof files)[number], name: string): JsonShape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))
-  const printed = body ? [...printedIn(body)] : []
+  const printed = body ? [...findJsonExpressions(body)] : []
   const value = printed.at(-1)
   if (!value) throw new Error(`${name} of ${file} prints no JSON`)
   return shapeOf(checker.getTypeAtLocation(value), name)
@@ -42,7 +42,7 @@ export function shapeOfJsonPrintedBy(file: (typeof files)[number], name: string)
  * Creates a compiler program that does not resolve npm packages. They would take most of the time, and no printed type
  * comes from them.
  */
-function programOf(paths: readonly string[]): ts.Program {
+function createCompilerProgram(paths: readonly string[]): ts.Program {
   const { config } = ts.readConfigFile(`${directory}tsconfig.json`, ts.sys.readFile)
   const { options } = ts.convertCompilerOptionsFromJson(config.compilerOptions, directory)
   const host = ts.createCompilerHost(options)
@@ -65,7 +65,7 @@ function declares(statement: ts.Statement, name: string): boolean {
  * Finds the expressions that are printed as JSON: arguments of `printJson` and `JSON.stringify`, and variables or
  * properties named `json`.
  */
-function* printedIn(node: ts.Node): Generator<ts.Expression> {
+function* findJsonExpressions(node: ts.Node): Generator<ts.Expression> {
   if (
     ts.isCallExpression(node) &&
     /^(printJson|JSON\.stringify)$/.test(node.expression.getText())
@@ -79,7 +79,7 @@ function* printedIn(node: ts.Node): Generator<ts.Expression> {
     if (ts.isObjectLiteralExpression(node.initializer)) yield node.initializer
   const inner: ts.Node[] = []
   ts.forEachChild(node, (child) => void inner.push(child))
-  for (const child of inner) yield* printedIn(child)
+  for (const child of inner) yield* findJsonExpressions(child)
 }
 
 const shapeOf = (type: ts.Type, name: string): JsonShape => ({
@@ -89,36 +89,36 @@ const shapeOf = (type: ts.Type, name: string): JsonShape => ({
 
 function fieldOf(symbol: ts.Symbol): JsonField {
   const { name } = symbol
-  const members = membersOf(checker.getTypeOfSymbol(symbol))
+  const members = unionMembersOf(checker.getTypeOfSymbol(symbol))
   const has = (flag: ts.TypeFlags): boolean => members.some(({ flags }) => (flags & flag) !== 0)
-  const present = members.filter(({ flags }) => (flags & absent) === 0)
+  const present = members.filter(({ flags }) => (flags & nullishFlags) === 0)
   const [only] = present
   const isList = present.length === 1 && only !== undefined && checker.isArrayType(only)
-  const values = isList ? membersOf(elementOf(only)) : present
+  const values = isList ? unionMembersOf(elementTypeOf(only)) : present
   const [first] = values
-  const isObject = first !== undefined && values.length === 1 && typeText(first) === 'object'
+  const isObject = first !== undefined && values.length === 1 && jsonTypeName(first) === 'object'
   return {
     name,
-    type: listed([...new Set(values.map(typeText))], 'or'),
+    type: joinWithConjunction([...new Set(values.map(jsonTypeName))], 'or'),
     isList,
     isNullable: has(ts.TypeFlags.Null),
     isOptional: has(ts.TypeFlags.Undefined),
-    meaning: meaningOf(symbol, values),
+    description: describeField(symbol, values),
     ...(isObject && { shape: shapeOf(first, name) }),
   }
 }
 
-const absent = ts.TypeFlags.Null | ts.TypeFlags.Undefined
+const nullishFlags = ts.TypeFlags.Null | ts.TypeFlags.Undefined
 
-const membersOf = (type: ts.Type): readonly ts.Type[] => (type.isUnion() ? type.types : [type])
+const unionMembersOf = (type: ts.Type): readonly ts.Type[] => (type.isUnion() ? type.types : [type])
 
-function elementOf(list: ts.Type): ts.Type {
+function elementTypeOf(list: ts.Type): ts.Type {
   const [element] = checker.getTypeArguments(list as ts.TypeReference)
   if (!element) throw new Error('a list has a type of elements')
   return element
 }
 
-function typeText(type: ts.Type): string {
+function jsonTypeName(type: ts.Type): string {
   const is = (wanted: ts.Type): boolean => checker.isTypeAssignableTo(type, wanted)
   if (type.flags & ts.TypeFlags.Any) throw new Error('a type that is printed comes from a package')
   if (checker.isArrayType(type)) return 'list'
@@ -129,24 +129,25 @@ function typeText(type: ts.Type): string {
 }
 
 /** Returns a field's doc comment, followed by its allowed values unless the comment already lists them. */
-function meaningOf(symbol: ts.Symbol, values: readonly ts.Type[]): string {
+function describeField(symbol: ts.Symbol, values: readonly ts.Type[]): string {
   const comment = ts.displayPartsToString(symbol.getDocumentationComment(checker))
   const text = comment.replace(/\s+/g, ' ')
-  const words = values
+  const allowedValues = values
     .flatMap((type) => (type.isStringLiteral() ? [`\`${type.value}\``] : []))
     // Sort, because the compiler's order of union members depends on which other files it has read.
     .sort()
-  const isNamed = words.length > wordsMax || words.every((word) => text.includes(word))
-  return isNamed ? text : `${text} One of ${listed(words, 'or')}.`
+  const isNamed =
+    allowedValues.length > listedValuesMax || allowedValues.every((word) => text.includes(word))
+  return isNamed ? text : `${text} One of ${joinWithConjunction(allowedValues, 'or')}.`
 }
 
 /**
  * The maximum number of allowed values to list in a field's description. Longer lists, such as the names of settings,
  * have their own page in the docs.
  */
-const wordsMax = 10
+const listedValuesMax = 10
 
-const listed = (words: readonly string[], last: string): string =>
+const joinWithConjunction = (words: readonly string[], conjunction: string): string =>
   [words.slice(0, -1).join(', '), ...words.slice(-1)]
     .filter((part) => part !== '')
-    .join(` ${last} `)
+    .join(` ${conjunction} `)

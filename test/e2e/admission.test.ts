@@ -73,7 +73,7 @@ async function admitted(
     await host.startAgent(options)
     const more = words[index] ?? []
     await install(host, await office.sign('admit', await idOf(host), '--name', host.name, ...more))
-    await host.note('claim-confirmed')
+    await host.waitForNote('claim-confirmed')
   }
   await waitForConvergence(...hosts)
   return { hosts, options }
@@ -96,7 +96,7 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     // This host has the cluster key, but no certificate.
     const h4 = await lab.addHost()
     await h4.startAgent(['--seed', h1.address, ...clusterKey, '--join-timeout-ms', '60000'])
-    await h4.note('not-admitted')
+    await h4.waitForNote('not-admitted')
     await until('the stranger is named', async () => (await fetchProblems(h1)).get('peer-refused'))
     assert.match((await fetchProblems(h1)).get('peer-refused') ?? '', /has no certificate/)
     const id = await idOf(h4)
@@ -107,13 +107,13 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
 
     // As an agent of the signed cluster it claims nothing, and reports what it lacks.
     await h4.startAgent(options)
-    const lack = await h4.note('not-admitted-self')
+    const lack = await h4.waitForNote('not-admitted-self')
     assert.match(String(lack.mend), new RegExp(`starling admin admit ${id} --name h4`))
     assert.deepEqual(await fetchOwnSubnets(h4), [])
     assert.deepEqual(await h4.routes(), [])
     const installedAt = performance.now()
     await install(h4, await office.sign('admit', id, '--name', 'h4'))
-    await h4.note('claim-confirmed', { timeoutMs: 20_000 })
+    await h4.waitForNote('claim-confirmed', { timeoutMs: 20_000 })
     assert.ok(performance.now() - installedAt < 15_000, 'within seconds')
     await waitForConvergence(...hosts, h4)
     const subnet = await subnetOf(h4)
@@ -136,7 +136,7 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
       return mtimeMs > beforeMs
     })
     await h3.stopAgent()
-    const before = h4.lines.length
+    const before = h4.logLines.length
     await install(h1, await office.sign('revoke', id))
     for (const host of [h1, h2]) {
       await until(
@@ -144,9 +144,9 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
         async () => !(await routeDestinations(host)).includes(subnet),
       )
     }
-    await h4.note('not-admitted', { after: before })
+    await h4.waitForNote('not-admitted', { after: before })
     await h3.startAgent(options)
-    await h3.note('node-expelled')
+    await h3.waitForNote('node-expelled')
     await until('h3 drops the route', async () => !(await routeDestinations(h3)).includes(subnet))
     await waitForConvergence(h1, h2, h3)
     await until(
@@ -154,9 +154,9 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
       async () => (await fetchPeerNames(h3)).join() === 'h1,h2,h3',
     )
     await h1.stopAgent()
-    const { length: after } = h1.lines
+    const { length: after } = h1.logLines
     await h1.startAgent(options)
-    await h1.note('in-sync', { after })
+    await h1.waitForNote('in-sync', { after })
     await waitForConvergence(h1, h2, h3)
     await until(
       'it stays over a restart',
@@ -185,7 +185,7 @@ test('a node with another name than its certificate is refused, and both sides s
     assert.match(refused.stderr, /for the name h9, and this node is h2/)
     await h2.stopAgent()
     await h2.startAgent([...options, '--certificate-file', wrong])
-    const line = await h2.note('not-admitted-self', { after: h2.lines.length })
+    const line = await h2.waitForNote('not-admitted-self', { after: h2.logLines.length })
     assert.match(line.msg, /this node is h2, and its certificate is for h9/)
     // It has a certificate and so a connection, but its announcements are refused.
     assert.deepEqual(await fetchOwnSubnets(h2), [])
@@ -224,7 +224,7 @@ test('three hosts join by one script with tokens, and a used token admits nobody
     for (const [index, host] of hosts.entries()) {
       await host.startAgent([...options, '--join-token', tokens[index] ?? ''])
     }
-    for (const host of hosts) await host.note('claim-confirmed')
+    for (const host of hosts) await host.waitForNote('claim-confirmed')
     await waitForConvergence(...hosts)
     assert.equal((await h1.routes()).length, 2)
 
@@ -249,7 +249,7 @@ test('a cluster changes its key in three steps during a ping, and loses no route
     const hosts = await startHosts(lab, 3, ['--cluster-key', before])
     const [h1, h2] = hosts
     assert.ok(h1 && h2)
-    for (const host of hosts) await host.note('claim-confirmed')
+    for (const host of hosts) await host.waitForNote('claim-confirmed')
     await waitForConvergence(...hosts)
     const containers = []
     for (const host of [h1, h2]) {
@@ -260,7 +260,7 @@ test('a cluster changes its key in three steps during a ping, and loses no route
     assert.ok(c1 && c2)
     assert.equal((await c1.ping(c2)).received, 3)
     const monitors = await Promise.all(hosts.map((host) => RouteMonitor.start(host.namespace)))
-    const stop = await c1.stream(c2)
+    const stop = await c1.startPinging(c2)
     const steps = [
       ['--cluster-key', before, '--cluster-key-accept', after],
       ['--cluster-key', after, '--cluster-key-accept', before],
@@ -271,8 +271,8 @@ test('a cluster changes its key in three steps during a ping, and loses no route
         await host.stopAgent()
         await host.startAgent(['--seed', h1.address, '--seed', h2.address, ...keys])
         await until(`${host.name} is back`, async () => {
-          const state = await statusOf(host)
-          return state?.convergence.converged && state.peersConnected === 2
+          const status = await statusOf(host)
+          return status?.convergence.converged && status.peersConnected === 2
         })
       }
     }

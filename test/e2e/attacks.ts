@@ -11,27 +11,27 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack on the part of the agent that `fixes` names: `core` or `transport`. Some attacks
+ * Registers a test for each attack on the part of the agent that `component` names: `core` or `transport`. Some attacks
  * run as a group on one test cluster. The group's first attack decides which part the whole group belongs to.
  */
-export function registerAttackTests(fixes: AttackCase['fixes']): void {
-  suite(`an attacker, and the ${fixes}`, () => {
+export function registerAttackTests(component: AttackCase['defendedBy']): void {
+  suite(`an attacker, and the ${component}`, () => {
     requireRootAndIproute()
 
-    for (const together of groupCasesBySharedCluster(attackCases).filter(
-      ([first]) => first.fixes === fixes,
+    for (const group of groupCasesBySharedCluster(attackCases).filter(
+      ([first]) => first.defendedBy === component,
     )) {
       // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.
       let outcomes: ReturnType<typeof runAttackCases> | undefined
-      for (const [index, one] of together.entries()) {
-        test(`${one.name}: ${one.promise}`, async (t) => {
-          outcomes ??= runAttackCases(together)
+      for (const [index, one] of group.entries()) {
+        test(`${one.name}: ${one.guarantee}`, async (t) => {
+          outcomes ??= runAttackCases(group)
           const outcome = (await outcomes)[index]
           assert.ok(outcome)
-          const { faults, attackMs, residentMb } = outcome
+          const { failures, attackMs, residentMb } = outcome
           t.diagnostic(`attack ${attackMs ?? 'held up'} ms`)
           t.diagnostic(`RSS ${residentMb.before} -> ${residentMb.after} MiB`)
-          assert.deepEqual(faults, [])
+          assert.deepEqual(failures, [])
         })
       }
     }

@@ -31,7 +31,7 @@ test('a flood of 20,000 foreign routes during a pause of agent or reader loses n
   await withLab('churn', async (lab) => {
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const second = await subnetOf(h2)
     const batch = await writeBatch(h1, second)

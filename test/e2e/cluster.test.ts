@@ -19,7 +19,7 @@ const quietMs = 10_000
 test('sixteen hosts that start at once get distinct subnets and complete routes, and then write nothing', () =>
   withLab('sixteen', async (lab) => {
     const hosts = await startHosts(lab, count)
-    for (const host of hosts) await host.note('claim-confirmed', { timeoutMs: 120_000 })
+    for (const host of hosts) await host.waitForNote('claim-confirmed', { timeoutMs: 120_000 })
     for (const host of hosts) {
       await until(
         `${host.name} has ${count - 1} routes`,
@@ -38,11 +38,11 @@ test('sixteen hosts that start at once get distinct subnets and complete routes,
 
     // Only waiting for the whole promised time can show that nothing happens.
     const monitors = await Promise.all(hosts.map((host) => RouteMonitor.start(host.namespace)))
-    const written = hosts.map((host) => host.lines.filter(isWrite).length)
+    const written = hosts.map((host) => host.logLines.filter(isWrite).length)
     await new Promise((resolve) => setTimeout(resolve, quietMs))
     for (const [index, monitor] of monitors.entries()) {
       assert.deepEqual(await monitor.stop(), [], `route changes on ${monitor.namespace}`)
-      assert.equal(hosts[index]?.lines.filter(isWrite).length, written[index])
+      assert.equal(hosts[index]?.logLines.filter(isWrite).length, written[index])
     }
   }))
 

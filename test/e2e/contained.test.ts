@@ -18,7 +18,7 @@ for (const hasOwnPids of [true, false]) {
       const container = `unshare ${hasOwnPids ? '--pid --fork --kill-child --mount-proc' : '--mount'}`
       await writeFile(program, `#!/bin/sh\nexec ${container} ${executable} "$@"\n`, { mode: 0o755 })
       await host.startAgent([], program)
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
       const [agent] = hasOwnPids ? childPidsOf(host.agentPid ?? 0) : [host.agentPid]
       // Works like `docker exec`. The sleep stands for a client that ends slowly.
       const isRunning = `test -e /proc/${hasOwnPids ? 1 : agent}/ns/mnt`
@@ -26,6 +26,6 @@ for (const hasOwnPids of [true, false]) {
       const inside = ['--target', `${agent}`, '--pid', '--mount', 'sh', '-c', leave]
       const { status, signal, stderr } = spawnSync('nsenter', inside, { encoding: 'utf8' })
       assert.deepEqual([status, signal, stderr], [0, null, ''])
-      assert.equal(await host.agentEnded(), 0)
+      assert.equal(await host.waitForAgentExit(), 0)
     }))
 }

@@ -91,7 +91,7 @@ test('a clone that started first gives way to the original, which keeps its iden
     await clone.stopAgent()
     await rm(join(clone.directory, 'state'), { recursive: true })
     await clone.startAgent(options)
-    await clone.note('claim-confirmed')
+    await clone.waitForNote('claim-confirmed')
     await waitForConvergence(witness, original, clone)
   }))
 
@@ -109,7 +109,7 @@ test('a host that restarts on another interface does not take itself for a clone
     await host.startAgent(['--seed', witness.address, '--interface', 'eth1'])
     await until('the route follows', async () => (await gatewayOf(witness, subnet)) === '10.5.0.2')
     await until('all is well', () => isHealthy(host))
-    assert.ok(!host.lines.some(({ code }) => code === 'duplicate-identity'))
+    assert.ok(!host.logLines.some(({ code }) => code === 'duplicate-identity'))
   }))
 
 test('a host whose public address is its seed does not take itself for a clone', () =>
@@ -117,8 +117,8 @@ test('a host whose public address is its seed does not take itself for a clone',
     await lab.addLan(1)
     const host = await lab.addHost()
     const nat = await lab.addHost()
-    const inner = await lab.move(host, 1)
-    const outer = await lab.move(nat, 1)
+    const inner = await lab.moveToLan(host, 1)
+    const outer = await lab.moveToLan(nat, 1)
     await runShellCommand(
       nat,
       `sysctl -qw net.ipv4.ip_forward=1; nft 'table ip nat {
@@ -126,7 +126,7 @@ test('a host whose public address is its seed does not take itself for a clone',
         chain out { type nat hook postrouting priority 100; snat to ${outer}; }; }'`,
     )
     await host.startAgent(['--seed', outer])
-    assert.match((await host.note('in-sync')).msg, /seeds-are-self/)
+    assert.match((await host.waitForNote('in-sync')).msg, /seeds-are-self/)
     await waitUntilReady([host])
     assert.deepEqual([...(await fetchProblems(host)).keys()], [])
   }))
@@ -155,11 +155,11 @@ test('a template that boots takes nothing from a clone that has long been the no
     await clone.stopAgent()
     await clone.startAgent(options)
     await waitForConvergence(witness, clone)
-    const after = witness.lines.length
+    const after = witness.logLines.length
     await template.startAgent(options)
     await reports(template, 'duplicate-identity', template, clone)
     assert.match((await fetchProblems(template)).get('duplicate-identity') ?? '', /takes no part/)
     await reports(witness, 'node-twice', template, clone)
     assert.equal(await gatewayOf(witness, subnet), clone.address)
-    assert.ok(!witness.lines.slice(after).some(({ code }) => code === 'routes-written'))
+    assert.ok(!witness.logLines.slice(after).some(({ code }) => code === 'routes-written'))
   }))

@@ -9,18 +9,18 @@ import { promisify } from 'node:util'
 const run = promisify(execFile)
 
 export class LoopDeviceDisk {
-  readonly #folder: string
+  readonly #imageDirectory: string
   readonly directory: string
   #isFrozen = false
 
-  private constructor(folder: string, directory: string) {
-    this.#folder = folder
+  private constructor(imageDirectory: string, directory: string) {
+    this.#imageDirectory = imageDirectory
     this.directory = directory
   }
 
   static async mount(directory: string): Promise<LoopDeviceDisk> {
     const disk = new LoopDeviceDisk(await mkdtemp(join(tmpdir(), 'starling-disk-')), directory)
-    const image = join(disk.#folder, 'image')
+    const image = join(disk.#imageDirectory, 'image')
     await run('dd', ['if=/dev/zero', `of=${image}`, 'bs=1M', 'count=16'])
     await run('mkfs.ext4', ['-q', '-m', '0', image])
     await mkdir(disk.directory, { recursive: true })
@@ -40,7 +40,7 @@ export class LoopDeviceDisk {
     ]).catch(() => undefined)
   }
 
-  async empty(): Promise<void> {
+  async freeSpace(): Promise<void> {
     await truncate(join(this.directory, 'filler'))
     await rm(join(this.directory, 'filler'))
   }
@@ -63,6 +63,6 @@ export class LoopDeviceDisk {
   async unmount(): Promise<void> {
     if (this.#isFrozen) await this.thaw()
     await run('umount', ['--lazy', this.directory])
-    await rm(this.#folder, { recursive: true, force: true })
+    await rm(this.#imageDirectory, { recursive: true, force: true })
   }
 }

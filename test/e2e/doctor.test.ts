@@ -274,11 +274,11 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     // This path leads through a file, so the network for CNI cannot be written.
     const cni = ['--cni-conf-dir', `${process.execPath}/net.d`]
     await h1.startAgent([...seeds, ...keys, ...cni])
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     await h2.startAgent(['--seed', h1.address, ...keys], await strangeProgram(lab))
-    await h2.note('claim-confirmed')
+    await h2.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
-    await h1.note('clock-skew')
+    await h1.waitForNote('clock-skew')
     const gateway = (await subnetOf(h2)).replace(/0\/22$/, '1')
 
     const first = await doctor(h1)
@@ -319,7 +319,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     })
     const late = await lab.addHost()
     await late.startAgent(['--seed', '10.0.1.99', '--join-timeout-ms', '60000'])
-    await late.note('uplink-located')
+    await late.waitForNote('uplink-located')
     reports(await doctor(late), {
       convergence: ['warn', /not converged -> starling status --wait/],
       reachability: ['unknown', /no confirmed subnet/],
@@ -341,7 +341,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     )
 
     const bundle = join(lab.directory, 'out.tar.gz')
-    const { stderr } = await h1.cliInside('doctor', '--bundle', bundle)
+    const { stderr } = await h1.cliInNamespace('doctor', '--bundle', bundle)
     assert.match(stderr, /wrote /)
     const bytes = gunzipSync(await readFile(bundle))
     for (const known of [h2.address, gateway, 'network-unwritten', 'clusterKey']) {

@@ -20,17 +20,20 @@ const state = `(${files}) | sort; ip -4 -brief address show starling0; ls /var/l
 test('down removes only what belongs to its agent', (t) =>
   withLab('down', async (lab) => {
     const engine = await startFakeDockerEngine()
-    const machine = await IsolatedMachine.on(await lab.addHost())
+    const machine = await IsolatedMachine.bootOn(await lab.addHost())
     const down = (flags: string) =>
       machine.sh(`DOCKER_HOST=${engine.host} starling down --delete-settings ${flags}`)
     const startSecond = async () => {
-      await machine.start('second', `starling agent ${second} --port 7881 --pool 10.64.0.0/12`)
+      await machine.startDaemon(
+        'second',
+        `starling agent ${second} --port 7881 --pool 10.64.0.0/12`,
+      )
       await eventually(machine, 'ip -4 address show starling1', /inet/)
     }
     try {
       await machine.installStarling()
       await machine.write('/usr/local/bin/podman', podman, 0o755)
-      await machine.start('first', 'starling agent')
+      await machine.startDaemon('first', 'starling agent')
       await startSecond()
       await eventually(machine, 'ip -4 address show starling0', /inet/)
       await machine.sh('starling cni install; starling podman install')

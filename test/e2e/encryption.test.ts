@@ -58,7 +58,7 @@ describe('encryption', { concurrency: 2 }, () => {
       withLab(`rolling${lan}`, async (lab) => {
         const sides = await startHostPair(lab, { lan })
         const [near, far] = sides
-        await using talk = await startCanaryTraffic(near, far)
+        await using traffic = await startCanaryTraffic(near, far)
         for (const [mode, ...isPlain] of [
           ['on', true, false],
           ['required', false, false],
@@ -69,9 +69,9 @@ describe('encryption', { concurrency: 2 }, () => {
             await restart(side, mode)
             await waitUntilAllHealthy(lab)
             await using captured = await startCanaryPacketCapture(lab)
-            await talk.waitForEchoes()
-            if (isPlain[at]) await until('plaintext shows', async () => captured.sightings > 0)
-            else assert.equal(captured.sightings, 0)
+            await traffic.waitForEchoes()
+            if (isPlain[at]) await until('plaintext shows', async () => captured.plaintextCount > 0)
+            else assert.equal(captured.plaintextCount, 0)
             if (mode !== 'on' || !isPlain[at]) continue
             const { stdout } = await near.host.cli('status')
             assert.match(stdout, /not encrypted: h2.*protects little/s)
@@ -90,13 +90,13 @@ describe('encryption', { concurrency: 2 }, () => {
     withLab('leaks-nothing', async (lab) => {
       const [near, far] = await startHostPair(lab, { options: required })
       await using captured = await startCanaryPacketCapture(lab)
-      await using talk = await startCanaryTraffic(near, far)
+      await using traffic = await startCanaryTraffic(near, far)
       const recovers = async () => {
         await waitUntilAllHealthy(lab)
         await until('packets pass', () => canPing(near, far))
-        assert.equal(captured.sightings, 0)
+        assert.equal(captured.plaintextCount, 0)
       }
-      const stop = await near.container.stream(far.container, 5)
+      const stop = await near.container.startPinging(far.container, 5)
       for (const side of [near, far]) {
         await restart(side, 'required')
         await recovers()
@@ -114,19 +114,19 @@ describe('encryption', { concurrency: 2 }, () => {
         await recovers()
       }
 
-      await near.host.ask('Purge')
+      await near.host.callApi('Purge')
       await dropsMore(near, 'covered')
-      await near.host.ask('Resync')
+      await near.host.callApi('Resync')
       await recovers()
 
       const oldKey = await wg(far.host, 'show starling-w peers')
       await rm(secretOf(near))
       await restart(near, 'required')
       await recovers()
-      const newKey = (await near.host.ask('Status')).encryption?.publicKey
+      const newKey = (await near.host.callApi('Status')).encryption?.publicKey
       assert.notEqual(newKey, oldKey)
       assert.equal(await wg(far.host, 'show starling-w peers'), newKey)
-      await talk.waitForEchoes()
+      await traffic.waitForEchoes()
 
       // The container is faster than the agent, and no peer answers.
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
@@ -142,18 +142,18 @@ describe('encryption', { concurrency: 2 }, () => {
       await restart(far, 'required')
       await recovers()
 
-      await far.host.ask('AllocateLease', { id: 'c1' })
+      await far.host.callApi('AllocateLease', { id: 'c1' })
       assert.match((await far.host.cli('leave', '--force')).stdout, /kill switch stays/)
       await dropsMore(near, 'pools')
       await using _back = await startCanaryTraffic(far, near)
       await dropsMore(far, 'covered')
-      assert.equal(captured.sightings, 0)
+      assert.equal(captured.plaintextCount, 0)
     }))
 
   test('allows exactly the routed prefixes, loses no packet when they change, and keeps its key to itself', () =>
     withLab('allowed-ips', async (lab) => {
       const [near, far] = await startHostPair(lab, { options: required })
-      const stop = await near.container.stream(far.container, 2)
+      const stop = await near.container.startPinging(far.container, 2)
       for (const [command, count] of [
         ['announce', 3],
         ['withdraw', 2],
@@ -183,8 +183,8 @@ describe('encryption', { concurrency: 2 }, () => {
         'base64',
       ).subarray(3, 30)
       const bundle = join(lab.directory, 'bundle.tar.gz')
-      const doctor = await near.host.cliInside('doctor', '--bundle', bundle)
-      const shown = `${doctor.stdout}${await runShellCommand(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.lines)}`
+      const doctor = await near.host.cliInNamespace('doctor', '--bundle', bundle)
+      const shown = `${doctor.stdout}${await runShellCommand(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.logLines)}`
       assert.ok(shown.includes(await wg(near.host, 'show starling-w public-key')))
       for (const secret of [
         key.toString('base64'),
@@ -326,7 +326,7 @@ describe('encryption', { concurrency: 2 }, () => {
           async () => (await runShellCommand(near.host, 'ss -Hlun sport 7873')) === '',
         )
         const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
-        const squatter = await LineBasedProcess.startIn(near.host.namespace, [
+        const squatter = await LineBasedProcess.startInNamespace(near.host.namespace, [
           process.execPath,
           '-e',
           script,
@@ -347,7 +347,7 @@ describe('encryption', { concurrency: 2 }, () => {
         await squatter.stop()
         await until('packets pass', () => canPing(near, far), 60_000)
         await waitUntilAllHealthy(lab)
-        assert.equal(captured.sightings, 0)
+        assert.equal(captured.plaintextCount, 0)
       }),
   )
 })

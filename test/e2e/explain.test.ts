@@ -19,8 +19,8 @@ import {
 /** Starts a container with an address from the agent. */
 async function attach(host: LabHost, id: string): Promise<Container> {
   const wanted = { id, name: '', addresses: [], families: [] }
-  const { leases } = await host.ask('AllocateLease', wanted)
-  const { subnets } = await host.ask('Leases')
+  const { leases } = await host.callApi('AllocateLease', wanted)
+  const { subnets } = await host.callApi('Leases')
   return host.addContainer(`${leases[0]?.address}/22`, subnets[0]?.gateway ?? '')
 }
 
@@ -40,7 +40,8 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
       return { exitCode, text: stdout + stderr }
     }
     /** Asks h3, which is at neither end. */
-    const path = (from = a, to = b) => h3.ask('ExplainPath', { from: from.address, to: to.address })
+    const path = (from = a, to = b) =>
+      h3.callApi('ExplainPath', { from: from.address, to: to.address })
     const wrong = async (message: RegExp) => {
       // On a busy machine an agent may not answer in time, and then counts as unknown.
       const answer = await until('all hosts answer', async () => {
@@ -176,7 +177,7 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     await fine(a, c)
 
     // The host is gone, and others notice.
-    await h2.cutOff()
+    await h2.disconnect()
     await until('its routes are unreachable', async () =>
       (await h1.routes()).some(({ type }) => type === 'unreachable'),
     )

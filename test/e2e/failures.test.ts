@@ -10,23 +10,23 @@ import { Lab } from '../../simulations/lab/topology.ts'
 
 describe('four hosts with failures', () => {
   const lab = new Lab({ name: 'starling-staged' })
-  let stage: ScenarioCluster | undefined
+  let cluster: ScenarioCluster | undefined
 
   before(async () => {
     requireRootAndIproute()
     await lab.up()
-    stage = await ScenarioCluster.set(lab, 4)
+    cluster = await ScenarioCluster.create(lab, 4)
   })
   after(() => lab.down())
 
-  for (const { name, promise, play } of failureScenarios) {
-    it(`${name}: ${promise}`, async () => {
+  for (const { name, guarantee, run } of failureScenarios) {
+    it(`${name}: ${guarantee}`, async () => {
       // Each scenario continues with the hosts of the one before.
-      const set = stage
-      stage = undefined
+      const set = cluster
+      cluster = undefined
       if (!set) throw new Error('the scenario before this one failed')
-      await set.undisturbed(() => play(set, 0))
-      stage = set
+      await set.expectNoPacketLoss(() => run(set, 0))
+      cluster = set
     })
   }
 })

@@ -62,7 +62,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
       h1,
       'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"',
     )
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
@@ -96,9 +96,9 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     assert.equal(await inside(h1.address), 0)
 
     const written = await table(h1)
-    let from = h1.lines.length
+    let from = h1.logLines.length
     await runShellCommand(h1, 'nft flush ruleset')
-    await h1.note('firewall-restored', { after: from })
+    await h1.waitForNote('firewall-restored', { after: from })
     assert.equal(await table(h1), written)
     await runShellCommand(
       h1,
@@ -107,9 +107,9 @@ test('outsiders see the host, the cluster sees the container, and the table is r
 
     await h1.stopAgent('SIGKILL')
     assert.equal(await table(h1), written, 'it outlives its agent')
-    from = h1.lines.length
+    from = h1.logLines.length
     await h1.startAgent(['--seed', h2.address, '--masquerade'])
-    await h1.note('in-sync', { after: from })
+    await h1.waitForNote('in-sync', { after: from })
     await waitForConvergence(h1)
     await until('it is taken over', async () => (await table(h1)) === written)
 
@@ -131,7 +131,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
 
     await until('it stands', stands(h2))
     assert.equal((await h2.cli('leave')).exitCode, 0)
-    await h2.agentEnded()
+    await h2.waitForAgentExit()
     assert.equal(await table(h2), '')
   }))
 
@@ -142,7 +142,7 @@ test('containers reach a LAN inside the pool, like the default network on AWS', 
       const [h1, h2] = await startHosts(lab, 2, ['--masquerade'])
       assert.ok(h1 && h2)
       const outsider = await addOutsider(lab)
-      for (const host of [h1, h2]) await host.note('claim-confirmed')
+      for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
       await waitForConvergence(h1, h2)
       const here = await containerOn(h1)
       const subnets = await Promise.all([h1, h2].map(subnetOf))
@@ -174,7 +174,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     await runShellCommand(h1, 'iptables -P FORWARD DROP; iptables -A FORWARD -i eth9 -j ACCEPT')
     const before = await runShellCommand(h1, 'iptables -S')
     for (const host of hosts) await host.startAgent(['--seed', h1.address])
-    for (const host of hosts) await host.note('bridge-configured')
+    for (const host of hosts) await host.waitForNote('bridge-configured')
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
@@ -190,9 +190,9 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await here.ping(there)).received, 3)
 
-    const from = h1.lines.length
+    const from = h1.logLines.length
     await runShellCommand(h1, 'iptables -D FORWARD 1')
-    await h1.note('firewall-restored', { after: from })
+    await h1.waitForNote('firewall-restored', { after: from })
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await h1.cli('purge')).exitCode, 0)
     assert.equal(await runShellCommand(h1, 'iptables -S'), before)
@@ -203,7 +203,7 @@ test('packets that firewalld rejects are allowed too, without further advice', (
   withLab('firewalld', async (lab) => {
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
@@ -220,9 +220,9 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     assert.equal((await here.ping(there)).received, 3)
     await until('nothing drops', async () => !(await explained()).includes('drops'))
     // firewalld does this when it reloads.
-    const from = h1.lines.length
+    const from = h1.logLines.length
     await runShellCommand(h1, `nft 'delete table inet firewalld; ${firewalldTable()}'`)
-    await h1.note('firewall-restored', { after: from })
+    await h1.waitForNote('firewall-restored', { after: from })
     await until('it is opened again', isOpen)
     assert.equal((await h1.cli('purge')).exitCode, 0)
     assert.equal(await runShellCommand(h1, 'nft list ruleset'), before)

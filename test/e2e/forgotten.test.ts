@@ -27,7 +27,7 @@ async function granted(host: LabHost, id: string): Promise<string | undefined> {
 
 async function attached(host: LabHost, id: string): Promise<Container> {
   const address = await granted(host, id)
-  const { subnets } = await host.ask('Leases')
+  const { subnets } = await host.callApi('Leases')
   return host.addContainer(`${address}/28`, subnets[0]?.gateway ?? '')
 }
 
@@ -39,7 +39,7 @@ async function reaches(one: Container, other: Container): Promise<boolean> {
 async function restarted(host: LabHost, options: readonly string[]): Promise<void> {
   await host.stopAgent('SIGKILL')
   await host.startAgent(options)
-  await until('the agent answers', () => host.ask('Leases').catch(() => undefined))
+  await until('the agent answers', () => host.callApi('Leases').catch(() => undefined))
 }
 
 test('after an old copy of the state is restored, no address of a running container is granted again', () =>
@@ -59,7 +59,7 @@ test('after an old copy of the state is restored, no address of a running contai
     await rm(state, { recursive: true })
     await cp(backup, state, { recursive: true })
     await host.startAgent(options)
-    for (const code of ['leases-sought', 'leases-found']) await host.note(code)
+    for (const code of ['leases-sought', 'leases-found']) await host.waitForNote(code)
     await waitForConvergence(witness, host)
     const running = new Set([first, ...later].map(({ address }) => address))
     const held = (await fetchLeases(host)).map(({ address }) => address)
@@ -85,11 +85,11 @@ test('after the state is lost, running containers are reachable again under thei
     await host.stopAgent('SIGKILL')
     await rm(join(host.directory, 'state'), { recursive: true })
     await restarted(host, ['--seed', witness.address, ...small])
-    await host.note('leases-found')
+    await host.waitForNote('leases-found')
     await until('they reach each other', () => reaches(far, near))
     // The others now find that a new node is at its address, and no longer route to the former one's subnet.
-    const streams = [await far.stream(near), await near.stream(far)]
-    await witness.note('node-down')
+    const streams = [await far.startPinging(near), await near.startPinging(far)]
+    await witness.waitForNote('node-down')
     await until('the former subnet is unreachable', async () =>
       (await witness.routes()).some(({ type }) => type === 'unreachable'),
     )

@@ -37,10 +37,10 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
     }
     await host.stopAgent()
     await runShellCommand(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
-    const after = host.lines.length
+    const after = host.logLines.length
     await host.startAgent([...dualStackPoolFlags, '--open-forward'])
     await until('all is well', async () => (await isHealthy(host)) && canPing(near, far))
-    assert.doesNotMatch(JSON.stringify(host.lines.slice(after)), /forward-dropped/)
+    assert.doesNotMatch(JSON.stringify(host.logLines.slice(after)), /forward-dropped/)
   }))
 
 test('behind a router the tunnel device counts, and without other hosts nothing does', () =>

@@ -22,7 +22,7 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
     try {
       const options = ['--seed', first.address]
       await host.startAgent(options)
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
       await waitForConvergence(first, host)
       const subnet = await subnetOf(host)
       for (let start = 0; start < 3; start += 1) {
@@ -31,7 +31,7 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
         await host.startAgent(options)
         const newcomer = await lab.addHost()
         await newcomer.startAgent(options)
-        await newcomer.note('claim-confirmed')
+        await newcomer.waitForNote('claim-confirmed')
         await waitForConvergence(first, newcomer)
         const theirs = await subnetOf(newcomer)
         await until('the newcomer has a route', async () =>
@@ -46,7 +46,7 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
         }
       }
       await host.stopAgent('SIGKILL')
-      await disk.empty()
+      await disk.freeSpace()
       await host.startAgent(options)
       await waitForConvergence(first, host)
       const announced = (await routeDestinations(first)).filter((prefix) =>

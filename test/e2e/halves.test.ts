@@ -33,11 +33,11 @@ test('two halves with the same subnets converge to distinct ones, and containers
     const seeds = ['--seed', a1.address, '--seed', b1.address, ...pools]
     for (const host of [a1, b1]) {
       await host.startAgent([...seeds, '--join-timeout-ms', '3000'])
-      await host.note('claim-confirmed', { timeoutMs: 60_000 })
+      await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
     }
     for (const host of [a2, b2]) {
       await host.startAgent(seeds)
-      await host.note('claim-confirmed', { timeoutMs: 60_000 })
+      await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
     }
     assert.deepEqual(await Promise.all(hosts.map(subnetOf)), [
       ...['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/22', '172.16.4.0/22'],
@@ -50,13 +50,13 @@ test('two halves with the same subnets converge to distinct ones, and containers
     const third = await run(a2, 'third', '172.16.4.30')
     const doubled = '172.16.0.77'
     for (const host of [a1, b1]) await run(host, 'doubled', doubled)
-    const endStream = await kept.stream(beside)
+    const endStream = await kept.startPinging(beside)
 
     for (const host of [b1, b2]) await ip(`-n ${host.switch} link set ${host.port} master br0`)
-    for (const host of [b1, b2]) await host.note('claim-lost', { timeoutMs: 60_000 })
+    for (const host of [b1, b2]) await host.waitForNote('claim-lost', { timeoutMs: 60_000 })
     for (const host of [b1, b2]) {
-      const lost = host.lines.findIndex(({ code }) => code === 'claim-lost')
-      await host.note('claim-confirmed', { after: lost, timeoutMs: 60_000 })
+      const lost = host.logLines.findIndex(({ code }) => code === 'claim-lost')
+      await host.waitForNote('claim-confirmed', { after: lost, timeoutMs: 60_000 })
     }
     await waitForConvergence(...hosts)
     const subnets = await Promise.all(hosts.map(subnetOf))
@@ -100,7 +100,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
       await until(
         `${host.name} gets answers from ${other.name}`,
         async () => {
-          const { peers } = await host.ask('Peers')
+          const { peers } = await host.callApi('Peers')
           const paths = peers.find(({ name }) => name === other.name)?.paths ?? []
           return paths.filter(({ answeredAt }) => Date.parse(answeredAt) > since).length === 2
         },
@@ -146,7 +146,7 @@ async function run(host: LabHost, id: string, asked?: string): Promise<Container
   const granted = await host.cli('ip', 'allocate', id, ...words, '--json')
   const { leases } = JSON.parse(granted.stdout) as { leases: { address: string; subnet: string }[] }
   const [four, six] = leases.map(({ address, subnet }) => `${address}/${subnet.split('/')[1]}`)
-  const { subnets } = await host.ask('Leases')
+  const { subnets } = await host.callApi('Leases')
   const [gateway4 = '', gateway6 = ''] = subnets.map(({ gateway }) => gateway)
   const container = await host.addContainer(four ?? '', gateway4)
   await ip(`-n ${container.namespace} addr add ${six} dev eth0 nodad`)
@@ -159,7 +159,7 @@ const sixOf = new Map<Container, string>()
 const addressOf6 = (container: Container): string => sixOf.get(container) ?? ''
 
 async function winners(host: LabHost): Promise<string[]> {
-  const { claims } = await host.ask('Claims')
+  const { claims } = await host.callApi('Claims')
   return claims
     .filter(({ standing }) => standing === 'winner')
     .map(({ prefix, node }) => `${prefix} ${node}`)

@@ -325,7 +325,7 @@ test('every change of a host is noticed, and then corrected or reported', async 
   await withLab('changes', async (lab) => {
     const [h1, h2] = await startHosts(lab, 2, [...pools, '--tunnel', 'never'])
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const names = await namesOf(h1, h2)
     for (const row of rows) await t.test(row.what, (inner) => play(inner, h1, names, row))
@@ -359,7 +359,7 @@ interface Status {
 
 async function statusOf(host: LabHost): Promise<Status> {
   const [{ problems, convergence }, states] = await Promise.all([
-    host.ask('Status'),
+    host.callApi('Status'),
     fetchRouteStates(host),
   ])
   return { isConverged: convergence.converged, problems, states }

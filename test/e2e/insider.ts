@@ -32,10 +32,10 @@ export interface CommandForHostileMember {
   readonly of?: string
 }
 
-type Publication = (victim: NodeRecord | undefined) => SignedEntry[]
+type EntryFactory = (victim: NodeRecord | undefined) => SignedEntry[]
 
 const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as HostileMemberSettings
-const ground = { prefix: prefixOf(pool), subnetLength }
+const clusterPool = { prefix: prefixOf(pool), subnetLength }
 const member = await HostileMember.start({
   attack: '',
   cluster: 'starling',
@@ -49,47 +49,52 @@ const forge = new EntryForger({
   cluster: 'starling',
   port: 7_871,
   address,
-  pool: ground,
-  bytes: randomBytes,
+  pool: clusterPool,
+  randomBytes,
   wallMs: Date.now,
 })
-const made = new Map<string, KeyPair>()
+const fakeNodeKeys = new Map<string, KeyPair>()
 
-function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): SignedEntry<NodeRecord> {
-  made.set(keys.id, keys)
-  return forge.record(keys, more)
+function forgeNodeRecord(
+  overrides: Partial<NodeRecord> = {},
+  keys = forge.newKeys(),
+): SignedEntry<NodeRecord> {
+  fakeNodeKeys.set(keys.id, keys)
+  return forge.record(keys, overrides)
 }
 
 const publications = {
   'it held another subnet first': (victim) => {
     const [claim] = victim?.claims ?? []
     const earlier = claim && { ...claim, confirmedAtMs: earliestValidTimestampMs + 1, used: true }
-    return [madeUp({ claims: earlier ? [earlier] : [] })]
+    return [forgeNodeRecord({ claims: earlier ? [earlier] : [] })]
   },
   'it is evicted itself': () => {
-    const record = madeUp({}, member.keys)
-    return [record, forge.end(forge.newKeys(), record)]
+    const record = forgeNodeRecord({}, member.keys)
+    return [record, forge.tombstone(forge.newKeys(), record)]
   },
-  'it is still there': () => [madeUp({}, member.keys)],
+  'it is still there': () => [forgeNodeRecord({}, member.keys)],
   'a node is at an address of the internet': () => [
-    madeUp({ addresses: ['/ip4/203.0.113.9/tcp/7871'] }),
+    forgeNodeRecord({ addresses: ['/ip4/203.0.113.9/tcp/7871'] }),
   ],
   'two things at once, as two agents with one identity do': () => {
     const keys = forge.newKeys()
     const version = { incarnation: 1, seqno: 1 }
-    return ['one', 'other'].map((software) => madeUp({ version, software }, keys))
+    return ['one', 'other'].map((software) => forgeNodeRecord({ version, software }, keys))
   },
-  'a claim outside of its own pool': () => [madeUp({ claims: [forge.claim('192.0.2.0/27')] })],
-  'more nodes than there is room for': () => Array.from({ length: 16 }, () => madeUp()),
-} as const satisfies Record<string, Publication>
+  'a claim outside of its own pool': () => [
+    forgeNodeRecord({ claims: [forge.claim('192.0.2.0/27')] }),
+  ],
+  'more nodes than there is room for': () => Array.from({ length: 16 }, () => forgeNodeRecord()),
+} as const satisfies Record<string, EntryFactory>
 
 const connections = new Map<string, Connection>()
 
 createInterface({ input: process.stdin })
-  .on('line', (line) => void obey(JSON.parse(line) as CommandForHostileMember))
+  .on('line', (line) => void executeCommand(JSON.parse(line) as CommandForHostileMember))
   .once('close', () => process.exit(0))
 
-async function obey({ publish, to, of }: CommandForHostileMember): Promise<void> {
+async function executeCommand({ publish, to, of }: CommandForHostileMember): Promise<void> {
   const connection = connections.get(to) ?? (await member.connect(to))
   connections.set(to, connection)
   switch (publish) {
@@ -102,10 +107,10 @@ async function obey({ publish, to, of }: CommandForHostileMember): Promise<void>
       break
     }
     case 'farewell':
-      await member.sendEntries(connection, farewells())
+      await member.sendEntries(connection, makeLeaveEntries())
       break
     default: {
-      const known = of === undefined ? [] : await member.learn(connection)
+      const known = of === undefined ? [] : await member.fetchRecords(connection)
       await member.sendEntries(
         connection,
         publications[publish](known.find(({ name }) => name === of)),
@@ -119,12 +124,12 @@ async function obey({ publish, to, of }: CommandForHostileMember): Promise<void>
  * Returns the messages that make all fake nodes leave: a final record and a tombstone for each. The final records claim
  * no subnets, so that the tombstones affect no real host's subnet.
  */
-function farewells(): SignedEntry[] {
+function makeLeaveEntries(): SignedEntry[] {
   const version = { incarnation: 9, seqno: 1 }
-  const ends = [...made.values()].flatMap((keys) => {
+  const ends = [...fakeNodeKeys.values()].flatMap((keys) => {
     const last = forge.record(keys, { version })
-    return [last, forge.end(keys, last, 'left')]
+    return [last, forge.tombstone(keys, last, 'left')]
   })
-  made.clear()
+  fakeNodeKeys.clear()
   return ends
 }

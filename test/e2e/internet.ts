@@ -10,14 +10,14 @@ import { runShellCommand } from './lab.ts'
 
 export async function addPublicHost(lab: Lab, number: number): Promise<LabHost> {
   const host = await lab.addHost()
-  await connect(lab, host.namespace, host.port, number)
+  await connectToInternet(lab, host.namespace, host.port, number)
   return host
 }
 
 export async function addNatSite(
   lab: Lab,
   number: number,
-  size: number,
+  hostCount: number,
   lan = '192.168.1',
 ): Promise<LabHost[]> {
   const router = { namespace: `${lab.name}-router${number}` }
@@ -25,14 +25,14 @@ export async function addNatSite(
   await ip(
     `-n ${lab.name}-switch link add wan${number} type veth peer name eth0 netns ${router.namespace}`,
   )
-  await connect(lab, router.namespace, `wan${number}`, number)
+  await connectToInternet(lab, router.namespace, `wan${number}`, number)
   await runShellCommand(
     router,
     `set -e; ip link add lan up type bridge; ip addr add ${lan}.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
     iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; iptables -A INPUT -i eth0 -j DROP`,
   )
   const hosts: LabHost[] = []
-  for (let last = 10; last < 10 + size; last += 1) {
+  for (let last = 10; last < 10 + hostCount; last += 1) {
     const host = await lab.addHost()
     await ip(`-n ${host.switch} link set ${host.port} netns ${router.namespace}`)
     await runShellCommand(router, `ip link set ${host.port} master lan up`)
@@ -49,13 +49,18 @@ export async function addNatSite(
  * Connects a namespace to the lab's switch, which acts as the internet. Network N is 198.18.N.0/24, and the namespace
  * gets .2.
  */
-async function connect(lab: Lab, customer: string, port: string, number: number): Promise<void> {
+async function connectToInternet(
+  lab: Lab,
+  namespace: string,
+  port: string,
+  number: number,
+): Promise<void> {
   await runShellCommand(
     { namespace: `${lab.name}-switch` },
     `set -e; ip link set ${port} nomaster up; ip addr add 198.18.${number}.1/24 dev ${port}; sysctl -qw net.ipv4.ip_forward=1`,
   )
   await runShellCommand(
-    { namespace: customer },
+    { namespace },
     `set -e; ip -4 addr flush eth0; ip link set eth0 up; ip addr add 198.18.${number}.2/24 dev eth0; ip route add default via 198.18.${number}.1`,
   )
 }

@@ -18,11 +18,11 @@ import {
 } from './underlays.ts'
 
 const seed = '198.18.1.2'
-const keyed = ['--cluster-key', '5a'.repeat(32)]
-const options = [...keyed, ...mandatoryEncryptionFlags]
+const clusterKeyFlags = ['--cluster-key', '5a'.repeat(32)]
+const options = [...clusterKeyFlags, ...mandatoryEncryptionFlags]
 const routerOf = ({ name }: Lab, number: number) => ({ namespace: `${name}-router${number}` })
 
-async function serverAndHome(lab: Lab): Promise<void> {
+async function buildServerAndNatHost(lab: Lab): Promise<void> {
   await addPublicHost(lab, 1)
   await addNatSite(lab, 2, 1)
 }
@@ -31,7 +31,7 @@ async function serverAndHome(lab: Lab): Promise<void> {
  * Builds a public server, and two hosts behind one NAT router. The second host is on a guest network, which the router
  * isolates from the first.
  */
-async function guestNetwork(lab: Lab): Promise<void> {
+async function buildGuestNetwork(lab: Lab): Promise<void> {
   await addPublicHost(lab, 1)
   const [, guest] = (await addNatSite(lab, 2, 2)) as [LabHost, LabHost]
   await runShellCommand(
@@ -46,7 +46,7 @@ async function guestNetwork(lab: Lab): Promise<void> {
 }
 
 /** Builds a dual-stack server, an IPv6-only server, and an IPv4-only host behind NAT. */
-async function twoFamilies(lab: Lab): Promise<void> {
+async function buildMixedIpFamilies(lab: Lab): Promise<void> {
   for (const number of [1, 2]) {
     const server = await addPublicHost(lab, number)
     await runShellCommand(
@@ -60,14 +60,14 @@ async function twoFamilies(lab: Lab): Promise<void> {
     )
   }
   await addNatSite(lab, 3, 1)
-  await nameSeed(lab, seed, '2001:2:1::2')
+  await writeSeedToHostsFiles(lab, seed, '2001:2:1::2')
 }
 
 /**
  * Builds a private network of the kind that hosting providers offer, with /32 addresses behind a gateway. The second
  * host has no public address.
  */
-async function privateNetwork(lab: Lab): Promise<void> {
+async function buildPrivateNetwork(lab: Lab): Promise<void> {
   const server = await addPublicHost(lab, 1)
   const other = await lab.addHost()
   await ip(
@@ -96,7 +96,7 @@ async function privateNetwork(lab: Lab): Promise<void> {
 /**
  * Builds two hosts, each behind its own NAT router. The first router forwards starling's TCP and UDP ports to its host.
  */
-async function serverAtHome(lab: Lab): Promise<void> {
+async function buildPortForwardedServer(lab: Lab): Promise<void> {
   await addNatSite(lab, 1, 1, '192.168.7')
   for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
     await runShellCommand(
@@ -104,10 +104,13 @@ async function serverAtHome(lab: Lab): Promise<void> {
       `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.7.10`,
     )
   await addNatSite(lab, 2, 1)
-  await nameSeed(lab, seed)
+  await writeSeedToHostsFiles(lab, seed)
 }
 
-async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promise<void> {
+async function writeSeedToHostsFiles(
+  { hosts }: Lab,
+  ...addresses: readonly string[]
+): Promise<void> {
   for (const { directory, hostsFile } of hosts) {
     await mkdir(directory, { recursive: true })
     await writeFile(hostsFile, addresses.map((address) => `${address} seed.test\n`).join(''))
@@ -118,10 +121,10 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
  * Checks that no plaintext leaks when another VPN takes over the routing of the host `far`. Simulates that VPN's exit
  * node with a policy rule that sends all traffic to the host's router.
  */
-async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<void> {
+async function checkExitNodeLeaksNothing({ lab, near, far }: UnderlayTestContext): Promise<void> {
   await using captured = await startCanaryPacketCapture(lab)
-  await using talk = await startCanaryTraffic(near, far)
-  await talk.waitForEchoes()
+  await using traffic = await startCanaryTraffic(near, far)
+  await traffic.waitForEchoes()
   await runShellCommand(
     far.host,
     `set -e; ip route add default via 192.168.1.1 table 52; ip -6 route add default dev eth0 table 52
@@ -130,13 +133,13 @@ async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<v
   await until('the kill switch drops packets in both families', async () => {
     const rules = await runShellCommand(far.host, 'nft list chain inet starling-encrypt leaving')
     return (
-      captured.sightings > 0 ||
+      captured.plaintextCount > 0 ||
       rules.match(/"starling-w" ip6? daddr \S+ counter packets \d\d/g)?.length === 2
     )
   })
-  assert.equal(captured.sightings, 0)
+  assert.equal(captured.plaintextCount, 0)
   await until('the routes to its own subnets are problems', async () => {
-    const { problems } = await far.host.ask('Status')
+    const { problems } = await far.host.callApi('Status')
     return problems.filter(({ code }) => code === 'route-shadowed').length === 4
   })
 }
@@ -144,41 +147,43 @@ async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<v
 export const internetScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a host behind NAT that is set up anew',
-    lan: serverAndHome,
+    lan: buildServerAndNatHost,
     seed,
     options: [...options, '--tenure-ms', '5000'],
-    event: async ({ far: { host }, start }) => {
+    disrupt: async ({ far: { host }, startAgent }) => {
       await host.stopAgent('SIGKILL')
       await rm(join(host.directory, 'state'), { recursive: true })
       await runShellCommand(
         host,
         'ip link del starling0; ip link del starling-w; nft flush ruleset',
       )
-      const after = host.lines.length
-      await start(host)
-      await host.seen('both gateways', ({ msg }) => /starling0 has .*,/.test(msg), { after })
+      const after = host.logLines.length
+      await startAgent(host)
+      await host.waitForLogLine('both gateways', ({ msg }) => /starling0 has .*,/.test(msg), {
+        after,
+      })
       return addContainerTo(host)
     },
-    advice: /\[node-down\].* (starling evict \w+)/,
-    advisers: [0],
-    route: patternForEncryptedRoute(),
+    expectedAdvice: /\[node-down\].* (starling evict \w+)/,
+    hostsWithAdvice: [0],
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: "another VPN's exit node",
-    lan: serverAndHome,
+    lan: buildServerAndNatHost,
     seed,
     options,
-    event: startExitNode,
-    advice: /\[route-shadowed\].*: (ip (?:-6 )?rule add .*)/,
-    advisers: [1],
-    route: patternForEncryptedRoute(),
+    disrupt: checkExitNodeLeaksNothing,
+    expectedAdvice: /\[route-shadowed\].*: (ip (?:-6 )?rule add .*)/,
+    hostsWithAdvice: [1],
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: 'an announced home LAN, and a server that gets new networks',
-    lan: serverAndHome,
+    lan: buildServerAndNatHost,
     seed,
     options,
-    event: async ({ lab, near, far }) => {
+    disrupt: async ({ lab, near, far }) => {
       assert.equal((await far.host.cli('announce', '192.168.1.0/24')).exitCode, 0)
       await until('the LAN is routed', async () => (await near.host.routes()).length === 2)
       for (const number of [1, 2]) {
@@ -189,38 +194,38 @@ export const internetScenarios: readonly UnderlayScenario[] = [
         await transferBulkData(near.container, far.host, '192.168.1.10')
       }
       assert.deepEqual(
-        near.host.lines.filter(({ code }) => code === 'route-refused'),
+        near.host.logLines.filter(({ code }) => code === 'route-refused'),
         [],
       )
       assert.match(await near.host.ip('route'), /192\.168\.1\.0\/24 dev starling-w/)
       await far.host.cli('withdraw', '192.168.1.0/24')
       await waitUntilAllHealthy(lab)
     },
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: "a public address that changes, and a seed's name that follows",
-    lan: serverAtHome,
+    lan: buildPortForwardedServer,
     seed: 'seed.test',
     options,
-    firstOptions: ['--public-address', seed],
-    event: async ({ lab, near, far }) => {
+    firstHostOptions: ['--public-address', seed],
+    disrupt: async ({ lab, near, far }) => {
       await runShellCommand(
         routerOf(lab, 1),
         'set -e; ip -4 addr flush eth0; ip addr add 198.18.1.3/24 dev eth0; ip route add default via 198.18.1.1',
       )
       await ip(`-n ${near.host.switch} neigh flush all`)
-      await nameSeed(lab, '198.18.1.3')
+      await writeSeedToHostsFiles(lab, '198.18.1.3')
       assert.ok(!(await canPing(far, near)))
     },
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: 'two networks behind one outside address, until they are linked',
-    lan: guestNetwork,
+    lan: buildGuestNetwork,
     seed,
     options,
-    event: async ({ lab, near, far }) => {
+    disrupt: async ({ lab, near, far }) => {
       const isRelayed = async () =>
         /h3 +IPv. +encrypted, relayed by h1/.test((await near.host.cli('peers')).stdout)
       await until('packets pass', () => canPing(near, far))
@@ -229,23 +234,23 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       await runShellCommand(routerOf(lab, 2), 'iptables -F FORWARD')
       await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: 'an IPv6-only server and an IPv4-only home',
-    lan: twoFamilies,
+    lan: buildMixedIpFamilies,
     seed: 'seed.test',
     options,
-    firstOptions: [],
-    route: patternForEncryptedRoute(),
-    relay: 'h1',
+    firstHostOptions: [],
+    expectedRoute: patternForEncryptedRoute(),
+    expectedRelay: 'h1',
   },
   {
     name: 'a private network beside the public one',
-    lan: privateNetwork,
+    lan: buildPrivateNetwork,
     seed: '10.0.0.2',
-    options: keyed,
-    firstOptions: [],
-    route: /src 10\.0\.0\.2 dst 10\.0\.0\.3 /,
+    options: clusterKeyFlags,
+    firstHostOptions: [],
+    expectedRoute: /src 10\.0\.0\.2 dst 10\.0\.0\.3 /,
   },
 ]

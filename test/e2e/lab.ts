@@ -20,8 +20,8 @@ import { queryAgent } from './query-agent.ts'
  * Polls until a condition holds, backing off to one check every 500 ms. Many checks start a process, so polling ten
  * times a second would use much of a CPU core.
  */
-export const until: typeof pollUntil = (what, ask, timeoutMs, pauses = { pauseMsMax: 500 }) =>
-  pollUntil(what, ask, timeoutMs, pauses)
+export const until: typeof pollUntil = (what, check, timeoutMs, pauses = { pauseMsMax: 500 }) =>
+  pollUntil(what, check, timeoutMs, pauses)
 
 export async function withLab(
   name: string,
@@ -35,7 +35,7 @@ export async function withLab(
     await lab.up()
     await use(lab)
   } catch (error) {
-    for (const host of lab.hosts) console.error(host.tail(25))
+    for (const host of lab.hosts) console.error(host.logTail(25))
     throw error
   } finally {
     await lab.down()
@@ -57,18 +57,18 @@ export async function startHosts(
 
 export async function waitForConvergence(...hosts: readonly LabHost[]): Promise<void> {
   const check = async (host: LabHost) => {
-    const isOver = async () => {
+    const hasConverged = async () => {
       const status = await statusOf(host, { wait: true, timeoutMs: 60_000 })
       return status?.convergence.converged
     }
-    await until(`${host.name} converges`, isOver, 60_000)
+    await until(`${host.name} converges`, hasConverged, 60_000)
   }
   await Promise.all(hosts.map(check))
 }
 
 /** Resolves when each host has a subnet, and routes to those of the others. */
 export async function waitUntilReady(hosts: readonly LabHost[]): Promise<readonly LabHost[]> {
-  for (const host of hosts) await host.note('claim-confirmed')
+  for (const host of hosts) await host.waitForNote('claim-confirmed')
   await waitForConvergence(...hosts)
   return hosts
 }
@@ -76,12 +76,12 @@ export async function waitUntilReady(hosts: readonly LabHost[]): Promise<readonl
 /** Returns the agent's status, or undefined if its API is not listening. */
 export async function statusOf(
   host: LabHost,
-  asked: Partial<StatusRequest> = {},
+  request: Partial<StatusRequest> = {},
 ): Promise<StatusResponse | undefined> {
   try {
-    return await queryAgent(host, 'Status', asked, (asked.timeoutMs ?? 0) + 10_000)
+    return await queryAgent(host, 'Status', request, (request.timeoutMs ?? 0) + 10_000)
   } catch (error) {
-    if (error instanceof ApiError && error.isAbsence) return undefined
+    if (error instanceof ApiError && error.isAgentNotRunning) return undefined
     throw error
   }
 }
@@ -99,14 +99,14 @@ export const addressesLeasedTo = async (host: LabHost, id: string): Promise<stri
   (await fetchLeases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
 /**
- * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `taken` lists the addresses in use,
+ * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `usedAddresses` lists the addresses in use,
  * which are allocated at random.
  */
-export function findUnusedSlash24(subnet: string, taken: string): string {
+export function findUnusedSlash24(subnet: string, usedAddresses: string): string {
   const [first, second, third] = subnet.split('.')
   const blocks = [0, 1, 2, 3].map((offset) => `${first}.${second}.${Number(third) + offset}`)
-  const block = blocks.find((each) => !taken.includes(`${each}.`))
-  if (!block) throw new Error(`no block of ${subnet} is unused: ${taken}`)
+  const block = blocks.find((each) => !usedAddresses.includes(`${each}.`))
+  if (!block) throw new Error(`no block of ${subnet} is unused: ${usedAddresses}`)
   return block
 }
 
@@ -148,15 +148,18 @@ export async function fetchProblems(host: LabHost): Promise<Map<string, string>>
   return new Map(status.problems.map(({ code, message }) => [code, message]))
 }
 
-/** Makes a copy of the built program that reports version `other`, and returns its path. */
-export async function copyProgramWithFakeVersion(lab: Lab, other: string): Promise<string> {
-  const place = join(lab.directory, `version-${other}`)
+/** Makes a copy of the built program that reports version `fakeVersion`, and returns its path. */
+export async function copyProgramWithFakeVersion(lab: Lab, fakeVersion: string): Promise<string> {
+  const directory = join(lab.directory, `version-${fakeVersion}`)
   const files = ['dist', 'node_modules'].map((name) => join(import.meta.dirname, '../..', name))
   const [dist = '', modules = ''] = files
-  await cp(dist, join(place, 'dist'), { recursive: true })
-  await symlink(modules, join(place, 'node_modules'))
-  await promisify(execFile)('sh', ['-c', `sed -i 's/"${version}"/"${other}"/' ${place}/dist/*.js`])
-  return join(place, 'dist/starling.js')
+  await cp(dist, join(directory, 'dist'), { recursive: true })
+  await symlink(modules, join(directory, 'node_modules'))
+  await promisify(execFile)('sh', [
+    '-c',
+    `sed -i 's/"${version}"/"${fakeVersion}"/' ${directory}/dist/*.js`,
+  ])
+  return join(directory, 'dist/starling.js')
 }
 
 /** Names of all nodes that the host's agent knows. */

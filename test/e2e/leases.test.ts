@@ -123,7 +123,7 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
     const disk = await LoopDeviceDisk.mount(join(h3.directory, 'state'))
     try {
       await h3.startAgent(['--seed', h1.address])
-      await h3.note('claim-confirmed')
+      await h3.waitForNote('claim-confirmed')
       await waitForConvergence(h1, h2, h3)
       const client = await connected(h3)
       const runtime = new CniRuntime(h3)
@@ -177,7 +177,7 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
           const answered = await fetchProblems(h3)
           return answered.has('leases-unwritable') && answered.has('store-unwritable')
         })
-        await disk.empty()
+        await disk.freeSpace()
         await until(
           'the agent finds the room without a request',
           async () => !(await fetchProblems(h3)).has('leases-unwritable'),

@@ -41,8 +41,8 @@ async function commandLines(): Promise<readonly string[]> {
   )
   const found = new Set<string>()
   for (const page of ['README.md', ...pages.map((name) => join('docs', name))]) {
-    const { typed, quoted } = commandsIn(await readFile(join(root, page), 'utf8'))
-    for (const line of [...typed, ...quoted]) {
+    const { inCodeBlocks, inInlineCode } = commandsIn(await readFile(join(root, page), 'utf8'))
+    for (const line of [...inCodeBlocks, ...inInlineCode]) {
       // A reader may find one inside `$( )`.
       const [command = ''] = line.split(')')
       if (/\b[A-Z]+\b|\.\.\.|[<>[\]]|--socket|--bundle/.test(command)) continue

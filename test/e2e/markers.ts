@@ -12,7 +12,7 @@ export const plaintextCanary = 'a-secret-of-the-containers'
 
 export interface CanaryPacketCapture extends AsyncDisposable {
   /** How many times `plaintextCanary` has appeared in the captured packets. */
-  readonly sightings: number
+  readonly plaintextCount: number
 }
 
 /**
@@ -35,14 +35,14 @@ export async function startCanaryPacketCapture({ hosts }: Lab): Promise<CanaryPa
   ]
   const child = spawn('ip', [...words, '--immediate-mode'])
   const found = {
-    sightings: 0,
+    plaintextCount: 0,
     async [Symbol.asyncDispose]() {
       assert.equal(child.exitCode, null, 'the capture ran to the end')
       await stopProcess(child, 'SIGKILL')
     },
   }
   child.stdout.on('data', (bytes: Buffer) => {
-    found.sightings += bytes.toString('latin1').split(plaintextCanary).length - 1
+    found.plaintextCount += bytes.toString('latin1').split(plaintextCanary).length - 1
   })
   let output = ''
   child.stderr.on('data', (text) => {
@@ -70,7 +70,7 @@ export async function startCanaryTraffic(
     script: string,
     read?: (words: readonly string[]) => void,
   ) =>
-    LineBasedProcess.startIn(
+    LineBasedProcess.startInNamespace(
       container.namespace,
       [process.execPath, '-e', `process.stdin.on('end', process.exit).resume(); ${script}`],
       read,

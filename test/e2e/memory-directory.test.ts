@@ -17,7 +17,7 @@ function onMachine(options: string, script: string): Promise<LabProgramResult> {
   const whole = `mount -t ramfs ramfs /mnt; mount -t tmpfs -o ${options} tmpfs /dev/shm
     export TMPDIR=/mnt; run() { "$0" --eval "$PROGRAM"; }; ${script}; ls -A /mnt; ls -A /dev/shm`
   return runAllowingFailure(['unshare', '--mount', 'sh', '-c', whole, process.execPath], {
-    variables: { PROGRAM: program },
+    env: { PROGRAM: program },
   })
 }
 

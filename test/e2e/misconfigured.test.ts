@@ -32,11 +32,11 @@ test('local networks inside the pool, a default route and a broad route', () =>
       await ip(`-n ${h1.namespace} route add default via 172.16.0.1`)
       await ip(`-n ${h1.namespace} route add 172.16.0.0/12 via 172.16.0.2`)
       await h1.startAgent(['--seed', h1.address])
-      await h1.note('claim-confirmed')
+      await h1.waitForNote('claim-confirmed')
       // The LAN is 172.16.0.0/16 and Docker has 172.17.0.0/16, so the first free subnet comes after both.
       assert.equal(await subnetOf(h1), '172.18.0.0/22')
       await h2.startAgent(['--seed', h1.address])
-      await h2.note('claim-confirmed')
+      await h2.waitForNote('claim-confirmed')
       assert.equal(await subnetOf(h2), '172.18.4.0/22', 'exclusions of others are heeded')
       await waitForConvergence(h1, h2)
       assert.deepEqual(await routeDestinations(h1), ['172.18.4.0/22'])
@@ -50,10 +50,10 @@ test('a next hop off the link, an announced default route and different pools', 
     const h2 = await lab.addHost()
     const h3 = await lab.addHost()
     await h1.startAgent(['--seed', h1.address])
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     await h2.startAgent(['--seed', h1.address, '--next-hop', '192.0.2.9'])
     await h3.startAgent(['--seed', h1.address, '--pool', '10.128.0.0/9', '--prefix-length', '20'])
-    for (const host of [h2, h3]) await host.note('claim-confirmed')
+    for (const host of [h2, h3]) await host.waitForNote('claim-confirmed')
 
     const second = await subnetOf(h2)
     await until(
@@ -104,15 +104,15 @@ test('in a full pool, the third of three is told so, and takes the first free su
     const pool = ['--pool', '10.200.0.0/23', '--prefix-length', '24']
     const [h1, h2] = await startHosts(lab, 2, pool)
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     const h3 = await lab.addHost()
     await h3.startAgent(['--seed', h1.address, ...pool])
-    const line = await h3.note('pool-full')
+    const line = await h3.waitForNote('pool-full')
     assert.match(line.msg, /no available subnets in network configuration/)
     assert.notEqual((await h3.cli('status')).exitCode, 0)
     const freed = await subnetOf(h2)
     assert.equal((await h2.cli('leave')).exitCode, 0)
-    await h3.note('claim-confirmed')
+    await h3.waitForNote('claim-confirmed')
     assert.equal(await subnetOf(h3), freed)
     await waitForConvergence(h1, h3)
 
@@ -133,7 +133,7 @@ test('a seed that does not resolve, a wrong cluster key, a second agent, no capa
     const h3 = await lab.addHost()
     const key = ['--cluster-key', '11'.repeat(32), '--discover', 'off']
     await h1.startAgent(['--seed', h1.address, ...key])
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
 
     await h2.startAgent([
       '--seed',
@@ -143,7 +143,7 @@ test('a seed that does not resolve, a wrong cluster key, a second agent, no capa
       '--join-timeout-ms',
       '4000',
     ])
-    const refused = await h2.note('handshake-failed')
+    const refused = await h2.waitForNote('handshake-failed')
     assert.match(
       `${refused.msg} ${String(refused.mend)}`,
       /no handshake with .*give both hosts the same cluster key/,
@@ -153,10 +153,13 @@ test('a seed that does not resolve, a wrong cluster key, a second agent, no capa
     assert.ok((await fetchProblems(h2)).has('handshake-failed'))
 
     await h3.startAgent(['--seed', 'nobody.invalid', ...key, '--join-timeout-ms', '2000'])
-    const unresolved = await h3.note('seed-unresolvable')
+    const unresolved = await h3.waitForNote('seed-unresolvable')
     assert.match(unresolved.msg, /seed nobody\.invalid does not resolve/)
-    assert.match((await h3.note('joined-alone')).msg, /no seed answered within 2 s: claiming alone/)
-    await h3.note('claim-confirmed')
+    assert.match(
+      (await h3.waitForNote('joined-alone')).msg,
+      /no seed answered within 2 s: claiming alone/,
+    )
+    await h3.waitForNote('claim-confirmed')
 
     const second = await runAgent(h1, [
       '--state-dir',

@@ -21,11 +21,15 @@ const files = new Map(
   index.match(/^[^:\n]+/gm)?.map((file) => [basename(file).replace(/\..*/, ''), file]),
 )
 
-async function move(modules: readonly string[], from: string, to: string): Promise<void> {
+async function renameModuleFiles(
+  modules: readonly string[],
+  from: string,
+  to: string,
+): Promise<void> {
   for (const path of modules.map((module) => `${directory}/${files.get(module)}`))
     await rename(path + from, path + to)
 }
-const giveBack = (...modules: readonly string[]) => move(modules, '.away', '')
+const restoreModules = (...modules: readonly string[]) => renameModuleFiles(modules, '.away', '')
 
 /**
  * Adds a host with its own veth link to the router. The lab's switch cannot be used, because it would load the `bridge`
@@ -51,14 +55,14 @@ async function addHost(number: number): Promise<LabHost> {
 }
 
 /** Waits until `status` has a problem for each pattern, which is matched against its code, message and fix. */
-async function reports(host: LabHost, ...patterns: readonly RegExp[]): Promise<void> {
+async function waitForProblems(host: LabHost, ...patterns: readonly RegExp[]): Promise<void> {
   let texts: string[] = []
   const hasAll = async () => {
     const { problems = [] } = (await statusOf(host)) ?? {}
     texts = problems.map(({ code, message, mend }) => `${code}: ${message} -> ${mend}`)
     return patterns.every((pattern) => texts.some((text) => pattern.test(text)))
   }
-  await until(() => [...patterns, ...texts, host.tail()].join('\n'), hasAll, 90_000, {
+  await until(() => [...patterns, ...texts, host.logTail()].join('\n'), hasAll, 90_000, {
     pauseMs: 1_000,
   })
 }
@@ -76,7 +80,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   const first = ['bridge', 'br_netfilter', 'nfnetlink', 'nf_tables']
   const last = ['vxlan', 'wireguard', 'nf_conntrack_netlink']
   const all = [...first, ...nftables, ...last]
-  await move(all, '', '.away')
+  await renameModuleFiles(all, '', '.away')
   const kept = [...files].flatMap(([module, file]) => (all.includes(module) ? [] : `${file}:`))
   await writeFile(`${directory}/modules.dep`, kept.join('\n'))
   await rename('/usr/bin/wireguard-go', '/usr/bin/wireguard-go.away')
@@ -85,12 +89,12 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   await runInNamespace('router', 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
   const h1 = await addHost(1)
   const h2 = await addHost(2)
-  t.after(() => Promise.all([h1.end(), h2.end()]))
+  t.after(() => Promise.all([h1.stopAll(), h2.stopAll()]))
   const options = ['--masquerade', '--isolate', 'projects']
   const encrypt = ['--encrypt', 'on']
 
   const { lines } = JSON.parse(
-    (await h1.cliInside('doctor', '--json', '--name', h1.name, ...options, ...encrypt)).stdout,
+    (await h1.cliInNamespace('doctor', '--json', '--name', h1.name, ...options, ...encrypt)).stdout,
   )
   const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
   const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
@@ -101,31 +105,31 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
     assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)
 
   await h1.startAgent(options)
-  await reports(
+  await waitForProblems(
     h1,
     /^bridge-failed: .* lacks the module bridge -> .*modprobe -a bridge;.* linux-image-.*containers have no network$/,
     /^firewall-failed: .*masquerade: .* lacks the module nf_tables -> .*do not reach the outside$/,
     /^policy-unenforced: .*br_netfilter is not loaded/,
   )
 
-  await giveBack(...first)
+  await restoreModules(...first)
   await run(['modprobe', 'br_netfilter'])
-  await reports(
+  await waitForProblems(
     h1,
     /^firewall-failed: .*masquerade: .* modules nf_conntrack, nft_chain_nat and nft_masq -> /,
     /^policy-unenforced: .* modules nf_conntrack, nft_ct, nft_fib_inet and nft_meta_bridge\) -> /,
   )
 
-  await giveBack(...nftables)
+  await restoreModules(...nftables)
   await h2.startAgent(['--seed', h1.address, ...encrypt])
-  await reports(
+  await waitForProblems(
     h1,
     /^tunnel-failed: .* lacks the module vxlan -> .*behind routers are out of reach$/,
     /^policy-unenforced: .* lacks the module nf_conntrack_netlink\)/,
   )
-  await reports(
+  await waitForProblems(
     h2,
     /^encryption-failed: .* lacks the module wireguard; .* -> .*modprobe -a wireguard;/,
   )
-  await giveBack(...last)
+  await restoreModules(...last)
 })

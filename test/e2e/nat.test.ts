@@ -28,12 +28,12 @@ const encrypted = [
 ]
 
 const logged = ({ hosts }: Lab, codes: RegExp): string[] =>
-  hosts.flatMap(({ lines }) =>
-    lines.filter(({ code = '' }) => codes.test(code)).map(({ msg }) => msg),
+  hosts.flatMap(({ logLines }) =>
+    logLines.filter(({ code = '' }) => codes.test(code)).map(({ msg }) => msg),
   )
 
 const seenBy = async (viewer: LabHost, { name }: LabHost) =>
-  (await viewer.ask('Peers')).peers.find((peer) => peer.name === name)
+  (await viewer.callApi('Peers')).peers.find((peer) => peer.name === name)
 
 /** The first advice may be another one, because a host needs some connections to learn that it is hidden. */
 const advises = (host: LabHost, code: string, fix: RegExp) =>
@@ -80,8 +80,8 @@ describe('behind NAT', () => {
         (await home.host.cli('status')).stdout,
         /a relay sees plaintext.*behind NAT at 198\.18\.3\.2/s,
       )
-      await using talk = await startCanaryTraffic(home, twin)
-      await talk.waitForEchoes()
+      await using traffic = await startCanaryTraffic(home, twin)
+      await traffic.waitForEchoes()
       assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
 
       const name = (await seenBy(home.host, twin.host))?.paths[0]?.relay
@@ -91,8 +91,8 @@ describe('behind NAT', () => {
       const from = performance.now()
       await until('packets pass again', () => canPing(home, twin), 15_000)
       t.diagnostic(`changed the relay in ${Math.round(performance.now() - from)} ms`)
-      await talk.waitForEchoes()
-      assert.equal(captured.sightings, 0)
+      await traffic.waitForEchoes()
+      assert.equal(captured.plaintextCount, 0)
     }))
 
   describe('with one server', { concurrency: 2 }, () => {
@@ -136,9 +136,9 @@ describe('behind NAT', () => {
         await server.startAgent([...encrypted, '--public-address', '198.18.1.2'])
         await beside.startAgent(local)
         await remote.startAgent(encrypted)
-        await remote.note('nat-changed')
+        await remote.waitForNote('nat-changed')
         await follower.startAgent(local)
-        for (const host of [beside, follower]) await host.note('nat-changed')
+        for (const host of [beside, follower]) await host.waitForNote('nat-changed')
         await waitUntilAllHealthy(lab)
         await allReach(await Promise.all(lab.hosts.map(addContainerTo)))
         assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
@@ -153,7 +153,7 @@ describe('behind NAT', () => {
         ] as [LabHost, LabHost, LabHost]
         for (const host of lab.hosts)
           await host.startAgent(['--seed', '198.18.1.2', '--displaced-after', '1s'])
-        for (const host of lab.hosts) await host.note('claim-confirmed')
+        for (const host of lab.hosts) await host.waitForNote('claim-confirmed')
         const nextHops = async (host: LabHost) =>
           (await host.ip('route show proto 83')).match(/(?<=via |dst )192\S+/g)?.join() ?? ''
         await until(

@@ -74,7 +74,7 @@ test('the tarball is installed elsewhere as one package beside netlink, and runs
     await withLab('package', async (lab) => {
       const host = await lab.addHost()
       await host.startAgent(['--seed', host.address], executable)
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
       assert.equal(await host.stopAgent(), 'SIGTERM')
     })
   } finally {

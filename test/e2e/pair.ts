@@ -14,10 +14,10 @@ export interface HostWithContainer {
   readonly host: LabHost
   readonly container: Container
   /**
-   * Returns the address at offset `last` in the host's container subnet. Offset 1 is the host's bridge, and 9 is the
+   * Returns the address at offset `offset` in the host's container subnet. Offset 1 is the host's bridge, and 9 is the
    * container.
    */
-  at(family: 4 | 6, last: number): string
+  at(family: 4 | 6, offset: number): string
 }
 
 export const dualStackPoolFlags = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
@@ -34,7 +34,7 @@ export async function startHostPair(
   const hosts = [await lab.addHost(), await lab.addHost()] as const
   const seed = underlay === 4 ? '10.1.0.71' : 'fd00:1::71'
   for (const host of hosts) {
-    await lab.move(host, host === hosts[0] ? 1 : lan)
+    await lab.moveToLan(host, host === hosts[0] ? 1 : lan)
     if (underlay === 6) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
     await host.startAgent(['--seed', seed, ...dualStackPoolFlags, ...options])
   }
@@ -54,19 +54,19 @@ export const canPing = async (
 
 export async function addContainerTo(host: LabHost): Promise<HostWithContainer> {
   const [four = '', six = ''] = await fetchOwnSubnets(host)
-  const at = (family: 4 | 6, last: number) =>
-    (family === 4 ? four : six).replace(/0?\/\d+$/, `${last}`)
+  const at = (family: 4 | 6, offset: number) =>
+    (family === 4 ? four : six).replace(/0?\/\d+$/, `${offset}`)
   const container = await host.addContainer(`${at(4, 9)}/22`, at(4, 1))
   await ip(`-n ${container.namespace} addr add ${at(6, 9)}/64 dev eth0 nodad`)
   await ip(`-n ${container.namespace} -6 route add default via ${at(6, 1)}`)
   return { host, container, at }
 }
 
-interface Place {
+interface InNamespace {
   readonly namespace: string
 }
 
-const node = ({ namespace }: Place, script: string) => [
+const nodeScriptArgs = ({ namespace }: InNamespace, script: string) => [
   'netns',
   'exec',
   namespace,
@@ -75,19 +75,23 @@ const node = ({ namespace }: Place, script: string) => [
   script,
 ]
 
-const run = async (place: Place, script: string): Promise<string> =>
-  (await promisify(execFile)('ip', node(place, script), { timeout: 30_000 })).stdout.trim()
+const runNodeScript = async (place: InNamespace, script: string): Promise<string> =>
+  (
+    await promisify(execFile)('ip', nodeScriptArgs(place, script), { timeout: 30_000 })
+  ).stdout.trim()
 
 /** Listens on a TCP and UDP port, and records the source address of each connection and datagram. */
 export async function listenAndRecordSourceAddresses(
-  place: Place,
+  server: InNamespace,
   port = 9000,
 ): Promise<{ sources: string[] } & Disposable> {
   const script = `const report = (address) => process.send(address.replace('::ffff:', ''))
     dgram.createSocket('udp6', (_, { address }) => report(address)).bind(${port})
     net.createServer((socket) => { report(socket.remoteAddress); socket.end() }).listen(${port}, () => report(''))
     process.on('disconnect', process.exit)`
-  const child = spawn('ip', node(place, script), { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
+  const child = spawn('ip', nodeScriptArgs(server, script), {
+    stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+  })
   await once(child, 'message')
   const sources: string[] = []
   child.on('message', (source) => sources.push(String(source)))
@@ -95,21 +99,25 @@ export async function listenAndRecordSourceAddresses(
 }
 
 /** Opens `count` TCP connections in turn. Rejects unless all succeed. */
-export const openTcpConnections = (place: Place, to: string, { count = 1, from = '' } = {}) =>
-  run(
-    place,
+export const openTcpConnections = (
+  client: InNamespace,
+  to: string,
+  { count = 1, from = '' } = {},
+) =>
+  runNodeScript(
+    client,
     `const next = (left) => left && net.connect({ host: '${to}', port: 9000, localAddress: '${from}' })
       .setTimeout(4000, () => process.exit(1)).on('close', () => next(left - 1))
     next(${count})`,
   )
 
 export const sendUdpPacket = (
-  place: Place,
+  sender: InNamespace,
   to: string,
   { from = '', fromPort = 0, port = 9000, text = 'x' } = {},
 ) =>
-  run(
-    place,
+  runNodeScript(
+    sender,
     `const socket = dgram.createSocket('udp${to.includes(':') ? 6 : 4}')
     socket.bind(${fromPort}, '${from}', () => socket.send(Buffer.from(${JSON.stringify(text)}, 'latin1'), ${port}, '${to}', () => socket.close()))`,
   )
@@ -118,16 +126,22 @@ export const sendUdpPacket = (
  * Sends 10 MB over TCP in each direction, between a client in `from` and a server that it starts in `to`. `address` is
  * the server's address. Rejects unless all data arrives.
  */
-export async function transferBulkData(from: Place, to: Place, address: string): Promise<void> {
+export async function transferBulkData(
+  from: InNamespace,
+  to: InNamespace,
+  address: string,
+): Promise<void> {
   const take = `let left = 1e7; const data = Buffer.alloc(left)
     const take = (socket, done) => socket.on('data', ({ length }) => (left -= length) === 0 && done())`
   const serve = `${take}
     net.createServer((socket) => take(socket, () => socket.end(data))).listen(9001, () => process.send(''))
     process.on('disconnect', process.exit)`
-  const server = spawn('ip', node(to, serve), { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+  const server = spawn('ip', nodeScriptArgs(to, serve), {
+    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+  })
   try {
     await once(server, 'message')
-    await run(
+    await runNodeScript(
       from,
       `${take}; process.exitCode = 1; take(net.connect(9001, '${address}'), () => process.exit(0)).write(data)`,
     )

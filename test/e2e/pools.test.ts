@@ -21,10 +21,10 @@ test('IPv4 and IPv6 beside each other, on a LAN that has only IPv4 addresses', (
     await ip(`netns exec ${h2.namespace} sysctl -qw net.ipv4.ip_forward=0`)
     for (const host of [h1, h2]) {
       await host.startAgent(['--seed', h1.address, ...pools])
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
     }
     await waitForConvergence(h1, h2)
-    const { claims } = await h2.ask('Status')
+    const { claims } = await h2.callApi('Status')
     assert.deepEqual(claims.map(({ prefix, gateway }) => `${prefix} ${gateway}`).sort(), [
       '10.64.16.0/20 10.64.16.1',
       'fd00:10:0:1::/64 fd00:10:0:1::1',
@@ -47,7 +47,7 @@ test('without a bridge only routes are created, and a dead host is evicted and i
   withLab('evict', async (lab) => {
     const [h1, h2, h3] = await startHosts(lab, 3, ['--bridge', 'none', '--tenure-ms', '2s'])
     assert.ok(h1 && h2 && h3)
-    for (const host of [h1, h2, h3]) await host.note('claim-confirmed')
+    for (const host of [h1, h2, h3]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2, h3)
     assert.doesNotMatch(await ip(`-n ${h1.namespace} -o link show`), /starling0/)
 
@@ -57,7 +57,7 @@ test('without a bridge only routes are created, and a dead host is evicted and i
 
     const freed = await subnetOf(h3)
     await h3.stopAgent('SIGKILL')
-    for (const host of [h1, h2]) await host.note('peer-disconnected')
+    for (const host of [h1, h2]) await host.waitForNote('peer-disconnected')
     assert.ok(
       (await h1.routes()).some(({ dst }) => dst === freed),
       'a dead agent is not a dead host',
@@ -71,13 +71,13 @@ test('without a bridge only routes are created, and a dead host is evicted and i
     }
     const h4 = await lab.addHost()
     await h4.startAgent(['--seed', h1.address, '--bridge', 'none'])
-    await h4.note('claim-confirmed')
+    await h4.waitForNote('claim-confirmed')
     assert.equal(await subnetOf(h4), freed)
 
     // It was only away for a while: it returns, and takes another subnet.
-    const after = h3.lines.length
+    const after = h3.logLines.length
     await h3.startAgent(['--seed', h1.address, '--bridge', 'none'])
-    await h3.note('claim-confirmed', { after })
+    await h3.waitForNote('claim-confirmed', { after })
     await waitForConvergence(h1, h2, h3, h4)
     assert.notEqual(await subnetOf(h3), freed)
     assert.equal(await subnetOf(h4), freed)
@@ -88,8 +88,8 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
     const [near, far] = await startHostPair(lab, { options: ['--masquerade'] })
     const wider = ['--seed', '10.1.0.71', '--masquerade', '--pool', '172.0.0.0/11,fd00::/27']
     const streams = [
-      await near.container.stream(far.at(4, 9)),
-      await near.container.stream(far.at(6, 9)),
+      await near.container.startPinging(far.at(4, 9)),
+      await near.container.startPinging(far.at(6, 9)),
     ]
     // At its second restart, a host's last record has the wider pool already.
     for (const { host } of [near, far, near]) {
@@ -104,7 +104,7 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
     }
 
     const host = await lab.addHost()
-    await lab.move(host, 1)
+    await lab.moveToLan(host, 1)
     await host.startAgent([...wider, '--prefix-length', '22,58'])
     await waitUntilAllHealthy(lab)
     const added = await addContainerTo(host)
@@ -122,7 +122,7 @@ test('a corrected pool keeps the subnet length of the typo only for containers o
     const h4 = await lab.addHost()
     const start = async (host: LabHost, pool: string, ...options: string[]) => {
       await host.startAgent(['--pool', pool, ...options])
-      await host.note('claim-confirmed')
+      await host.waitForNote('claim-confirmed')
     }
     for (const host of [h1, h2, h3]) await start(host, '10.48.0.0/21')
     await h2.cli('ip', 'allocate', 'web')
@@ -135,10 +135,10 @@ test('a corrected pool keeps the subnet length of the typo only for containers o
     await h4.stopAgent()
     const outcomeOf = async (host: LabHost, ...options: string[]) => {
       await host.stopAgent()
-      const after = host.lines.length
+      const after = host.logLines.length
       await host.startAgent(['--pool', '10.48.0.0/12', ...options])
       // Until its new claim, a host shows the one that it has stored.
-      await host.note(host === h1 ? 'claim-confirmed' : 'uplink-located', { after })
+      await host.waitForNote(host === h1 ? 'claim-confirmed' : 'uplink-located', { after })
       const subnet = await until('it has a subnet', () => subnetOf(host))
       return [subnet, (await fetchProblems(host)).has('subnets-cramped')]
     }

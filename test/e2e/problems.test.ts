@@ -72,7 +72,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
     'mount -o remount,bind,ro /proc/sys',
   ])
   await host.startAgent([...options, '--masquerade', '--open-forward'], hidden)
-  await host.note('claim-confirmed')
+  await host.waitForNote('claim-confirmed')
   const fix = (...words: string[]) =>
     run('nsenter', [`--mount=/proc/${host.agentPid}/ns/mnt`, ...words])
 
@@ -87,7 +87,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
   await t.test('IP forwarding is off, and /proc/sys is read-only', async () => {
     assert.match(await shows(host, 'forwarding-off'), /ip_forward cannot be set to 1 \(EROFS\)/)
     await runShellCommand(host, 'sysctl -qw net.ipv4.ip_forward=1')
-    await host.ask('Resync')
+    await host.callApi('Resync')
     await ends(host, 'forwarding-off')
   })
   await t.test('the firewall programs are missing', async () => {
@@ -108,7 +108,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
   })
   await t.test('its certificate expires soon, and does not allow what it announces', async () => {
     const operator = keyPairFromSeed(randomBytes(32))
-    const { node } = await host.ask('Status')
+    const { node } = await host.callApi('Status')
     const sign = (serial: number, announce: string[], notAfterMs: number | undefined) =>
       signCertificate(
         {
@@ -134,7 +134,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
     await host.startAgent([...options, ...signed, '--announce', '10.70.0.0/24'])
     assert.match(await shows(host, 'certificate-expires'), /expires in (99|100) h/)
     assert.match(await shows(host, 'announce-not-allowed'), /10\.70\.0\.0\/24/)
-    await host.ask('InstallCertificate', { papers: [sign(2, ['10.70.0.0/24'], undefined)] })
+    await host.callApi('InstallCertificate', { papers: [sign(2, ['10.70.0.0/24'], undefined)] })
     await ends(host, 'certificate-expires')
     await ends(host, 'announce-not-allowed')
     await until('all is well', () => isHealthy(host))
@@ -152,24 +152,26 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
   try {
     await t.test("a node announces a part of another node's prefix", async () => {
       const [lower, higher] = await byId(h1, h2)
-      await higher.ask('Announce', { prefix: '10.70.1.0/24' })
-      await lower.ask('Announce', { prefix: '10.70.0.0/16' })
+      await higher.callApi('Announce', { prefix: '10.70.1.0/24' })
+      await lower.callApi('Announce', { prefix: '10.70.0.0/16' })
       assert.match(await shows(higher, 'announcement-refused'), /a part of 10\.70\.0\.0\/16/)
-      await lower.ask('Withdraw', { prefix: '10.70.0.0/16' })
+      await lower.callApi('Withdraw', { prefix: '10.70.0.0/16' })
       await ends(higher, 'announcement-refused')
-      await higher.ask('Withdraw', { prefix: '10.70.1.0/24' })
+      await higher.callApi('Withdraw', { prefix: '10.70.1.0/24' })
     })
     await t.test('more prefixes are announced than routesMax', async () => {
-      for (const prefix of ['10.71.0.0/24', '10.72.0.0/24']) await h2.ask('Announce', { prefix })
+      for (const prefix of ['10.71.0.0/24', '10.72.0.0/24'])
+        await h2.callApi('Announce', { prefix })
       assert.match(
         await shows(h1, 'routes-full'),
         /routes lead to 1 announced prefixes.* 1 are left out/,
       )
-      for (const prefix of ['10.72.0.0/24', '10.71.0.0/24']) await h2.ask('Withdraw', { prefix })
+      for (const prefix of ['10.72.0.0/24', '10.71.0.0/24'])
+        await h2.callApi('Withdraw', { prefix })
       await ends(h1, 'routes-full')
     })
     await t.test('a program floods the probe port', async () => {
-      const { prefix = '' } = (await h1.ask('Status')).claims[0] ?? {}
+      const { prefix = '' } = (await h1.callApi('Status')).claims[0] ?? {}
       const gateway = prefix.replace(/(\d+)\/27$/, (_, first) => `${Number(first) + 1}`)
       const script = `const socket = dgram.createSocket('udp4')
         const next = () => socket.send(Buffer.alloc(1372, 1), 7871, '${gateway}', next)
@@ -185,14 +187,14 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
     await t.test('every address of a subnet is held', async () => {
       const ids = Array.from({ length: 29 }, (_, index) => `c${index}`)
       const allocate = (id: string) =>
-        h3.ask('AllocateLease', { id, name: '', addresses: [], families: [] })
+        h3.callApi('AllocateLease', { id, name: '', addresses: [], families: [] })
       await Promise.all(ids.map(allocate))
       await assert.rejects(allocate('one more'))
       assert.match(
         await shows(h3, 'subnet-exhausted'),
         /every address of 10\.200\.0\.\d+\/27 is taken/,
       )
-      await Promise.all(ids.map((id) => h3.ask('ReleaseLease', { id, address: '' })))
+      await Promise.all(ids.map((id) => h3.callApi('ReleaseLease', { id, address: '' })))
       await ends(h3, 'subnet-exhausted')
     })
     await t.test('nine containers disappear at once', async () => {
@@ -205,8 +207,10 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
         await runtime.add({ id, ifname: `eth${index}`, netns })
       await ip(`netns del ${h2.namespace}-gone`)
       assert.match(await shows(h2, 'leaks-held-back'), /9 containers have disappeared at once/)
-      const { leases } = await h2.ask('Leases')
-      await Promise.all(leases.map(({ address }) => h2.ask('ReleaseLease', { id: '', address })))
+      const { leases } = await h2.callApi('Leases')
+      await Promise.all(
+        leases.map(({ address }) => h2.callApi('ReleaseLease', { id: '', address })),
+      )
       await ends(h2, 'leaks-held-back')
     })
     await t.test('networks of a host cover the whole pool', async () => {
@@ -252,7 +256,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await h4.stopAgent('SIGKILL')
       // The eviction is refused while the node counts as connected.
       await until('h1 evicts it', () =>
-        h1.ask('Evict', { node: 'h4' }).then(
+        h1.callApi('Evict', { node: 'h4' }).then(
           () => true,
           () => false,
         ),
@@ -271,7 +275,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
     })
     await t.test('the kernel has no memory for requests', async () => {
       const stop = await injectNetlinkFailures(h1)
-      await h2.ask('Announce', { prefix: '10.73.0.0/24' })
+      await h2.callApi('Announce', { prefix: '10.73.0.0/24' })
       assert.match(
         await shows(h1, 'route-failed'),
         /the kernel refused route 10\.73\.0\.0\/24: ENOMEM/,
@@ -280,7 +284,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await stop()
       await ends(h1, 'kernel-unreadable')
       await ends(h1, 'route-failed')
-      await h2.ask('Withdraw', { prefix: '10.73.0.0/24' })
+      await h2.callApi('Withdraw', { prefix: '10.73.0.0/24' })
     })
     await t.test('somebody claims the subnet of another node', async () => {
       await insider.publishes({ publish: 'it held another subnet first', to: h1.address, of: 'h2' })
@@ -375,8 +379,8 @@ async function script(host: LabHost, name: string, lines: readonly string[]): Pr
 
 async function byId(...hosts: readonly [LabHost, LabHost]): Promise<readonly [LabHost, LabHost]> {
   const [a, b] = hosts
-  const first = (await a.ask('Status')).node
-  const second = (await b.ask('Status')).node
+  const first = (await a.callApi('Status')).node
+  const second = (await b.callApi('Status')).node
   return first < second ? [a, b] : [b, a]
 }
 

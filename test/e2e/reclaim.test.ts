@@ -12,8 +12,8 @@ test('status says that half of a cluster reclaims nothing, and its advice frees 
       LabHost,
       LabHost,
     ]
-    await gone.cutOff()
-    await host.note('reclaim-held')
+    await gone.disconnect()
+    await host.waitForNote('reclaim-held')
     const { stdout } = await host.cli('status')
     const advice = /h2 are not reclaimed.*1 of 2.*starling evict (\S+) for h2/
     const [, node = ''] = advice.exec(stdout.replace(/\s+/g, ' ')) ?? assert.fail(stdout)

@@ -57,10 +57,10 @@ for (const commit of releasedCommits) {
         second.startAgent(options, executable),
         third.startAgent(options, released),
       ])
-      for (const host of hosts) await host.note('claim-confirmed')
+      for (const host of hosts) await host.waitForNote('claim-confirmed')
       await waitForConvergence(...hosts)
       for (const host of [first, second]) {
-        await host.ask('AllocateLease', { id: 'c1', name: 'db', addresses: [], families: [] })
+        await host.callApi('AllocateLease', { id: 'c1', name: 'db', addresses: [], families: [] })
       }
       const check = async (host: LabHost) => ({
         subnet: await subnetOf(host),
@@ -82,7 +82,7 @@ for (const commit of releasedCommits) {
       }
       await second.cli('withdraw', '10.1.0.0/16')
       await waitForConvergence(...hosts)
-      const health = await second.ask('ClusterHealth')
+      const health = await second.callApi('ClusterHealth')
       assert.deepEqual(
         health.hosts.filter(({ state }) => state === 'unknown').map(({ name }) => name),
         [first.name, third.name],
@@ -118,14 +118,14 @@ for (const [commit, device, settings] of [
       for (const lan of [1, 2]) {
         await lab.addLan(lan)
         const host = await lab.addHost()
-        await lab.move(host, lan)
+        await lab.moveToLan(host, lan)
         await host.startAgent(options, released)
       }
       const [first, second] = (await waitUntilReady(lab.hosts)) as [LabHost, LabHost]
       const near = await attach(first)
       const far = await attach(second)
       await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
-      const stop = await near.stream(far)
+      const stop = await near.startPinging(far)
       for (const program of [executable, released, executable]) {
         for (const host of [first, second]) {
           await host.stopAgent('SIGKILL')
@@ -155,12 +155,12 @@ test('the latest release and this version answer for the same names, and replace
     ])
     const expected = new Map<string, readonly string[]>()
     for (const [index, host] of (await waitUntilReady(lab.hosts)).entries()) {
-      await host.ask('AllocateLease', { id: 'c1', name: `db${index}` })
+      await host.callApi('AllocateLease', { id: 'c1', name: `db${index}` })
       expected.set(`db${index}.starling.internal`, await addressesLeasedTo(host, 'c1'))
     }
     const resolved = async () => {
       for (const host of await waitUntilReady(lab.hosts)) {
-        const gateway = (await host.ask('Leases')).subnets[0]?.gateway ?? ''
+        const gateway = (await host.callApi('Leases')).subnets[0]?.gateway ?? ''
         for (const [name, addresses] of expected)
           await until(`${host.name} resolves ${name}`, async () =>
             isDeepStrictEqual((await dig(host, gateway, name)).answers, addresses),
@@ -192,7 +192,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
       'the routes fit',
       async () => `${(await second.routes()).map(({ dev }) => dev).sort()}` === 'eth0,starling-w',
     )
-    assert.deepEqual((await second.ask('Status')).encryption?.unencrypted, [seed.name])
+    assert.deepEqual((await second.callApi('Status')).encryption?.unencrypted, [seed.name])
     const containers: Container[] = []
     for (const host of lab.hosts) containers.push(await attach(host))
     for (const from of containers)
@@ -216,15 +216,15 @@ for (const commit of releasedCommits.slice(releasedCommits.indexOf(releaseBefore
       await seed.startAgent(options, released)
       await startAgentWithDns(first, options)
       await waitUntilReady([seed, first])
-      await first.ask('AllocateLease', { id: 'c1', name: 'db' })
+      await first.callApi('AllocateLease', { id: 'c1', name: 'db' })
       // The name is published before this prefix, or with it.
-      await first.ask('Announce', { prefix: '10.1.0.0/16' })
+      await first.callApi('Announce', { prefix: '10.1.0.0/16' })
       await until('the seed knows it', async () =>
         (await routeDestinations(seed)).includes('10.1.0.0/16'),
       )
       await first.stopAgent()
       await startAgentWithDns(second, options)
-      await second.note('in-sync')
+      await second.waitForNote('in-sync')
       assert.deepEqual(
         JSON.parse((await second.cli('names', '--json')).stdout).names.map(
           ({ name }: { name: string }) => name,
@@ -236,7 +236,7 @@ for (const commit of releasedCommits.slice(releasedCommits.indexOf(releaseBefore
 
 async function attach(host: LabHost): Promise<Container> {
   const { stdout } = await host.cli('ip', 'allocate', 'c1')
-  const { subnets } = await host.ask('Leases')
+  const { subnets } = await host.callApi('Leases')
   return host.addContainer(`${stdout.trim()}/22`, subnets[0]?.gateway ?? '')
 }
 

@@ -27,16 +27,16 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
   await withLab('repair', async (lab) => {
     const [h1, h2, h3] = await startHosts(lab, 3)
     assert.ok(h1 && h2 && h3)
-    for (const host of [h1, h2, h3]) await host.note('claim-confirmed')
+    for (const host of [h1, h2, h3]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2, h3)
     const [own, second, third] = await Promise.all([h1, h2, h3].map(subnetOf))
     assert.ok(own && second && third)
 
     await t.test('a route deleted by hand returns', async () => {
-      const after = h1.lines.length
+      const after = h1.logLines.length
       await ip(`-n ${h1.namespace} route del ${second}`)
       await complete(h1, [second, third])
-      await h1.note('route-drifted', { after })
+      await h1.waitForNote('route-drifted', { after })
     })
 
     await t.test('a link set down and up has all its routes again', async () => {
@@ -88,13 +88,13 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       await ip(`-n ${h1.namespace} route add ${leftover} via ${h2.address} proto 83`)
       // The host is cut off: without news from a peer, nothing may be removed.
       await ip(`-n ${h1.switch} link set ${h1.port} nomaster`)
-      const after = h1.lines.length
+      const after = h1.logLines.length
       await h1.startAgent(['--seed', h2.address])
-      await h1.note('uplink-located', { after })
-      assert.equal((await h1.ask('Status')).phase, 'joining')
+      await h1.waitForNote('uplink-located', { after })
+      assert.equal((await h1.callApi('Status')).phase, 'joining')
       assert.ok((await routeDestinations(h1)).includes(leftover))
       await ip(`-n ${h1.switch} link set ${h1.port} master br0`)
-      await h1.note('pruned', { after, timeoutMs: 60_000 })
+      await h1.waitForNote('pruned', { after, timeoutMs: 60_000 })
       await until(
         'the leftover is gone',
         async () => !(await routeDestinations(h1)).includes(leftover),
@@ -132,9 +132,9 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
     )
 
     await t.test('SIGTERM leaves routes and claim, SIGHUP reads the kernel again', async () => {
-      const after = h1.lines.length
+      const after = h1.logLines.length
       process.kill(h1.agentPid ?? 0, 'SIGHUP')
-      await h1.note('kernel-resync', { after })
+      await h1.waitForNote('kernel-resync', { after })
       assert.equal(await h1.stopAgent('SIGTERM'), 'SIGTERM')
       assert.deepEqual(await routeDestinations(h1), [second, third].sort())
       await waitForConvergence(h2, h3)
@@ -147,7 +147,7 @@ test('unclaimed parts of the pool become unreachable at once if configured', asy
   await withLab('refuse', async (lab) => {
     const [h1, h2] = await startHosts(lab, 2, ['--refuse-unclaimed'])
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const towards = (address: string) =>
       ip(`-n ${h1.namespace} route get ${address}`).catch((error: Error) => error.message)

@@ -45,7 +45,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
   withLab('transit-rules', async (lab) => {
     const [near, far] = await startHostPair(lab)
     const { host } = near
-    const stop = await far.container.stream(near.container)
+    const stop = await far.container.startPinging(near.container)
     await host.stopAgent()
     // Forwarding stays on, and the mark says that starling has switched it on.
     await runShellCommand(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))

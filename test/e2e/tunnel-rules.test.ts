@@ -93,7 +93,7 @@ for (const { family, here, there, router, foreign } of underlays) {
 
       await t.test('doctor takes nothing on the tunnel device for an overlap', async () => {
         await runShellCommand(near.host, `ip addr replace ${near.at(6, 1)}/128 dev starling-x`)
-        assert.match((await near.host.cliInside('doctor')).stdout, /ok +pool-overlap/)
+        assert.match((await near.host.cliInNamespace('doctor')).stdout, /ok +pool-overlap/)
       })
     }))
 

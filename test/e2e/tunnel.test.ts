@@ -35,7 +35,7 @@ async function startOn(
   for (const lan of lans) {
     const host = await lab.addHost()
     hosts.push(host)
-    addresses.push(await lab.move(host, lan))
+    addresses.push(await lab.moveToLan(host, lan))
     if (isIpv6Alone) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
   }
   if (isIpv6Alone) addresses[0] = `fd00:${lans[0]}::71`
@@ -89,7 +89,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
       /wrapped to 10\.2\.0\.73 \(behind a router\) +wrapped to 10\.2\.0\.73 dev starling-x/,
     )
 
-    await lab.move(third, 1)
+    await lab.moveToLan(third, 1)
     await until('the host that moved has a plain route', async () =>
       (await runShellCommand(first, 'ip route show proto 83')).includes('via 10.1.0.73 dev eth0'),
     )
@@ -165,12 +165,12 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
     await waitUntilReady(hosts)
     const [one, other] = await Promise.all(hosts.map(containerOn))
     assert.ok(one && other)
-    const stop = await one.container.stream(other.container)
+    const stop = await one.container.startPinging(other.container)
     for (const host of hosts) {
       await host.stopAgent()
-      const after = host.lines.length
+      const after = host.logLines.length
       await host.startAgent(['--seed', '10.1.0.71,10.2.0.72', ...options])
-      await host.note('in-sync', { after })
+      await host.waitForNote('in-sync', { after })
       await waitForConvergence(...hosts)
     }
     const { sent, received } = await stop()
@@ -180,7 +180,7 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
       await until('its guard is back', async () =>
         (await runShellCommand(host, 'nft list tables')).includes('starling-tunnel'),
       )
-      await host.note('firewall-restored')
+      await host.waitForNote('firewall-restored')
     }
   }))
 
@@ -228,7 +228,7 @@ test('a port that is blocked by a router or in use is named, and used once it is
     const [first, second] = hosts as [LabHost, LabHost]
     await ip(`-n ${second.namespace} link add taken type vxlan dstport 4790 external`)
     await ip(`-n ${second.namespace} link set taken up`)
-    await second.note('tunnel-failed')
+    await second.waitForNote('tunnel-failed')
     await until('the other one names the port', async () =>
       (await fetchProblems(first)).get('route-off-link')?.includes('UDP port 4790'),
     )
@@ -248,12 +248,12 @@ for (const fault of ['makeReadOnly', 'freeze'] as const) {
         const near = await containerOn(first)
         const far = await containerOn(second)
         await until('packets pass', () => reaches(near.container, far.container.address))
-        const stop = await near.container.stream(far.container)
+        const stop = await near.container.startPinging(far.container)
         await disk[fault]()
         const third = await lab.addHost()
-        await lab.move(third, 2)
+        await lab.moveToLan(third, 2)
         await third.startAgent(['--seed', '10.1.0.71'])
-        await third.note('bridge-configured')
+        await third.waitForNote('bridge-configured')
         const { container } = await containerOn(third)
         await until('the new host is reached', () => reaches(near.container, container.address))
         const { sent, received } = await stop()
@@ -276,10 +276,10 @@ test('an nft that hangs costs no packet, and is not taken for a missing one', ()
       mode: 0o755,
     })
     await until('packets pass', () => reaches(near.container, far.container.address))
-    const stop = await near.container.stream(far.container)
+    const stop = await near.container.startPinging(far.container)
     await second.stopAgent()
     await second.startAgent(['--seed', '10.1.0.71'], program)
-    assert.match((await second.note('firewall-failed')).msg, /did not end within/)
+    assert.match((await second.waitForNote('firewall-failed')).msg, /did not end within/)
     assert.doesNotMatch((await second.cli('status')).stdout, /install nftables|masquerade/)
     await rm(nft)
     await until('all is well', () => isHealthy(second))

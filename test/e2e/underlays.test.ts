@@ -38,44 +38,52 @@ describe('packets cross', { concurrency: 2 }, () => {
 })
 
 async function judge(lab: Lab, underlay: UnderlayScenario): Promise<void> {
-  const { lan, seed = '10.1.0.71', options = [], firstOptions, event, route, calls } = underlay
+  const {
+    lan,
+    seed = '10.1.0.71',
+    options = [],
+    firstHostOptions,
+    disrupt,
+    expectedRoute,
+    extraConnection,
+  } = underlay
   if (typeof lan === 'function') await lan(lab)
   else {
     for (const each of [1, 2]) await lab.addLan(each)
-    for (const each of [1, lan]) await lab.move(await lab.addHost(), each)
+    for (const each of [1, lan]) await lab.moveToLan(await lab.addHost(), each)
   }
   await run(lab, underlay)
-  const start = (host: LabHost, flags = options) =>
+  const startAgent = (host: LabHost, flags = options) =>
     host.startAgent([
-      ...((host === lab.hosts[0] && firstOptions) || ['--seed', seed]),
+      ...((host === lab.hosts[0] && firstHostOptions) || ['--seed', seed]),
       ...dualStackPoolFlags,
       ...flags,
     ])
   for (const host of lab.hosts) {
-    await start(host)
+    await startAgent(host)
     // Host N gets the Nth subnet.
-    if (lan !== 2) await host.note('claim-confirmed')
+    if (lan !== 2) await host.waitForNote('claim-confirmed')
   }
-  if (!event) await followAdvice(lab, underlay, start)
+  if (!disrupt) await followAdvice(lab, underlay, startAgent)
   await waitUntilAllHealthy(lab)
   let [near, far] = (await Promise.all(lab.hosts.slice(-2).map(addContainerTo))) as [
     HostWithContainer,
     HostWithContainer,
   ]
-  if (event) {
-    far = (await event({ lab, near, far, start })) ?? far
-    await followAdvice(lab, underlay, start)
+  if (disrupt) {
+    far = (await disrupt({ lab, near, far, startAgent })) ?? far
+    await followAdvice(lab, underlay, startAgent)
     await until('packets pass again', () => canPing(near, far), 60_000)
     await waitUntilAllHealthy(lab)
   }
-  assert.match(await routesOf(near), route)
-  const seen = (await near.host.ask('Peers')).peers.find(({ name }) => name === far.host.name)
-  assert.equal(seen?.paths[0]?.relay, underlay.relay ?? '')
+  assert.match(await routesOf(near), expectedRoute)
+  const seen = (await near.host.callApi('Peers')).peers.find(({ name }) => name === far.host.name)
+  assert.equal(seen?.paths[0]?.relay, underlay.expectedRelay ?? '')
   if (options.includes('--encrypt')) await assertSecret(lab, near, far)
   for (const family of [4, 6] as const) {
     await transferBulkData(near.container, far.container, far.at(family, 9))
     await transferBulkData(far.container, near.container, near.at(family, 9))
-    if (calls !== 'service') continue
+    if (extraConnection !== 'service') continue
     const [nat, service] =
       family === 4 ? ['iptables -t nat', '10.96.0.10'] : ['ip6tables -t nat', 'fd96::10']
     await runShellCommand(
@@ -88,7 +96,7 @@ async function judge(lab: Lab, underlay: UnderlayScenario): Promise<void> {
     )
     await transferBulkData(near.container, far.container, service)
   }
-  if (calls !== 'host') return
+  if (extraConnection !== 'host') return
   for (const own of [`10.${lan}.0.72`, `fd00:${lan}::72`])
     await transferBulkData(near.container, far.host, own)
 }
@@ -96,19 +104,19 @@ async function judge(lab: Lab, underlay: UnderlayScenario): Promise<void> {
 /** Flags and commands are taken as printed, and must be accepted. */
 async function followAdvice(
   lab: Lab,
-  { advice, advisers, mend: fix = {}, options = [] }: UnderlayScenario,
+  { expectedAdvice, hostsWithAdvice, fixScripts: fix = {}, options = [] }: UnderlayScenario,
   start: (host: LabHost, flags: readonly string[]) => Promise<void>,
 ): Promise<void> {
-  if (!advice) return
-  const hosts = lab.hosts.filter((_, at) => advisers?.includes(at) ?? true)
-  const advised = await Promise.all(hosts.map((host) => adviceOf(host, advice)))
+  if (!expectedAdvice) return
+  const hosts = lab.hosts.filter((_, at) => hostsWithAdvice?.includes(at) ?? true)
+  const advised = await Promise.all(hosts.map((host) => adviceOf(host, expectedAdvice)))
   if (
-    advice.source.includes('path-silent') &&
-    !/MTU/.test(advice.source) &&
+    expectedAdvice.source.includes('path-silent') &&
+    !/MTU/.test(expectedAdvice.source) &&
     !options.includes('none')
   ) {
     const gateways = await Promise.all(
-      lab.hosts.map(async (host) => (await host.ask('Status')).claims[0]?.gateway ?? ''),
+      lab.hosts.map(async (host) => (await host.callApi('Status')).claims[0]?.gateway ?? ''),
     )
     assert.match((await lab.hosts[0]?.cli('explain', ...gateways))?.stdout ?? '', /get no answer/)
   }
@@ -117,7 +125,7 @@ async function followAdvice(
     for (const printed of advised[at] ?? []) {
       const [first, ...words] = printed.split(' ')
       if (first === 'starling') {
-        const { exitCode, stderr } = await host.cliInside(...words)
+        const { exitCode, stderr } = await host.cliInNamespace(...words)
         assert.equal(exitCode, 0, stderr)
       } else if (printed.startsWith('--')) {
         await host.stopAgent()
@@ -130,9 +138,9 @@ async function followAdvice(
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
   withLab('fallback', async (lab) => {
     const [near, far] = await startHostPair(lab, { lan: 1 })
-    await run(lab, { network: antiSpoofingScript() })
+    await run(lab, { switchScript: antiSpoofingScript() })
     const from = performance.now()
-    for (const { host } of [near, far]) await host.note('path-changed')
+    for (const { host } of [near, far]) await host.waitForNote('path-changed')
     await waitUntilAllHealthy(lab)
     t.diagnostic(`fell back in ${Math.round(performance.now() - from)} ms`)
     assert.match((await near.host.cli('routes')).stdout, /direct is blocked/)
@@ -140,13 +148,13 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
       (await near.host.cli('peers')).stdout,
       /h2 +IPv4 +wrapped .* 1450 +[\d.]+ ms +\d+ s ago +works/,
     )
-    const stop = await near.container.stream(far.container, 2)
+    const stop = await near.container.startPinging(far.container, 2)
     for (const { host } of [near, far]) {
       await host.stopAgent('SIGKILL')
       await host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags])
       await waitUntilAllHealthy(lab)
     }
-    await run(lab, { network: 'nft delete table bridge check' })
+    await run(lab, { switchScript: 'nft delete table bridge check' })
     await until(
       'the tunnel is gone',
       async () => !(await runShellCommand(near.host, 'ip link')).includes('starling-x'),
@@ -160,9 +168,9 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
   withLab('three-nats', async (lab) => {
     for (const lan of [1, 2, 3]) {
       await lab.addLan(lan)
-      await lab.move(await lab.addHost(), lan)
+      await lab.moveToLan(await lab.addHost(), lan)
     }
-    await run(lab, { network: oneToOneNatScript, hosts: scriptToRemoveIpv6Addresses })
+    await run(lab, { switchScript: oneToOneNatScript, hostScript: scriptToRemoveIpv6Addresses })
     for (const [at, host] of lab.hosts.entries()) {
       await host.startAgent([
         '--seed',
@@ -187,14 +195,14 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
 test('doctor does not take an input policy for a network that drops packets', () =>
   withLab('closed-input', async (lab) => {
     const [{ host }] = await startHostPair(lab, { lan: 1 })
-    await run(lab, { hosts: firewallScriptWithDropPolicy('input') })
-    assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
+    await run(lab, { hostScript: firewallScriptWithDropPolicy('input') })
+    assert.match((await host.cliInNamespace('doctor')).stdout, /ok +reachability/)
   }))
 
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
     const [, { host }] = await startHostPair(lab, { lan: 1 })
-    await run(lab, { network: scriptToDropTenPercentOfUdp })
+    await run(lab, { switchScript: scriptToDropTenPercentOfUdp })
     const pid = host.agentPid
     assert.ok(pid)
     for (const stoppedMs of [400, 900, 1_900, 3_000, 1_900, 7_000]) {
@@ -205,7 +213,7 @@ test('neither 10 % loss nor a starved agent changes a path', () =>
     }
     await waitUntilAllHealthy(lab)
     assert.deepEqual(
-      lab.hosts.flatMap(({ lines }) => lines.filter(({ code }) => code?.startsWith('path-'))),
+      lab.hosts.flatMap(({ logLines }) => logLines.filter(({ code }) => code?.startsWith('path-'))),
       [],
     )
   }))
@@ -216,15 +224,18 @@ async function assertSecret(
   far: HostWithContainer,
 ): Promise<void> {
   await using captured = await startCanaryPacketCapture(lab)
-  await using talk = await startCanaryTraffic(near, far)
-  await talk.waitForEchoes()
-  assert.equal(captured.sightings, 0)
+  await using traffic = await startCanaryTraffic(near, far)
+  await traffic.waitForEchoes()
+  assert.equal(captured.plaintextCount, 0)
 }
 
 async function run({ hosts }: Lab, scripts: UnderlayScripts): Promise<void> {
-  await runShellCommand({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
+  await runShellCommand(
+    { namespace: hosts[0]?.switch ?? '' },
+    `set -e; ${scripts.switchScript ?? ''}`,
+  )
   for (const [at, host] of hosts.entries())
-    await runShellCommand(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
+    await runShellCommand(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hostScript ?? ''}`)
 }
 
 /** Resolves with the flags and commands in all problems that match. */

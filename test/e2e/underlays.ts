@@ -11,12 +11,12 @@ export interface UnderlayScripts {
    * A script to run on the switch, which is also the router. Its interfaces p-h1 and p-h2 lead to the hosts, and its
    * bridges br1 and br2 are the two LANs.
    */
-  readonly network?: string
+  readonly switchScript?: string
   /**
    * A script for both hosts. $N is the host's number, 1 or 2, and $O the other host's. Host N on LAN L has the address
    * 10.L.0.7N.
    */
-  readonly hosts?: string
+  readonly hostScript?: string
 }
 
 export interface UnderlayScenario extends UnderlayScripts {
@@ -29,30 +29,30 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly seed?: string
   readonly options?: readonly string[]
   /** If set, the first host's agent starts with these options instead of `--seed`. */
-  readonly firstOptions?: readonly string[]
+  readonly firstHostOptions?: readonly string[]
   /**
    * Disrupts the network once traffic flows between the two tested hosts, `near` and `far`. If the function replaces
    * the container on `far`, it must return `far` with the new container.
    */
-  readonly event?: (scene: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
+  readonly disrupt?: (context: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
   /**
    * The advice expected from `starling status`. The first capture group is a command to run or flags to restart with.
    * If omitted, the status must be OK.
    */
-  readonly advice?: RegExp
-  /** The indexes of the hosts whose status must match `advice`. Default: all. */
-  readonly advisers?: readonly number[]
+  readonly expectedAdvice?: RegExp
+  /** The indexes of the hosts whose status must match `expectedAdvice`. Default: all. */
+  readonly hostsWithAdvice?: readonly number[]
   /** Scripts that fix the network in the way that `starling status` advises. */
-  readonly mend?: UnderlayScripts
+  readonly fixScripts?: UnderlayScripts
   /** A pattern that the IPv4 routes of the first tested host (`near`) must match at the end of the test. */
-  readonly route: RegExp
+  readonly expectedRoute: RegExp
   /** The name of the host that must be relaying traffic between the two tested hosts when the test ends. */
-  readonly relay?: string
+  readonly expectedRelay?: string
   /**
    * An extra connection to test. `host` connects to the second tested host's own address. `service` connects to a
    * service address that is forwarded to that host's container.
    */
-  readonly calls?: 'host' | 'service'
+  readonly extraConnection?: 'host' | 'service'
 }
 
 export interface UnderlayTestContext {
@@ -60,29 +60,30 @@ export interface UnderlayTestContext {
   readonly near: HostWithContainer
   readonly far: HostWithContainer
   /** Starts the host's agent again, with the same options as the first time. */
-  start(host: LabHost): Promise<void>
+  startAgent(host: LabHost): Promise<void>
 }
 
-const filter = (table: string, hook: string, ...rules: string[]): string =>
+const nftFilterScript = (table: string, hook: string, ...rules: string[]): string =>
   `nft 'table ${table} { chain ${hook}-hook { type filter hook ${hook} priority 0; ${rules.join('; ')}; }; }'`
 
 export const antiSpoofingScript = (port = 'p-*'): string =>
-  filter(
+  nftFilterScript(
     'bridge check',
     'prerouting',
     `iifname "${port}" ip saddr 172.16.0.0/12 drop`,
     `iifname "${port}" ip6 saddr fd00:10::/48 drop`,
   )
 
-const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
-export const scriptToDropTenPercentOfUdp = drop('meta l4proto udp numgen random mod 10 0')
-const checkBothEnds = `${antiSpoofingScript()}; ${drop('ip daddr 172.16.0.0/12')}`
-const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
-const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
-const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
+const dropScript = (what: string): string =>
+  nftFilterScript('bridge block', 'postrouting', `${what} drop`)
+export const scriptToDropTenPercentOfUdp = dropScript('meta l4proto udp numgen random mod 10 0')
+const dropPoolTrafficScript = `${antiSpoofingScript()}; ${dropScript('ip daddr 172.16.0.0/12')}`
+const strictRpFilterScript = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
+const lowMtuScript = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
+const lowMtuNoFragmentsScript = `${lowMtuScript}; ${dropScript('ip frag-off & 0x3fff != 0')}`
 
 export const firewallScriptWithDropPolicy = (hook: 'input' | 'output'): string =>
-  filter(
+  nftFilterScript(
     'inet own',
     hook,
     'policy drop',
@@ -92,7 +93,7 @@ export const firewallScriptWithDropPolicy = (hook: 'input' | 'output'): string =
     'ip saddr 10.0.0.0/8 ip daddr 10.0.0.0/8 udp dport 4790 accept',
   )
 
-const vpn = `
+const vpnScript = `
   key() { printf "%032d" "$1"0 | base64; }
   wireguard-go starling-wg$N >/dev/null 2>&1
   key $N | wg set starling-wg$N listen-port 51820 private-key /dev/stdin \\
@@ -107,249 +108,249 @@ export const oneToOneNatScript = `
   iptables -t raw -A PREROUTING -d 10.0.0.0/8 -j DROP`
 
 export const scriptToRemoveIpv6Addresses = 'ip -6 addr flush dev eth0 scope global'
-const direct = /via 10\.1\.0\.72 dev eth0 $/m
-const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
+const directRoutePattern = /via 10\.1\.0\.72 dev eth0 $/m
+const tunnelRoutePattern = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
 export const mandatoryEncryptionFlags = ['--encrypt', 'required']
 export const patternForEncryptedRoute = (mtu = 1420) =>
   new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlayScenarios: readonly UnderlayScenario[] = [
-  { name: 'one LAN', lan: 1, route: direct },
+  { name: 'one LAN', lan: 1, expectedRoute: directRoutePattern },
   {
     name: 'a switch that checks sources',
     lan: 1,
-    network: antiSpoofingScript(),
-    route: wrapped('10.1.0.72'),
-    calls: 'host',
+    switchScript: antiSpoofingScript(),
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
+    extraConnection: 'host',
   },
   {
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
-    network: antiSpoofingScript('p-h2'),
-    hosts: `${strict}; ${firewallScriptWithDropPolicy('input')}`,
-    route: wrapped('10.1.0.72'),
+    switchScript: antiSpoofingScript('p-h2'),
+    hostScript: `${strictRpFilterScript}; ${firewallScriptWithDropPolicy('input')}`,
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
   },
   {
     name: 'a source check with tunnel: never',
     lan: 1,
-    network: antiSpoofingScript(),
+    switchScript: antiSpoofingScript(),
     options: ['--tunnel', 'never'],
-    advice: /\[path-silent\].* set (--tunnel cross-subnet)/,
-    route: wrapped('10.1.0.72'),
+    expectedAdvice: /\[path-silent\].* set (--tunnel cross-subnet)/,
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
   },
   {
     name: 'a source check and a closed tunnel port',
     lan: 1,
-    network: `${antiSpoofingScript()}; ${drop('udp dport 4790')}`,
-    advice: /\[path-silent\].* let UDP port 4790 pass/,
-    mend: { network: 'nft delete table bridge block' },
-    route: /encap/,
+    switchScript: `${antiSpoofingScript()}; ${dropScript('udp dport 4790')}`,
+    expectedAdvice: /\[path-silent\].* let UDP port 4790 pass/,
+    fixScripts: { switchScript: 'nft delete table bridge block' },
+    expectedRoute: /encap/,
   },
   {
     name: "a source check, and another program's MASQUERADE",
     lan: 1,
-    network: checkBothEnds,
-    hosts:
+    switchScript: dropPoolTrafficScript,
+    hostScript:
       'iptables -t nat -A POSTROUTING -s 172.16.0.0/12 -o eth0 -j MASQUERADE; iptables -t nat -A POSTROUTING -o starling-x -j MASQUERADE',
-    route: wrapped('10.1.0.72'),
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
   },
   {
     name: 'a source check, and the broadcast route of Linux before 5.14',
     lan: 1,
-    network: checkBothEnds,
-    hosts:
+    switchScript: dropPoolTrafficScript,
+    hostScript:
       'ip link add starling0 up type bridge; ip route add broadcast 172.16.$((4 * N - 4)).0 dev starling0 proto kernel',
-    route: wrapped('10.1.0.72'),
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
   },
   {
     name: "a VPN that allows only the hosts' addresses",
     lan: 2,
-    hosts: vpn,
+    hostScript: vpnScript,
     seed: '10.8.0.1',
-    route: wrapped('10.8.0.2', 1370),
+    expectedRoute: tunnelRoutePattern('10.8.0.2', 1370),
   },
   {
     name: 'FORWARD policy drop',
     lan: 1,
-    hosts: 'iptables -P FORWARD DROP',
-    advice: /\[forward-dropped\].* (--open-forward)/,
-    route: direct,
+    hostScript: 'iptables -P FORWARD DROP',
+    expectedAdvice: /\[forward-dropped\].* (--open-forward)/,
+    expectedRoute: directRoutePattern,
   },
   {
     name: 'input policy drop on one LAN',
     lan: 1,
-    hosts: firewallScriptWithDropPolicy('input'),
-    route: direct,
+    hostScript: firewallScriptWithDropPolicy('input'),
+    expectedRoute: directRoutePattern,
   },
   {
     name: 'input policy drop behind a router',
     lan: 2,
-    hosts: firewallScriptWithDropPolicy('input'),
-    route: wrapped('10.2.0.72'),
+    hostScript: firewallScriptWithDropPolicy('input'),
+    expectedRoute: tunnelRoutePattern('10.2.0.72'),
   },
   {
     name: 'output policy drop',
     lan: 2,
-    hosts: firewallScriptWithDropPolicy('output'),
-    advice: /\[probes-blocked\].*:7871 allow UDP/,
-    mend: { hosts: 'nft add rule inet own output-hook udp dport 7871 accept' },
-    route: wrapped('10.2.0.72'),
+    hostScript: firewallScriptWithDropPolicy('output'),
+    expectedAdvice: /\[probes-blocked\].*:7871 allow UDP/,
+    fixScripts: { hostScript: 'nft add rule inet own output-hook udp dport 7871 accept' },
+    expectedRoute: tunnelRoutePattern('10.2.0.72'),
   },
   {
     name: 'a call to a host behind a router, with strict rp_filter',
     lan: 2,
-    hosts: strict,
-    route: wrapped('10.2.0.72'),
-    calls: 'host',
+    hostScript: strictRpFilterScript,
+    expectedRoute: tunnelRoutePattern('10.2.0.72'),
+    extraConnection: 'host',
   },
   {
     name: 'DNAT and MASQUERADE, as kube-proxy does',
     lan: 2,
-    route: wrapped('10.2.0.72'),
-    calls: 'service',
+    expectedRoute: tunnelRoutePattern('10.2.0.72'),
+    extraConnection: 'service',
   },
   {
     name: 'MTU 1400 on a router that drops fragments',
     lan: 2,
-    network: noFragments,
-    route: wrapped('10.2.0.72', 1364),
+    switchScript: lowMtuNoFragmentsScript,
+    expectedRoute: tunnelRoutePattern('10.2.0.72', 1364),
   },
   {
     name: 'MTU 1400 on a router of an IPv6 network',
     lan: 2,
-    network: narrow,
-    hosts: 'ip -4 addr flush dev eth0',
+    switchScript: lowMtuScript,
+    hostScript: 'ip -4 addr flush dev eth0',
     seed: 'fd00:1::71',
-    route: wrapped('fd00:2::72', 1344),
+    expectedRoute: tunnelRoutePattern('fd00:2::72', 1344),
   },
   {
     name: 'an mtu setting that is too high',
     lan: 2,
-    network: noFragments,
+    switchScript: lowMtuNoFragmentsScript,
     options: ['--mtu', '1400'],
-    advice: /\[path-mtu\].* (--mtu 1364)/,
-    route: wrapped('10.2.0.72', 1364),
+    expectedAdvice: /\[path-mtu\].* (--mtu 1364)/,
+    expectedRoute: tunnelRoutePattern('10.2.0.72', 1364),
   },
   {
     name: 'jumbo frames on one host only',
     lan: 1,
-    hosts: '[ $N = 2 ] || ip link set eth0 mtu 9000',
-    route: /via .* mtu lock 1500/,
+    hostScript: '[ $N = 2 ] || ip link set eth0 mtu 9000',
+    expectedRoute: /via .* mtu lock 1500/,
   },
   {
     name: 'a switch that drops large frames',
     lan: 1,
-    network: drop('meta length > 1400'),
-    hosts: 'ip link set eth0 gso_max_segs 1; ip route change 10.1.0.0/24 dev eth0 advmss 1300',
-    route: /via .* mtu lock 1400/,
+    switchScript: dropScript('meta length > 1400'),
+    hostScript: 'ip link set eth0 gso_max_segs 1; ip route change 10.1.0.0/24 dev eth0 advmss 1300',
+    expectedRoute: /via .* mtu lock 1400/,
   },
   {
     name: 'an IPv6 pool over MTU 1280',
     lan: 2,
-    hosts: 'ip link set eth0 mtu 1280',
-    advice: /MTU 1280 is too small.* to 1350/,
-    mend: { hosts: 'ip link set eth0 mtu 1350' },
-    route: wrapped('10.2.0.72', 1300),
+    hostScript: 'ip link set eth0 mtu 1280',
+    expectedAdvice: /MTU 1280 is too small.* to 1350/,
+    fixScripts: { hostScript: 'ip link set eth0 mtu 1350' },
+    expectedRoute: tunnelRoutePattern('10.2.0.72', 1300),
   },
   {
     name: 'an IPv6 pool over a VPN with MTU 1280, and tunnel: always',
     lan: 2,
-    hosts: `${vpn}; ip link set starling-wg$N mtu 1280; ip addr add fd00:8::$N/64 dev starling-wg$N nodad`,
+    hostScript: `${vpnScript}; ip link set starling-wg$N mtu 1280; ip addr add fd00:8::$N/64 dev starling-wg$N nodad`,
     seed: '10.8.0.1',
     options: ['--tunnel', 'always'],
-    advice: /\[path-silent\].* MTU 1280 is too small.* to 1350/,
-    mend: { hosts: 'ip link set starling-wg$N mtu 1350' },
-    route: wrapped('10.8.0.2', 1300),
+    expectedAdvice: /\[path-silent\].* MTU 1280 is too small.* to 1350/,
+    fixScripts: { hostScript: 'ip link set starling-wg$N mtu 1350' },
+    expectedRoute: tunnelRoutePattern('10.8.0.2', 1300),
   },
   {
     name: '1:1 NAT on both sides',
     lan: 2,
-    network: oneToOneNatScript,
-    hosts: scriptToRemoveIpv6Addresses,
+    switchScript: oneToOneNatScript,
+    hostScript: scriptToRemoveIpv6Addresses,
     seed: '198.18.1.1',
-    advice: /(--public-address 198\.18\.\d\.1) on this host/,
-    route: wrapped('198.18.2.1'),
+    expectedAdvice: /(--public-address 198\.18\.\d\.1) on this host/,
+    expectedRoute: tunnelRoutePattern('198.18.2.1'),
   },
   {
     name: 'two families, of which only IPv6 connects',
     lan: 2,
-    network: drop('ether type ip'),
+    switchScript: dropScript('ether type ip'),
     seed: 'fd00:1::71',
-    route: wrapped('fd00:2::72', 1430),
+    expectedRoute: tunnelRoutePattern('fd00:2::72', 1430),
   },
   {
     name: 'two addresses each, of which only one pair carries the tunnel',
     lan: 2,
-    network: drop('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
-    hosts: `${scriptToRemoveIpv6Addresses}; ip addr add 10.$N.0.8$N/24 dev eth0`,
-    route: wrapped('10.2.0.82'),
+    switchScript: dropScript('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
+    hostScript: `${scriptToRemoveIpv6Addresses}; ip addr add 10.$N.0.8$N/24 dev eth0`,
+    expectedRoute: tunnelRoutePattern('10.2.0.82'),
   },
   {
     name: 'a host that reaches its own LAN through the router',
     lan: 1,
-    hosts: `${strict}; sysctl -qw net.ipv4.conf.eth0.accept_redirects=0; [ $N = 1 ] || ip route add 10.1.0.71 via 10.1.0.1`,
-    route: wrapped('10.1.0.72'),
+    hostScript: `${strictRpFilterScript}; sysctl -qw net.ipv4.conf.eth0.accept_redirects=0; [ $N = 1 ] || ip route add 10.1.0.71 via 10.1.0.1`,
+    expectedRoute: tunnelRoutePattern('10.1.0.72'),
   },
   {
     name: 'encryption on one LAN, with a source check and strict rp_filter',
     lan: 1,
-    network: antiSpoofingScript(),
-    hosts: strict,
+    switchScript: antiSpoofingScript(),
+    hostScript: strictRpFilterScript,
     options: mandatoryEncryptionFlags,
-    route: patternForEncryptedRoute(),
-    calls: 'host',
+    expectedRoute: patternForEncryptedRoute(),
+    extraConnection: 'host',
   },
   {
     name: 'encryption, with DNAT and MASQUERADE',
     lan: 2,
     options: mandatoryEncryptionFlags,
-    route: patternForEncryptedRoute(),
-    calls: 'service',
+    expectedRoute: patternForEncryptedRoute(),
+    extraConnection: 'service',
   },
   {
     name: 'encryption, and input policy drop without its port',
     lan: 1,
-    hosts: `${firewallScriptWithDropPolicy('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
+    hostScript: `${firewallScriptWithDropPolicy('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
     options: ['--encrypt', 'on'],
-    advice: /\[encrypted-path-silent\].* open UDP port 7873/,
-    mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },
-    route: patternForEncryptedRoute(),
+    expectedAdvice: /\[encrypted-path-silent\].* open UDP port 7873/,
+    fixScripts: { hostScript: 'nft insert rule inet own input-hook udp dport 7873 accept' },
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: "encryption without its port, for the operator's own bridge",
     lan: 1,
-    network: drop('udp dport 7873'),
+    switchScript: dropScript('udp dport 7873'),
     options: [...mandatoryEncryptionFlags, '--bridge', 'none'],
-    advice: /\[encrypted-path-silent\].* open UDP port 7873/,
-    mend: {
-      network: 'nft delete table bridge block',
-      hosts: `ip link add starling0 up type bridge; ip addr add 172.16.$((4 * N - 4)).1/22 dev starling0
+    expectedAdvice: /\[encrypted-path-silent\].* open UDP port 7873/,
+    fixScripts: {
+      switchScript: 'nft delete table bridge block',
+      hostScript: `ip link add starling0 up type bridge; ip addr add 172.16.$((4 * N - 4)).1/22 dev starling0
         ip addr add fd00:10:0:$((40 * N - 40))::1/58 dev starling0 nodad`,
     },
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: 'encryption over MTU 1400 without fragments',
     lan: 2,
-    network: noFragments,
-    hosts: scriptToRemoveIpv6Addresses,
+    switchScript: lowMtuNoFragmentsScript,
+    hostScript: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
-    route: patternForEncryptedRoute(1328),
+    expectedRoute: patternForEncryptedRoute(1328),
   },
   {
     name: 'encryption, of which only IPv6 passes',
     lan: 2,
-    network: drop('ether type ip udp dport 7873'),
+    switchScript: dropScript('ether type ip udp dport 7873'),
     options: mandatoryEncryptionFlags,
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
   {
     name: 'encryption to a host behind NAT with random ports',
     lan: 2,
-    network:
+    switchScript:
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
-    hosts: scriptToRemoveIpv6Addresses,
+    hostScript: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
-    route: patternForEncryptedRoute(),
+    expectedRoute: patternForEncryptedRoute(),
   },
 ]

@@ -30,7 +30,7 @@ test('an agent whose log nobody reads routes, answers and ends like any other', 
       { env: { ...process.env, PATH }, stdio: ['ignore', 'ignore', pipe] },
     )
     await other.startAgent(['--seed', host.address])
-    await other.note('claim-confirmed')
+    await other.waitForNote('claim-confirmed')
     await waitForConvergence(host, other)
     assert.deepEqual(await routeDestinations(other), [await subnetOf(host)])
     agent.kill('SIGTERM')

@@ -25,13 +25,15 @@ test('a first node without seeds offers its only LAN interface, whatever bridges
     await runShellCommand(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
     await runShellCommand(h1, 'ip addr add 172.17.0.1/16 dev docker0')
     await h1.startAgent()
-    await h1.note('claim-confirmed')
-    const located = await h1.note('uplink-located')
+    await h1.waitForNote('claim-confirmed')
+    const located = await h1.waitForNote('uplink-located')
     assert.match(located.msg, /next hop 10\.0\.1\.71, fe80::\S+ on eth0/)
     // After a restart, its own bridge already has an address.
     await h1.stopAgent()
     await h1.startAgent()
-    const again = await h1.note('uplink-located', { after: h1.lines.indexOf(located) + 1 })
+    const again = await h1.waitForNote('uplink-located', {
+      after: h1.logLines.indexOf(located) + 1,
+    })
     assert.match(again.msg, /on eth0/)
     assert.equal((await h1.cli('status', '--wait')).exitCode, 0)
   }))
@@ -42,18 +44,20 @@ test('with two LANs and no configuration, both are named, with the option', () =
     await runShellCommand(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
     await runShellCommand(h1, 'ip addr add 10.7.0.1/24 dev lan1')
     await h1.startAgent()
-    const line = await h1.note('uplink-missing')
+    const line = await h1.waitForNote('uplink-missing')
     assert.match(line.msg, /eth0.*lan1|lan1.*eth0/)
     assert.match(String(line.mend), /--interface/)
     await h1.stopAgent()
     await h1.startAgent(['--interface', 'lan9'])
-    const absent = await h1.seen('the missing interface', ({ msg }) => msg.includes('lan9'))
+    const absent = await h1.waitForLogLine('the missing interface', ({ msg }) =>
+      msg.includes('lan9'),
+    )
     assert.match(absent.msg, /there is no interface lan9/)
     assert.match(String(absent.mend), /eth0/)
     await h1.stopAgent()
     await runShellCommand(h1, 'ip link property add dev lan1 altname the-lan-of-the-rack')
     await h1.startAgent(['--interface', 'lan1'])
-    await h1.seen('lan1', ({ msg }) => msg.startsWith('next hop 10.7.0.1'))
+    await h1.waitForLogLine('lan1', ({ msg }) => msg.startsWith('next hop 10.7.0.1'))
   }))
 
 test('nothing on the host is changed before there is a claim', () =>
@@ -61,11 +65,11 @@ test('nothing on the host is changed before there is a claim', () =>
     const h1 = await lab.addHost()
     await runShellCommand(h1, 'sysctl -qw net.ipv4.ip_forward=0')
     await h1.startAgent(['--seed', '10.0.1.99', '--join-timeout-ms', '10000'])
-    await h1.note('seed-unreachable')
+    await h1.waitForNote('seed-unreachable')
     const links = await runShellCommand(h1, 'ip -br link')
     assert.ok(!links.includes('starling0'), links)
     assert.equal((await runShellCommand(h1, 'cat /proc/sys/net/ipv4/ip_forward')).trim(), '0')
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     await until('it forwards', async () =>
       (await runShellCommand(h1, 'cat /proc/sys/net/ipv4/ip_forward')).startsWith('1'),
     )
@@ -87,9 +91,9 @@ test("with --bridge and the LAN's own bridge, the host stays reachable, and anot
     await runShellCommand(h1, 'ip addr add 172.30.0.1/24 dev br0')
     const options = ['--seed', h2.address, ...v4]
     await h2.startAgent(['--seed', h2.address, ...v4])
-    await h2.note('claim-confirmed')
+    await h2.waitForNote('claim-confirmed')
     await h1.startAgent([...options, '--bridge', 'br0'])
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     const gateway = (await subnetOf(h1)).replace('.0/22', '.1/22')
     const shown = () => runShellCommand(h1, 'ip -br addr')
     await until('the gateway is there', async () => (await shown()).includes(gateway))
@@ -132,10 +136,10 @@ test("link-local next hops are looked up on their node's LAN", () =>
     )
     const pools = [...v4, ...v6]
     await h1.startAgent(['--interface', 'eth0', '--seed', h1.address, ...pools])
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     await h2.startAgent(['--seed', h1.address, ...pools])
     await h3.startAgent(['--seed', '10.9.0.71', ...pools])
-    for (const host of [h2, h3]) await host.note('claim-confirmed')
+    for (const host of [h2, h3]) await host.waitForNote('claim-confirmed')
     const [, second6 = ''] = await fetchOwnSubnets(h2)
     const [, third6 = ''] = await fetchOwnSubnets(h3)
     await until('h1 has both, each over its LAN', async () => {
@@ -164,11 +168,11 @@ test('--table N considers the networks of every table that the rules lead to', (
     await runShellCommand(h1, 'ip rule add priority 500 lookup 100')
     const options = ['--seed', h1.address, '--table', '100']
     await h1.startAgent(options)
-    await h1.note('claim-confirmed')
+    await h1.waitForNote('claim-confirmed')
     assert.equal(await subnetOf(h1), '172.20.4.0/22')
     await runShellCommand(h2, 'ip rule add priority 500 lookup 100')
     await h2.startAgent(options)
-    await h2.note('claim-confirmed')
+    await h2.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     assert.deepEqual(await routeDestinations(h2), [], 'the main table is left alone')
     assert.match(
@@ -187,7 +191,7 @@ test('a second interface that appears is no reason to move', () =>
   withLab('stays', async (lab) => {
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     await runShellCommand(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
     await runShellCommand(h1, 'ip addr add 10.7.0.1/24 dev lan1')

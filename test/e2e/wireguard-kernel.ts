@@ -17,7 +17,7 @@ import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
   await ip('link add many type wireguard')
   const control = new KernelWireguardControl('many')
-  const many = (length: number, at: number) =>
+  const makePrefixes = (length: number, at: number) =>
     Array.from({ length }, (_, index) =>
       prefixOf(`fd00:${at + 1}:${(index + 1).toString(16)}::/64`),
     )
@@ -25,7 +25,10 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
     { length: 1_000 },
     (_, at): WireguardPeer => ({
       publicKey: randomBytes(32).toString('base64'),
-      allowed: [prefixOf(`10.${at >> 8}.${at & 255}.0/24`), ...many(at === 500 ? 1_999 : 1, at)],
+      allowed: [
+        prefixOf(`10.${at >> 8}.${at & 255}.0/24`),
+        ...makePrefixes(at === 500 ? 1_999 : 1, at),
+      ],
       endpoints: [{ address: addressOf(at % 2 ? '192.0.2.1' : '2001:db8::1'), port: 1 + at }],
       keepaliveSeconds: at % 3 ? 25 : 0,
       failures: 0,
@@ -33,10 +36,10 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
   )
   const fewer = peers.slice(100).map((peer) => ({ ...peer, allowed: peer.allowed.slice(1) }))
   try {
-    const changes = new WireguardPeerPlanner()
+    const planner = new WireguardPeerPlanner()
     for (const wanted of [peers, fewer]) {
-      await control.writePeers(changes.take(wanted, (await control.read()).peers))
-      assert.deepEqual(changes.take(wanted, (await control.read()).peers), [])
+      await control.writePeers(planner.planChanges(wanted, (await control.read()).peers))
+      assert.deepEqual(planner.planChanges(wanted, (await control.read()).peers), [])
       const [, ...shown] = (await run(['wg', 'show', 'many', 'dump'])).trim().split('\n')
       assert.deepEqual(
         shown.map((line) => {
@@ -62,13 +65,13 @@ test('agents encrypt both families with it', (t) =>
     await waitUntilAllHealthy(lab)
     for (const { host } of [near, far]) {
       assert.match(await host.ip('link show type wireguard'), /starling-w/)
-      assert.equal((await host.ask('Status')).encryption?.userspace, false)
+      assert.equal((await host.callApi('Status')).encryption?.userspace, false)
     }
     await using captured = await startCanaryPacketCapture(lab)
 
     await t.test('no packet is lost while agents are killed and prefixes change', async () => {
       const streams = await Promise.all(
-        ([4, 6] as const).map((family) => near.container.stream(far.at(family, 9), 5)),
+        ([4, 6] as const).map((family) => near.container.startPinging(far.at(family, 9), 5)),
       )
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
       for (const { host } of [near, far])
@@ -77,9 +80,9 @@ test('agents encrypt both families with it', (t) =>
       const prefix = '10.77.0.0/24'
       const isAllowed = async () =>
         (await runShellCommand(near.host, 'wg show starling-w allowed-ips')).includes(prefix)
-      await far.host.ask('Announce', { prefix })
+      await far.host.callApi('Announce', { prefix })
       await until('the prefix is allowed', isAllowed)
-      await far.host.ask('Withdraw', { prefix })
+      await far.host.callApi('Withdraw', { prefix })
       await until('the prefix is gone', async () => !(await isAllowed()))
       for (const stop of streams) {
         const { sent, received } = await stop()
@@ -89,11 +92,11 @@ test('agents encrypt both families with it', (t) =>
     })
 
     await t.test('a deleted device comes back, and nothing leaks meanwhile', async () => {
-      await using talk = await startCanaryTraffic(near, far)
-      await talk.waitForEchoes()
+      await using traffic = await startCanaryTraffic(near, far)
+      await traffic.waitForEchoes()
       await near.host.ip('link del starling-w')
       await until('packets pass', () => canPing(near, far))
-      await talk.waitForEchoes()
-      assert.equal(captured.sightings, 0)
+      await traffic.waitForEchoes()
+      assert.equal(captured.plaintextCount, 0)
     })
   }))

@@ -56,7 +56,7 @@ const bodies: readonly RecordOrTombstone[] = [
     certificate: certificateFor(author),
   }),
   makeRecord(author, {
-    tunnel: { port: 4790, isAlways: false, hasGateway: true },
+    tunnel: { port: 4790, isUsedOnLan: false, hasGateway: true },
     paths: {
       probePort: 7871,
       mtu: 1_500,
@@ -65,7 +65,7 @@ const bodies: readonly RecordOrTombstone[] = [
     },
     nat: { outside: addressOf('203.0.113.7'), site: 7 },
     wireguard: {
-      ...deriveWireguardKey(new Uint8Array(32), author.id).proven,
+      ...deriveWireguardKey(new Uint8Array(32), author.id).publicKeyWithProof,
       port: 7873,
       isRequired: true,
       isRelay: true,
@@ -76,19 +76,19 @@ const bodies: readonly RecordOrTombstone[] = [
   makeTombstone(makeRecord(author, { claims: [makeClaim('172.16.4.0/22')] })),
   makeTombstone(makeRecord(testNode(2), { claims: [makeClaim('172.16.8.0/22')] }), author.id),
 ]
-const entries = bodies.map((body) => author.seal(body))
+const entries = bodies.map((body) => author.signer(body))
 const carried = entries.map((entry) => ({
   entry,
   remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000,
 }))
-const root = '0123456789abcdef'
+const digest = '0123456789abcdef'
 const messages = [
-  encodeMessage({ type: 'probe', root }),
-  encodeMessage({ type: 'buckets', root, buckets: [root, root] }),
+  encodeMessage({ type: 'probe', root: digest }),
+  encodeMessage({ type: 'buckets', root: digest, buckets: [digest, digest] }),
   encodeMessage({
     type: 'summary',
     buckets: [1, 2],
-    stamps: [{ id: author.id, version: [1, 1], hash: root }],
+    stamps: [{ id: author.id, version: [1, 1], hash: digest }],
     last: true,
   }),
   encodeMessage({ type: 'delta', carried, want: [author.id], last: true }),
@@ -106,7 +106,7 @@ const messages = [
     mtu: 1_420,
     relayed: { from: author.id, to: testNode(2).id },
   }),
-  encodeMessage({ type: 'trust', digest: root, asks: true }),
+  encodeMessage({ type: 'trust', digest, asks: true }),
   encodeMessage({ type: 'papers', credentials: [certificateFor(author)] }),
 ]
 const own = {
@@ -134,9 +134,9 @@ const row = {
   released_ms: null,
 }
 
-const reader: EntryDecodingContext = {
-  parsed: new AddressParseCache(),
-  ended(envelope) {
+const context: EntryDecodingContext = {
+  parseCache: new AddressParseCache(),
+  decodeRevokedRecord(envelope) {
     const decoded = decodeEntry(envelope)
     if (!decoded.ok || !isRecord(decoded.value)) throw new MalformedError('no record')
     return decoded.value
@@ -153,64 +153,64 @@ const credentialsText = Buffer.from(
 )
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */
-const packedChange = (value: unknown, chance: FuzzRandom): Uint8Array =>
-  chance.next() < 0.5 ? pack(mutateValue(value, chance)) : mutateBytes(pack(value), chance)
+const packedChange = (value: unknown, random: FuzzRandom): Uint8Array =>
+  random.next() < 0.5 ? pack(mutateValue(value, random)) : mutateBytes(pack(value), random)
 
 fuzz({
-  envelope(chance) {
-    const decoded = decodeEntry(packedChange(unpack(chance.of(entries).envelope), chance))
+  envelope(random) {
+    const decoded = decodeEntry(packedChange(unpack(random.pick(entries).envelope), random))
     if (decoded.ok) assert.ok(entries.some(({ hash }) => hash === decoded.value.hash))
   },
-  body(chance) {
-    const value = unpack(encodeEntryBody(chance.of(bodies)))
+  body(random) {
+    const value = unpack(encodeEntryBody(random.pick(bodies)))
     const body = callIgnoringAllowedErrors([MalformedError, RangeError, Error], () =>
-      decodeEntryBody(packedChange(value, chance), author.id, reader),
+      decodeEntryBody(packedChange(value, random), author.id, context),
     )
-    if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, reader), body)
+    if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, context), body)
   },
-  message(chance) {
-    const decoded = decodeMessage(packedChange(unpack(chance.of(messages)), chance))
+  message(random) {
+    const decoded = decodeMessage(packedChange(unpack(random.pick(messages)), random))
     if (!decoded.ok) return
     assert.deepEqual(decodeMessage(encodeMessage(decoded.value)), decoded)
   },
-  beat(chance) {
-    const bytes = mutateBytes(encodeHeartbeat({ asks: true, root }), chance)
+  beat(random) {
+    const bytes = mutateBytes(encodeHeartbeat({ isPing: true, digest }), random)
     const beat = decodeHeartbeat(bytes)
     if (beat) assert.deepEqual(Buffer.from(encodeHeartbeat(beat)), Buffer.from(bytes))
   },
-  frame(chance) {
+  frame(random) {
     const file = { kind: 'own', owner: author.id } as const
-    const bytes = mutateBytes(encodeStateFile({ ...file, contents: packOwnState(own) }), chance)
+    const bytes = mutateBytes(encodeStateFile({ ...file, contents: packOwnState(own) }), random)
     decodeStateFile(Buffer.from(bytes), file)
   },
-  'own state'(chance) {
+  'own state'(random) {
     const read = callIgnoringAllowedErrors([MalformedError], () =>
-      decodeOwnState(mutateValue(packOwnState(own), chance)),
+      decodeOwnState(mutateValue(packOwnState(own), random)),
     )
     if (read) assert.deepEqual(decodeOwnState(packOwnState(read)), read)
   },
-  'known nodes'(chance) {
-    const one = [chance.of(carried)]
+  'known nodes'(random) {
+    const one = [random.pick(carried)]
     const read = callIgnoringAllowedErrors([MalformedError], () =>
-      decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), chance)),
+      decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), random)),
     )
     if (read) assert.deepEqual(decodeCachedNodeEntries(packCachedNodeEntries(read)), read)
   },
-  credential(chance) {
-    const bytes = mutateBytes(chance.of(credentials), chance)
+  credential(random) {
+    const bytes = mutateBytes(random.pick(credentials), random)
     const credential = verifyTestCredential(bytes)
     if (typeof credential === 'object')
       assert.ok(credentials.some((each) => Buffer.compare(each, bytes) === 0))
   },
-  'papers as text'(chance) {
-    const changed = Buffer.from(mutateBytes(credentialsText, chance)).toString('latin1')
+  'papers as text'(random) {
+    const changed = Buffer.from(mutateBytes(credentialsText, random)).toString('latin1')
     for (const line of changed.split('\n')) {
       parseCredentials(line)
       parseJoinToken(line)
     }
   },
-  lease(chance) {
-    const changed = mutateValue(row, chance)
+  lease(random) {
+    const changed = mutateValue(row, random)
     if (typeof changed !== 'object' || changed === null) return
     const lease = leaseFromRow(changed as Record<string, unknown>)
     if (lease) assert.ok(Number.isSafeInteger(lease.sinceMs))

@@ -4,12 +4,12 @@ import { test } from 'node:test'
 import { randomSeed as firstSeed } from '../seed.ts'
 import { FuzzRandom } from './mutate.ts'
 
-const inputs = Number(process.env.FUZZ ?? 1_500)
+const inputCount = Number(process.env.FUZZ ?? 1_500)
 
-export function fuzz(decoders: Readonly<Record<string, (chance: FuzzRandom) => void>>): void {
+export function fuzz(decoders: Readonly<Record<string, (random: FuzzRandom) => void>>): void {
   for (const [name, decode] of Object.entries(decoders)) {
-    test(`the decoder of ${name} keeps its promises for ${inputs} inputs from seed ${firstSeed}`, () => {
-      for (let seed = firstSeed; seed < firstSeed + inputs; seed += 1) {
+    test(`the decoder of ${name} keeps its promises for ${inputCount} inputs from seed ${firstSeed}`, () => {
+      for (let seed = firstSeed; seed < firstSeed + inputCount; seed += 1) {
         try {
           decode(new FuzzRandom(seed))
         } catch (thrown) {

@@ -23,12 +23,12 @@ export class FuzzRandom {
     return Math.floor(this.next() * bound)
   }
 
-  of<T>(items: readonly T[]): T {
+  pick<T>(items: readonly T[]): T {
     return items[this.below(items.length)] as T
   }
 }
 
-const strange: readonly unknown[] = [
+const edgeCaseValues: readonly unknown[] = [
   ...[null, true, false, 0, -0, -1, 1.5, 2 ** 31, 2 ** 32, 2 ** 53 - 1, 2 ** 53, 2n ** 63n],
   ...[Number.NaN, Number.POSITIVE_INFINITY, new Date(0), new Set([1]), /x/, new Error('x')],
   ...['', ' ', '0', 'x'.repeat(300), '\u0000', '\u001b[2J', '\u202e', '\ud800', '__proto__'],
@@ -38,90 +38,91 @@ const strange: readonly unknown[] = [
 ]
 
 /** Returns a copy of `value` with a few changes somewhere inside. */
-export function mutateValue(value: unknown, chance: FuzzRandom): unknown {
+export function mutateValue(value: unknown, random: FuzzRandom): unknown {
   let changed = value
-  for (let count = 1 + chance.below(3); count > 0; count -= 1) changed = changeOnce(changed, chance)
+  for (let count = 1 + random.below(3); count > 0; count -= 1) changed = mutateOnce(changed, random)
   return changed
 }
 
 /** Returns a copy of the bytes with a few changes. */
-export function mutateBytes(bytes: Uint8Array, chance: FuzzRandom): Uint8Array {
+export function mutateBytes(bytes: Uint8Array, random: FuzzRandom): Uint8Array {
   let changed = new Uint8Array(bytes)
-  for (let count = 1 + chance.below(4); count > 0; count -= 1)
-    changed = changeBytes(changed, chance)
+  for (let count = 1 + random.below(4); count > 0; count -= 1)
+    changed = mutateBytesOnce(changed, random)
   return changed
 }
 
-function changeOnce(value: unknown, chance: FuzzRandom): unknown {
+function mutateOnce(value: unknown, random: FuzzRandom): unknown {
   // Most changes go to nested values.
-  if (Array.isArray(value) && value.length > 0 && chance.next() < 0.75) {
-    const at = chance.below(value.length)
-    return value.map((item, index) => (index === at ? changeOnce(item, chance) : item))
+  if (Array.isArray(value) && value.length > 0 && random.next() < 0.75) {
+    const at = random.below(value.length)
+    return value.map((item, index) => (index === at ? mutateOnce(item, random) : item))
   }
-  if (isMap(value) && chance.next() < 0.8) {
+  if (isPlainObject(value) && random.next() < 0.8) {
     const keys = Object.keys(value)
-    const key = chance.of(keys)
-    if (key !== undefined) return { ...value, [key]: changeOnce(value[key], chance) }
+    const key = random.pick(keys)
+    if (key !== undefined) return { ...value, [key]: mutateOnce(value[key], random) }
   }
-  return replaced(value, chance)
+  return mutateTopLevel(value, random)
 }
 
-function replaced(value: unknown, chance: FuzzRandom): unknown {
+function mutateTopLevel(value: unknown, random: FuzzRandom): unknown {
   if (Array.isArray(value)) {
-    switch (chance.below(5)) {
+    switch (random.below(5)) {
       case 0:
         return value.slice(1)
       case 1:
         return [...value, ...value]
       case 2:
-        return [...value, chance.of(strange)]
+        return [...value, random.pick(edgeCaseValues)]
       case 3:
-        return Array.from({ length: chance.below(1_000) }, () => value[0])
+        return Array.from({ length: random.below(1_000) }, () => value[0])
       default:
-        return chance.of(strange)
+        return random.pick(edgeCaseValues)
     }
   }
-  if (isMap(value)) {
+  if (isPlainObject(value)) {
     const entries = Object.entries(value)
-    return chance.next() < 0.7
-      ? Object.fromEntries(entries.filter(() => chance.next() < 0.8))
-      : chance.of(strange)
+    return random.next() < 0.7
+      ? Object.fromEntries(entries.filter(() => random.next() < 0.8))
+      : random.pick(edgeCaseValues)
   }
-  if (typeof value === 'string' && chance.next() < 0.6) return changeText(value, chance)
-  if (typeof value === 'number' && chance.next() < 0.5) return value + chance.of([1, -1, 0.5, 1e9])
-  if (value instanceof Uint8Array && chance.next() < 0.8) return changeBytes(value, chance)
-  return chance.of(strange)
+  if (typeof value === 'string' && random.next() < 0.6) return mutateText(value, random)
+  if (typeof value === 'number' && random.next() < 0.5)
+    return value + random.pick([1, -1, 0.5, 1e9])
+  if (value instanceof Uint8Array && random.next() < 0.8) return mutateBytesOnce(value, random)
+  return random.pick(edgeCaseValues)
 }
 
-function changeText(text: string, chance: FuzzRandom): string {
-  const at = chance.below(text.length + 1)
-  const inserted = chance.of(['', '0', '/', '.', ':', '%', '\u0000', '\u200b', '99', 'é', ' '])
-  return text.slice(0, at) + inserted + text.slice(at + chance.below(3))
+function mutateText(text: string, random: FuzzRandom): string {
+  const at = random.below(text.length + 1)
+  const inserted = random.pick(['', '0', '/', '.', ':', '%', '\u0000', '\u200b', '99', 'é', ' '])
+  return text.slice(0, at) + inserted + text.slice(at + random.below(3))
 }
 
-function changeBytes(bytes: Uint8Array, chance: FuzzRandom): Uint8Array<ArrayBuffer> {
-  const at = chance.below(bytes.length + 1)
+function mutateBytesOnce(bytes: Uint8Array, random: FuzzRandom): Uint8Array<ArrayBuffer> {
+  const at = random.below(bytes.length + 1)
   const head = bytes.subarray(0, at)
   const tail = bytes.subarray(at)
-  switch (chance.below(5)) {
+  switch (random.below(5)) {
     case 0:
       return new Uint8Array(head)
     case 1:
-      return joined(head, Uint8Array.of(chance.below(256)), tail)
+      return concatBytes(head, Uint8Array.of(random.below(256)), tail)
     case 2:
-      return joined(head, tail.subarray(1 + chance.below(4)))
+      return concatBytes(head, tail.subarray(1 + random.below(4)))
     case 3:
-      return joined(head, head.subarray(0, 64), tail)
+      return concatBytes(head, head.subarray(0, 64), tail)
     default: {
       const copy = new Uint8Array(bytes)
       if (at < copy.length)
-        copy[at] = chance.of([0, 0xff, 0x80, 0xc1, 0xdd, 0x7f, chance.below(256)])
+        copy[at] = random.pick([0, 0xff, 0x80, 0xc1, 0xdd, 0x7f, random.below(256)])
       return copy
     }
   }
 }
 
-function joined(...parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+function concatBytes(...parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const whole = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0))
   let at = 0
   for (const part of parts) {
@@ -131,5 +132,5 @@ function joined(...parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   return whole
 }
 
-const isMap = (value: unknown): value is Record<string, unknown> =>
+const isPlainObject = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && value !== null && Object.getPrototypeOf(value) === Object.prototype

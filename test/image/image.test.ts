@@ -44,7 +44,7 @@ describe('the image', () => {
     // Must come before the footprint, so that the remains of a killed run do not count as part of the machine.
     await removeDockerd(name)
     untouched = await snapshotMachine(name)
-    daemon = await Dockerd.isolated(name)
+    daemon = await Dockerd.startIsolated(name)
     docker = daemon.docker
     // The chaos runs build with the client's default builder.
     await buildImage(docker, image, { builder: 'buildkit' })
@@ -58,7 +58,7 @@ describe('the image', () => {
 
   /** Runs in the foreground until it ends. */
   const ended = (...words: readonly string[]): Promise<LabProgramResult> =>
-    docker.attempt(['run', '--rm', ...network, ...words], { timeoutMs: 60_000 })
+    docker.runAllowingFailure(['run', '--rm', ...network, ...words], { timeoutMs: 60_000 })
 
   it('is small, without a compiler, a package manager or unused packages', async () => {
     const size = Number(await docker.run('image', 'inspect', image, '--format', '{{.Size}}'))
@@ -81,7 +81,7 @@ describe('the image', () => {
     try {
       await until('the table stands', async () => {
         const words = ['exec', id.trim(), 'nft', 'list', 'table', 'inet', 'starling']
-        return (await docker.attempt(words)).stdout.includes('masquerade')
+        return (await docker.runAllowingFailure(words)).stdout.includes('masquerade')
       })
     } finally {
       await docker.run('rm', '--force', '--volumes', id.trim())
@@ -140,7 +140,7 @@ describe('the image', () => {
       assert.match(status, new RegExp(`^CapBnd:\\s*${netAdminAlone}$`, 'm'))
       assert.match(status, /^NSpid:\s*\d+\s+1$/m, 'the agent is PID 1')
       assert.match(await readFile(`/proc/${await host.pid()}/cmdline`, 'latin1'), /^node\0/)
-      const { exitCode: refused } = await docker.attempt([
+      const { exitCode: refused } = await docker.runAllowingFailure([
         ...['exec', id.trim(), 'node', '-e', 'fs.writeFileSync("/opt/starling/x", "")'],
       ])
       assert.equal(refused, 1, 'nothing can be written to the root')
@@ -221,7 +221,7 @@ describe('the image', () => {
     const holder = (await docker.run('run', '--detach', ...network, ...state, ...idle)).trim()
     try {
       const fill = 'fs.writeFileSync("/var/lib/starling/big", Buffer.alloc(2 ** 21))'
-      const { stderr } = await docker.attempt(['exec', holder, 'node', '-e', fill])
+      const { stderr } = await docker.runAllowingFailure(['exec', holder, 'node', '-e', fill])
       assert.match(stderr, /ENOSPC/)
       const full = await ended(...rights, ...room, ...state, image)
       assert.equal(full.exitCode, 1)
@@ -270,7 +270,7 @@ describe('the image', () => {
         await ip(`-n ${namespace} link delete ${link}`).catch(() => undefined)
       await rm(directory, { recursive: true })
     }
-    assert.deepEqual(await cluster.remains(), [])
+    assert.deepEqual(await cluster.listLeftovers(), [])
   })
 
   it('runs as any number of hosts with docker-compose.yml, which find each other and leave with their state', async () => {
@@ -288,13 +288,13 @@ describe('the image', () => {
       const leaver = await hostByIndex(cluster, 2)
       assert.equal((await leaver.cli('leave')).exitCode, 0)
       await until('the leaver has ended', async () => (await leaver.pid()) === 0)
-      await cluster.removeEnded()
+      await cluster.removeStopped()
       await cluster.scale(2)
       assert.equal((await waitUntilSettled(await cluster.hosts())).length, 2)
     } finally {
       await cluster.down()
     }
-    assert.deepEqual(await cluster.remains(), [])
+    assert.deepEqual(await cluster.listLeftovers(), [])
     assert.deepEqual(await listDockerVolumes(docker), present)
   })
 })

@@ -20,18 +20,18 @@ test('every code is declared once', () => {
 })
 
 test('each problem says how to check it, and what to do', () => {
-  for (const [code, message] of messages) {
-    if (!isProblem(message)) continue
-    assert.match(message.check, /`[^`]+`/, `${code}: a command that checks`)
-    for (const note of message.examples) assert.notEqual(message.describe(note).fix, '', code)
+  for (const [code, definition] of messages) {
+    if (!isProblem(definition)) continue
+    assert.match(definition.check, /`[^`]+`/, `${code}: a command that checks`)
+    for (const note of definition.examples) assert.notEqual(definition.describe(note).fix, '', code)
   }
 })
 
 test('meanings are sentences, and messages and advice are lines without a full stop', () => {
-  for (const [code, message] of messages) {
-    assert.match(message.meaning, sentences, code)
-    for (const note of message.examples) {
-      const { message: text, fix } = message.describe(note)
+  for (const [code, definition] of messages) {
+    assert.match(definition.meaning, sentences, code)
+    for (const note of definition.examples) {
+      const { message: text, fix } = definition.describe(note)
       for (const line of [text, fix]) assert.doesNotMatch(line, /\.$|\n/, code)
       assert.notEqual(text, '', code)
     }
@@ -43,9 +43,9 @@ test('meanings are sentences, and messages and advice are lines without a full s
 })
 
 test('advice to evict gives the id, because nodes can share both name and address', () => {
-  const advised = [...messages].flatMap(([code, message]) => {
-    return message.examples.flatMap((note) => {
-      const { message: text, fix } = message.describe(note)
+  const advised = [...messages].flatMap(([code, definition]) => {
+    return definition.examples.flatMap((note) => {
+      const { message: text, fix } = definition.describe(note)
       const nodes = `${text} ${fix}`.match(/(?<=starling (evict|admin (admit|revoke)) )[^\s,)]+/g)
       return (nodes ?? []).map((node) => ({ code, node }))
     })

@@ -45,13 +45,13 @@ describe('the release', () => {
   })
 
   it("gives Docker the manifest's image by the manual's command, with its health check", async (t) => {
-    const dockerd = await Dockerd.isolated('starling-release')
+    const dockerd = await Dockerd.startIsolated('starling-release')
     t.after(() => dockerd.remove())
     const { docker } = dockerd
     const load = readCodeBlockFromGuide('docs/guides/containers.md', 'Get the image', 1, {
       'skopeo copy': 'skopeo copy --dest-daemon-host "$DOCKER_HOST"',
     })
-    await run(['sh', '-ec', load], { cwd: releaseDirectory, variables: docker.variables })
+    await run(['sh', '-ec', load], { cwd: releaseDirectory, env: docker.env })
     const manifest = await readFile(join(releaseDirectory, 'starling.yaml'), 'utf8')
     const [, image = ''] = /image: &image (.*)/.exec(manifest) ?? []
     assert.equal(

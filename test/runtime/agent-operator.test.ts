@@ -10,12 +10,12 @@ const view = { name: 'a' } as AgentView
 
 function operated() {
   const pushed: AgentEvent[] = []
-  const operator = new AgentCommandChannel({
+  const commandChannel = new AgentCommandChannel({
     view: () => view,
     watch: () => () => undefined,
     push: (event) => pushed.push(event),
   })
-  return { pushed, operator }
+  return { pushed, commandChannel }
 }
 
 const idsOf = (events: readonly AgentEvent[]) =>
@@ -23,12 +23,15 @@ const idsOf = (events: readonly AgentEvent[]) =>
 
 describe('a command', () => {
   it('becomes an event, and is answered by the reply with its id', async () => {
-    const { pushed, operator } = operated()
-    const answers = [operator.command({ type: 'resync' }), operator.command({ type: 'purge' })]
+    const { pushed, commandChannel } = operated()
+    const answers = [
+      commandChannel.command({ type: 'resync' }),
+      commandChannel.command({ type: 'purge' }),
+    ]
     assert.equal(new Set(idsOf(pushed)).size, 2)
     const [first = 0, second = 0] = idsOf(pushed)
-    operator.reply(second, { ok: false, code: 'left', message: 'second' })
-    operator.reply(first, { ok: true, message: 'first' })
+    commandChannel.reply(second, { ok: false, code: 'left', message: 'second' })
+    commandChannel.reply(first, { ok: true, message: 'first' })
     assert.deepEqual(
       (await Promise.all(answers)).map(({ message }) => message),
       ['first', 'second'],
@@ -36,20 +39,20 @@ describe('a command', () => {
   })
 
   it('is answered by the first reply, and unknown replies do nothing', async () => {
-    const { pushed, operator } = operated()
-    const answer = operator.command({ type: 'resync' })
+    const { pushed, commandChannel } = operated()
+    const answer = commandChannel.command({ type: 'resync' })
     const [id = 0] = idsOf(pushed)
-    operator.reply(99, { ok: true, message: 'nobody' })
-    operator.reply(id, { ok: true, message: 'first' })
-    operator.reply(id, { ok: true, message: 'second' })
+    commandChannel.reply(99, { ok: true, message: 'nobody' })
+    commandChannel.reply(id, { ok: true, message: 'first' })
+    commandChannel.reply(id, { ok: true, message: 'second' })
     assert.equal((await answer).message, 'first')
   })
 
   it('is told if the agent ends first, or has ended', async () => {
-    const { pushed, operator } = operated()
-    const waiting = operator.command({ type: 'leave' })
-    operator.close()
-    const late = operator.command({ type: 'leave' })
+    const { pushed, commandChannel } = operated()
+    const waiting = commandChannel.command({ type: 'leave' })
+    commandChannel.close()
+    const late = commandChannel.command({ type: 'leave' })
     for (const answer of [await waiting, await late]) {
       assert.equal(answer.ok ? '' : answer.code, 'stopping')
     }
@@ -59,7 +62,7 @@ describe('a command', () => {
 
 describe('the view', () => {
   it("is the agent's own", () => {
-    const { operator } = operated()
-    assert.equal(operator.view(), view)
+    const { commandChannel } = operated()
+    assert.equal(commandChannel.view(), view)
   })
 })

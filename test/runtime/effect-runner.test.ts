@@ -14,7 +14,7 @@ import { EffectRunner } from '../../src/runtime/effect-runner.ts'
 import { addressOf, makeRecord, prefixOf, testNode } from '../core/fixtures.ts'
 
 const node = testNode(1)
-const entry = node.seal(makeRecord(node))
+const entry = node.signer(makeRecord(node))
 
 const ownAt = (incarnation: number): OwnNodeState => ({
   entry,
@@ -75,17 +75,17 @@ class Ports {
       configureBridge: () => this.#asked('bridge', undefined),
       configureTunnel: () => this.#asked('tunnel', undefined),
       configureWireguard: () => this.#asked('wireguard', {}),
-      lookUpUsage: () => this.#asked('usage', []),
+      lookUpEffectiveRoutes: () => this.#asked('usage', []),
       scanBridge: () => this.#asked('scan', { answering: [], silentPorts: [] }),
       probeNeighbours: () => this.#asked('probe', { silent: [], answering: [] }),
-      readActivity: () => Promise.resolve({ sent: [], heard: [] }),
+      readRecentTraffic: () => Promise.resolve({ sent: [], heard: [] }),
       forgetNeighbours: (addresses) => this.#asked(`forget ${addresses.length}`, undefined),
-      checkForwarding: () => this.#asked('forwarding', { restored: [] }),
+      ensureForwarding: () => this.#asked('forwarding', { restored: [] }),
     }
     const store: Store = {
       load: () => Promise.resolve({ own: ownAt(0), known: [] }),
-      persistOwn: ({ incarnation }) => this.#asked(`persist ${incarnation}`, undefined),
-      persistKnown: () => this.#asked('remember', undefined),
+      persistOwnState: ({ incarnation }) => this.#asked(`persist ${incarnation}`, undefined),
+      persistKnownEntries: () => this.#asked('remember', undefined),
       persistLists: () => this.#asked('store lists', undefined),
     }
     const leases: LeaseStore = {
@@ -95,22 +95,22 @@ class Ports {
     const firewall: Firewall = {
       reconcile: () => this.#asked('firewall', {}),
       watch: () => undefined,
-      tables: () => ({}),
+      lastWrittenTables: () => ({}),
       stop: () => Promise.resolve(),
     }
     const transport: Transport = {
       start: () => Promise.resolve(),
       stop: () => Promise.resolve(),
-      goOnline: (isOnline) => this.log.push(`online ${isOnline}`),
+      setOnline: (isOnline) => this.log.push(`online ${isOnline}`),
       publish: () => this.log.push('publish'),
       reportVerdict: (id, verdict) => this.log.push(`judge ${id} ${verdict}`),
       send: (peer, { type }) => this.log.push(`send ${type} ${peer.length > 0}`),
       probe: (peer) => this.log.push(`probe ${peer.length > 0}`),
       dialBack: () => this.log.push('dial back'),
-      digest: (root) => this.log.push(`digest ${root}`),
+      setDigest: (root) => this.log.push(`digest ${root}`),
       disconnect: () => this.log.push('disconnect'),
-      connect: (peers) => this.log.push(`connect ${peers.length}`),
-      seek: (neighbours) => this.log.push(`seek ${neighbours.length}`),
+      setWantedPeers: (peers) => this.log.push(`connect ${peers.length}`),
+      setDiscoveredHosts: (neighbours) => this.log.push(`seek ${neighbours.length}`),
     }
     this.runner = new EffectRunner({
       clock: { now: () => this.now },
@@ -125,7 +125,7 @@ class Ports {
       deliver: (event) => this.events.push(event),
       reply: (id) => this.log.push(`reply ${id}`),
       stop: (exitCode) => this.log.push(`stop ${exitCode}`),
-      applied: (tookMs) => this.timed.push(tookMs),
+      onRoutesApplied: (tookMs) => this.timed.push(tookMs),
     })
   }
 

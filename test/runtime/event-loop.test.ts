@@ -51,7 +51,7 @@ function looped() {
       )
       performing.now()
     },
-    failed: (error) => failures.push(error),
+    onError: (error) => failures.push(error),
   })
   return { machine, clock, batches, failures, performing, loop }
 }
@@ -77,13 +77,13 @@ describe('the event loop', () => {
     machine.deadline = 0
     machine.step = (event) => {
       machine.next = clock.now() + 1
-      clock.pass(5)
+      clock.advance(5)
       return step(event)
     }
     loop.push(overrun('a'))
     await quiet()
     assert.deepEqual(machine.steps, ['a', 'deadline'])
-    assert.deepEqual(clock.armed, [6])
+    assert.deepEqual(clock.timerDeadlines, [6])
   })
 
   it('collects the next batch while one is performed', async () => {
@@ -103,26 +103,26 @@ describe('the event loop', () => {
     machine.deadline = 100
     loop.push(overrun('a'))
     await quiet()
-    assert.deepEqual(clock.armed, [100])
+    assert.deepEqual(clock.timerDeadlines, [100])
     machine.deadline = 50
     loop.push(overrun('b'))
     await quiet()
-    assert.deepEqual(clock.armed, [50])
-    clock.pass(49)
+    assert.deepEqual(clock.timerDeadlines, [50])
+    clock.advance(49)
     await quiet()
     assert.deepEqual(machine.steps, ['a', 'b'])
     machine.next = 80
-    clock.pass(1)
+    clock.advance(1)
     await quiet()
     assert.deepEqual(machine.steps, ['a', 'b', 'deadline'])
-    assert.deepEqual(clock.armed, [80])
+    assert.deepEqual(clock.timerDeadlines, [80])
   })
 
   it('arms no timer if no deadline is set', async () => {
     const { clock, loop } = looped()
     loop.push(overrun('a'))
     await quiet()
-    assert.deepEqual(clock.armed, [])
+    assert.deepEqual(clock.timerDeadlines, [])
   })
 
   it('steps a due deadline in the batch of the events, after them', async () => {
@@ -137,11 +137,11 @@ describe('the event loop', () => {
   it('steps a deadline that came due while a batch was performed', async () => {
     const { machine, clock, performing, loop } = looped()
     machine.deadline = 10
-    performing.now = () => clock.pass(20)
+    performing.now = () => clock.advance(20)
     loop.push(overrun('a'))
     await quiet()
     performing.now = () => undefined
-    clock.pass(0)
+    clock.advance(0)
     await quiet()
     assert.deepEqual(machine.steps, ['a', 'deadline'])
   })
@@ -166,11 +166,11 @@ describe('the event loop', () => {
     loop.push(overrun('a'))
     await quiet()
     loop.push(overrun('b'))
-    clock.pass(100)
+    clock.advance(100)
     await quiet()
     assert.deepEqual(machine.steps, ['a'])
     assert.deepEqual(failures.map(String), ['Error: a bug'])
-    assert.deepEqual(clock.armed, [])
+    assert.deepEqual(clock.timerDeadlines, [])
     assert.ok(loop.isClosed)
   })
 
@@ -192,12 +192,12 @@ describe('the event loop', () => {
     }
     loop.push(overrun('a'))
     await quiet()
-    clock.pass(100)
+    clock.advance(100)
     loop.push(overrun('c'))
     await quiet()
     assert.deepEqual(machine.steps, ['a'])
     assert.deepEqual(failures, [])
-    assert.deepEqual(clock.armed, [])
+    assert.deepEqual(clock.timerDeadlines, [])
   })
 
   it('performs nothing if it was closed before its first batch', async () => {

@@ -20,11 +20,11 @@ export class ManualClock implements Clock {
   }
 
   /** The times of all armed timers. */
-  get armed(): Millis[] {
+  get timerDeadlines(): Millis[] {
     return this.#timers.map(({ at }) => at)
   }
 
-  pass(ms: Millis): void {
+  advance(ms: Millis): void {
     this.#now += ms
     const due = this.#timers.filter(({ at }) => at <= this.#now)
     this.#timers = this.#timers.filter(({ at }) => at > this.#now)

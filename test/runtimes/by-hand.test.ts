@@ -22,7 +22,7 @@ test('two containers reach each other without a runtime', () =>
     )
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
-      await machine.start('agent', `${readCodeBlockFromGuide(page, 'Run')} ${keyFlag}`)
+      await machine.startDaemon('agent', `${readCodeBlockFromGuide(page, 'Run')} ${keyFlag}`)
       const [, gateway = ''] =
         /gateway (\S+),/.exec(await machine.sh(readCodeBlockFromGuide(page, 'Run', 1))) ?? []
       await machine.sh(
@@ -32,7 +32,7 @@ test('two containers reach each other without a runtime', () =>
     const [, address] = /^(\S+) +manual/m.exec(await second.sh('starling ip list')) ?? []
     await eventually(first, `ip netns exec web busybox ping -c 1 -W 2 ${address}`)
     const warned = await runOnBothMachines(pair, async (each) =>
-      (await each.log('agent')).includes(`chmod 600 ${keyFile}`),
+      (await each.readDaemonLog('agent')).includes(`chmod 600 ${keyFile}`),
     )
     assert.deepEqual(warned, [false, true])
   }))

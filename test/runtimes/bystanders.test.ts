@@ -58,7 +58,7 @@ async function seenBy(host: DockerHost, lan: LabHost): Promise<string[]> {
       `docker exec wiki-app-1 sh -c '${inApp}'`,
       `docker exec dns sh -c '${lookUps}'`,
       lookUps,
-    ].map(async (script) => (await host.attempt(script)).stdout.replace(/ .*/g, '')),
+    ].map(async (script) => (await host.tryScript(script)).stdout.replace(/ .*/g, '')),
     ...['+notcp', '+tcp'].map(async (transport) =>
       (await dig(lan, host.host.address, transport, 'printer.home')).answers.join(),
     ),
@@ -89,8 +89,8 @@ test('starling is a guest', (t) =>
       '--local=/#/',
     ])
     const [h1, h2] = await Promise.all([
-      DockerHost.on(first, 12, files),
-      DockerHost.on(second, 13, files),
+      DockerHost.createOn(first, 12, files),
+      DockerHost.createOn(second, 13, files),
     ])
     const onBoth = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all([step(h1), step(h2)])
     await using _hosts = {

@@ -46,7 +46,9 @@ test('a running cluster changes with one command on each host', (t) =>
     ])
     const labHosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     const hosts = await Promise.all(
-      labHosts.map((host) => DockerHost.on(host, 12, files, ['wireguard-go', 'wireguard-tools'])),
+      labHosts.map((host) =>
+        DockerHost.createOn(host, 12, files, ['wireguard-go', 'wireguard-tools']),
+      ),
     )
     const [h1, h2, h3] = hosts as [DockerHost, DockerHost, DockerHost]
     const onAll = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all(hosts.map(step))

@@ -43,19 +43,22 @@ export class DockerHost extends MachineWithShell {
 
   /**
    * Prepares a Debian root file system on `host`, without booting it. `files` are copied to /root, the working
-   * directory for commands. `more` lists extra packages to install.
+   * directory for commands. `extraPackages` lists extra packages to install.
    */
-  static async on(
+  static async createOn(
     host: LabHost,
     release: 12 | 13,
     files: readonly string[],
-    more: readonly string[] = [],
+    extraPackages: readonly string[] = [],
   ): Promise<DockerHost> {
     const root = join(host.directory, 'debian')
     const debian =
       release === 12
-        ? await BareDebian.make(root, [...packages, ...more])
-        : await BareDebian.unpack(root, await debian13([...packages, ...more, 'docker-cli']))
+        ? await BareDebian.make(root, [...packages, ...extraPackages])
+        : await BareDebian.unpack(
+            root,
+            await debian13([...packages, ...extraPackages, 'docker-cli']),
+          )
     const machine = new DockerHost(host, debian)
     const at = (path: string) => join(debian.root, path)
     for (const file of files) await cp(file, at(`root/${basename(file)}`))
@@ -71,7 +74,7 @@ export class DockerHost extends MachineWithShell {
     const script = `${release === 12 ? configure : ''}
       systemctl enable docker.socket docker containerd
       systemctl add-wants sysinit.target systemd-sysctl.service`
-    await run(debian.command(['bash', '-ec', script]))
+    await run(debian.wrapCommand(['bash', '-ec', script]))
     return machine
   }
 
@@ -87,18 +90,18 @@ export class DockerHost extends MachineWithShell {
     this.#booted = await BootedSystem.boot(this.host, this.#debian)
   }
 
-  async attempt(script: string): Promise<LabProgramResult> {
+  async tryScript(script: string): Promise<LabProgramResult> {
     if (!this.#booted) throw new Error(`${this.host.name} is off`)
     return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
   }
 
   /** Converts a path inside the test host's root filesystem to its path on the real machine. */
-  pathOf(file: string): string {
+  outerPathOf(file: string): string {
     return join(this.#debian.root, file)
   }
 
   async write(file: string, text: string): Promise<void> {
-    const path = this.pathOf(file)
+    const path = this.outerPathOf(file)
     await mkdir(dirname(path), { recursive: true })
     await writeFile(path, text)
   }

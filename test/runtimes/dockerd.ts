@@ -11,7 +11,7 @@ import type { IsolatedMachine } from './machine.ts'
 export async function startDockerd(machine: IsolatedMachine, images?: string): Promise<void> {
   await machine.sh(`mkdir -p .docker/cli-plugins
     ln -sf '${runtimesDirectory}/bin/docker-compose' .docker/cli-plugins`)
-  await machine.start('dockerd', `dockerd --cgroup-parent ${machine.controlGroup}`)
+  await machine.startDaemon('dockerd', `dockerd --cgroup-parent ${machine.controlGroup}`)
   await until('dockerd answers', () => machine.succeeds('docker version'), 120_000)
   if (images) await machine.sh(`docker load --input '${images}'`)
 }

@@ -23,7 +23,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     const images = await saveImages(lab, {})
     await addPublicHost(lab, 1)
     for (const site of [2, 3]) await addNatSite(lab, site, 1)
-    const machines = await Promise.all(lab.hosts.map((host) => IsolatedMachine.on(host)))
+    const machines = await Promise.all(lab.hosts.map((host) => IsolatedMachine.bootOn(host)))
     const [server, home, twin] = machines as [IsolatedMachine, IsolatedMachine, IsolatedMachine]
     await using _power = {
       [Symbol.asyncDispose]: async () =>
@@ -80,12 +80,12 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
         await home.reboot()
         const docker = startDockerd(home)
         await until('dockerd looks for its driver', async () =>
-          /Unable to locate plugin: starling/.test(await home.log('dockerd')),
+          /Unable to locate plugin: starling/.test(await home.readDaemonLog('dockerd')),
         )
         await runSetupAndStartAgent(home, found)
         await docker
         await isAnswered()
-        assert.equal(captured.sightings, 0)
+        assert.equal(captured.plaintextCount, 0)
       },
     )
   }))
@@ -94,7 +94,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 async function widenPool(machine: IsolatedMachine): Promise<void> {
   const command = readCodeBlockFromGuide('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
-  await machine.stop('agent')
+  await machine.stopDaemon('agent')
   await runSetupAndStartAgent(machine, 'starling up')
   await machine.sh(command)
 }
@@ -106,12 +106,12 @@ async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): 
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
   const line = `starling up --join ${encodeInvitation(older)}`
   await runSetupAndStartAgent(machine, line)
-  const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
+  const { exitCode, stderr } = await machine.tryScript(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
   await machine.sh(
     /requires encryption.*: (starling set .*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
   )
-  await machine.stop('agent')
+  await machine.stopDaemon('agent')
   await runSetupAndStartAgent(machine, 'starling up')
   await machine.sh('starling up')
 }

@@ -8,9 +8,9 @@ import { IsolatedMachine } from './machine.ts'
 
 test('grpcurl lists the services and gets an address', () =>
   withLab('grpcurl', async (lab) => {
-    const machine = await IsolatedMachine.on(await lab.addHost())
+    const machine = await IsolatedMachine.bootOn(await lab.addHost())
     await machine.installStarling()
-    await machine.start('agent', 'starling agent')
+    await machine.startDaemon('agent', 'starling agent')
     await machine.sh('starling status --wait')
     const printed = await machine.sh(readCodeBlockFromGuide('docs/reference/api.md', 'gRPC API'))
     assert.match(printed, /^starling\.v1\.Operator$/m)

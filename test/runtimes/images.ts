@@ -25,10 +25,10 @@ export async function saveImages(
   builds: Readonly<Record<string, string>> = {},
 ): Promise<string> {
   const archive = join(lab.directory, 'images.tar')
-  const dockerd = await Dockerd.isolated(`${lab.name}-images`)
+  const dockerd = await Dockerd.startIsolated(`${lab.name}-images`)
   try {
     const { docker } = dockerd
-    const files = await busybox(join(lab.directory, 'busybox'))
+    const files = await buildBusyboxArchive(join(lab.directory, 'busybox'))
     const commands = {
       [webImage]: 'httpd -f -p 0.0.0.0:80 -h /www',
       [pauseImage]: 'sleep inf',
@@ -47,7 +47,7 @@ export async function saveImages(
   }
 }
 
-async function busybox(root: string): Promise<string> {
+async function buildBusyboxArchive(root: string): Promise<string> {
   await copyPrograms(root, ['busybox'])
   await addWebServer(root)
   await run(['tar', '--create', '--file', `${root}.tar`, '--directory', root, '.'])

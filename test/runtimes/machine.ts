@@ -20,8 +20,16 @@ import {
 import { projectRoot } from '../tiers.ts'
 
 /** The directories whose contents survive a simulated reboot, unlike /run. */
-const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
-const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
+const persistentDirectories = [
+  'etc',
+  'opt',
+  'usr/local',
+  'usr/lib/cni',
+  'var/lib',
+  'var/log',
+  'srv',
+]
+const searchPath = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
 
 export abstract class MachineWithShell {
   readonly host: LabHost
@@ -32,16 +40,16 @@ export abstract class MachineWithShell {
 
   /** Runs lines of bash, and resolves with their output. Rejects at the first that fails. */
   async sh(script: string): Promise<string> {
-    const { exitCode, stdout, stderr } = await this.attempt(script)
+    const { exitCode, stdout, stderr } = await this.tryScript(script)
     if (exitCode === 0) return stdout.trim()
     throw new Error(`${this.host.name}# ${script}\nexit code ${exitCode}\n${stdout}${stderr}`)
   }
 
   async succeeds(script: string): Promise<boolean> {
-    return (await this.attempt(script)).exitCode === 0
+    return (await this.tryScript(script)).exitCode === 0
   }
 
-  abstract attempt(script: string): Promise<LabProgramResult>
+  abstract tryScript(script: string): Promise<LabProgramResult>
 }
 
 export class IsolatedMachine extends MachineWithShell {
@@ -55,15 +63,15 @@ export class IsolatedMachine extends MachineWithShell {
   }
 
   /** Creates and boots a machine, without installing starling. Commands run in /srv, which has a copy of deploy/. */
-  static async on(host: LabHost): Promise<IsolatedMachine> {
+  static async bootOn(host: LabHost): Promise<IsolatedMachine> {
     const machine = new IsolatedMachine(host)
-    for (const each of [...kept, 'usr/local/bin'])
-      await mkdir(machine.fileOf(each), { recursive: true })
+    for (const each of [...persistentDirectories, 'usr/local/bin'])
+      await mkdir(machine.outerPathOf(each), { recursive: true })
     const basics = 'alternatives,passwd,group,protocols,services,ld.so.cache,os-release,iproute2'
-    await run(['bash', '-c', `cp -a /etc/{${basics}} '${machine.fileOf('etc')}'`])
+    await run(['bash', '-c', `cp -a /etc/{${basics}} '${machine.outerPathOf('etc')}'`])
     const plugins = '/usr/lib/cni/{bridge,portmap,bandwidth,loopback,host-local,firewall}'
-    await run(['bash', '-c', `cp ${plugins} '${machine.fileOf('usr/lib/cni')}'`])
-    await run(['cp', '-r', join(projectRoot, 'deploy'), machine.fileOf('srv')])
+    await run(['bash', '-c', `cp ${plugins} '${machine.outerPathOf('usr/lib/cni')}'`])
+    await run(['cp', '-r', join(projectRoot, 'deploy'), machine.outerPathOf('srv')])
     await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
     await machine.write('/etc/resolv.conf', '')
     await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
@@ -74,7 +82,7 @@ export class IsolatedMachine extends MachineWithShell {
   async boot(): Promise<void> {
     const script = [
       `hostname ${this.host.name}`,
-      ...kept.map((each) => `mount --bind '${this.fileOf(each)}' /${each}`),
+      ...persistentDirectories.map((each) => `mount --bind '${this.outerPathOf(each)}' /${each}`),
       'mount -t tmpfs -o mode=755 tmpfs /run',
       // Remount /sys, because it shows the interfaces of the network namespace that mounted it.
       'mkdir /run/cgroup; mount --rbind /sys/fs/cgroup /run/cgroup; mount -t sysfs sysfs /sys',
@@ -123,40 +131,40 @@ export class IsolatedMachine extends MachineWithShell {
    * Runs a script and resolves even if it fails. The environment is minimal, so that the real machine's proxy settings
    * do not apply.
    */
-  attempt(script: string): Promise<LabProgramResult> {
+  tryScript(script: string): Promise<LabProgramResult> {
     return runAllowingFailure([
-      ...['nsenter', '--target', `${this.#pid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
-      ...['env', '--ignore-environment', '--chdir=/srv', `PATH=${path}`, 'HOME=/srv'],
+      ...['nsenter', '--target', `${this.#initPid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
+      ...['env', '--ignore-environment', '--chdir=/srv', `PATH=${searchPath}`, 'HOME=/srv'],
       ...['bash', '--norc', '-eo', 'pipefail', '-c', `exec < /dev/null\n${script}`],
     ])
   }
 
-  /** Starts a daemon. `name` identifies it for `stop` and `log`. */
-  async start(name: string, command: string): Promise<void> {
+  /** Starts a daemon. `name` identifies it for `stopDaemon` and `readDaemonLog`. */
+  async startDaemon(name: string, command: string): Promise<void> {
     await this.sh(`setsid ${command} &>> /var/log/${name}.log & echo $! > /run/lab-${name}.pid`)
   }
 
-  async stop(name: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+  async stopDaemon(name: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     await this.sh(
       `pid=$(< /run/lab-${name}.pid); kill -${signal} $pid; while [ -e /proc/$pid ]; do sleep .1; done`,
     )
   }
 
-  log(name: string): Promise<string> {
-    return readFile(this.fileOf(`/var/log/${name}.log`), 'utf8')
+  readDaemonLog(name: string): Promise<string> {
+    return readFile(this.outerPathOf(`/var/log/${name}.log`), 'utf8')
   }
 
   async write(file: string, text: string, mode = 0o644): Promise<void> {
-    await mkdir(join(this.fileOf(file), '..'), { recursive: true })
-    await writeFile(this.fileOf(file), text, { mode })
+    await mkdir(join(this.outerPathOf(file), '..'), { recursive: true })
+    await writeFile(this.outerPathOf(file), text, { mode })
   }
 
   /** Converts a path in one of the test machine's persistent directories to its path on the real machine. */
-  fileOf(file: string): string {
+  outerPathOf(file: string): string {
     return join(this.host.directory, 'disk', file)
   }
 
-  get #pid(): number {
+  get #initPid(): number {
     const parent = this.#init?.child.pid
     const [pid] = parent === undefined ? [] : childPidsOf(parent)
     if (pid === undefined) throw new Error(`${this.host.name} is off`)
@@ -164,17 +172,17 @@ export class IsolatedMachine extends MachineWithShell {
   }
 }
 
-/** Repeats a script until it succeeds with output that matches `wanted`, and returns the output. */
+/** Repeats a script until it succeeds with output that matches `expected`, and returns the output. */
 export function eventually(
   machine: MachineWithShell,
   script: string,
-  wanted = /^/,
+  expected = /^/,
 ): Promise<string> {
   let last = ''
   const check = async (): Promise<string | false> => {
-    const { exitCode, stdout, stderr } = await machine.attempt(script)
+    const { exitCode, stdout, stderr } = await machine.tryScript(script)
     last = stdout + stderr
-    return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
+    return exitCode === 0 && expected.test(stdout.trim()) && stdout.trim()
   }
   return until(() => `${machine.host.name}# ${script}\n${last}`, check, 60_000, {
     pauseMs: 300,

@@ -10,18 +10,18 @@ export const commandToFetchHostname = (name: string): string =>
 /**
  * Asserts that the container `db` is reachable by name within 2 s of starting, and returns the delay in ms. `start`
  * starts `db` and resolves with its host name. Meanwhile, a client container on `machine` keeps trying to reach `db`.
- * `exec` is the command prefix that runs a program in that client.
+ * `execPrefix` is the command prefix that runs a program in that client.
  */
 export async function assertNameResolvesQuickly(
   machine: IsolatedMachine,
-  exec: string,
+  execPrefix: string,
   start: () => Promise<string>,
 ): Promise<number> {
   const calls = `touch /tmp/calling; for i in $(seq 600); do timeout 1 ${commandToFetchHostname('db')} | grep . && exit; sleep .1; done; false`
   const answer = machine
-    .sh(`${exec} sh -c '${calls}'`)
+    .sh(`${execPrefix} sh -c '${calls}'`)
     .then((who) => ({ who, at: performance.now() }))
-  await machine.sh(`until ${exec} rm /tmp/calling; do sleep .1; done`)
+  await machine.sh(`until ${execPrefix} rm /tmp/calling; do sleep .1; done`)
   const started = start().then((who) => ({ who, at: performance.now() }))
   const [found, db] = await Promise.all([answer, started])
   assert.equal(found.who, db.who)

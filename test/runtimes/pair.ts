@@ -20,8 +20,8 @@ export const withTwoMachines = (
   withLab(name, async (lab) => {
     const images = await saveImages(lab, builds)
     const pair: MachinePair = [
-      await IsolatedMachine.on(await lab.addHost()),
-      await IsolatedMachine.on(await lab.addHost()),
+      await IsolatedMachine.bootOn(await lab.addHost()),
+      await IsolatedMachine.bootOn(await lab.addHost()),
     ]
     try {
       // Start with forwarding off, as a real host does. That makes dockerd set the FORWARD policy to DROP.
@@ -41,10 +41,12 @@ export const prepareHost = (machine: IsolatedMachine): Promise<string> =>
   machine.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Prepare the host'))
 
 /** Asserts that the containers on the two machines reach each other without source NAT. */
-export async function assertConnected(pair: MachinePair, exec: string): Promise<void> {
-  const [first, second] = await runOnBothMachines(pair, (each) => containerIpv4Address(each, exec))
-  assert.equal(await observedSourceAddress(pair[0], { exec, target: second }), first)
-  assert.equal(await observedSourceAddress(pair[1], { exec, target: first }), second)
+export async function assertConnected(pair: MachinePair, execPrefix: string): Promise<void> {
+  const [first, second] = await runOnBothMachines(pair, (each) =>
+    containerIpv4Address(each, execPrefix),
+  )
+  assert.equal(await observedSourceAddress(pair[0], { exec: execPrefix, target: second }), first)
+  assert.equal(await observedSourceAddress(pair[1], { exec: execPrefix, target: first }), second)
 }
 
 /**
@@ -60,19 +62,22 @@ export async function observedSourceAddress(
 }
 
 /** Returns a container's IPv4 address. */
-export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Promise<string> =>
-  eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
+export const containerIpv4Address = (
+  machine: IsolatedMachine,
+  execPrefix: string,
+): Promise<string> =>
+  eventually(machine, `${execPrefix} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /**
- * Runs the setup command `line`, which prints a `starling agent` command for the user to run. Then runs the printed
+ * Runs the setup command `setupCommand`, which prints a `starling agent` command for the user to run. Then runs the printed
  * command, as a user would on a host without systemd.
  */
 export async function runSetupAndStartAgent(
   machine: IsolatedMachine,
-  line: string,
+  setupCommand: string,
 ): Promise<string> {
-  const printed = await machine.sh(line)
-  await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
+  const printed = await machine.sh(setupCommand)
+  await machine.startDaemon('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
   await machine.sh('until [ -S /run/starling/starling.sock ]; do sleep .1; done')
   return printed
 }

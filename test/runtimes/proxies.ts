@@ -12,12 +12,12 @@ import type { DockerHost } from './docker-host.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 
-const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/proxies.md')
-const ofDocker = (index: number) =>
+const proxyGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/proxies.md')
+const dockerGuideBlock = (index: number) =>
   readCodeBlockFromGuide('docs/guides/docker.md', 'Change your own file', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 
-const programs = {
+const proxies = {
   // Keep-alive is turned off, so that even sequential requests are spread over the backends.
   traefik: {
     settings: '',
@@ -25,40 +25,43 @@ const programs = {
       '--providers.docker.exposedbydefault=false --global.checknewversion=false --serverstransport.maxidleconnsperhost=-1',
   },
   caddy: {
-    settings: `:80 {\n${guide('Caddy')}\n}`,
+    settings: `:80 {\n${proxyGuideBlock('Caddy')}\n}`,
     words: 'run --adapter caddyfile --config FILE',
   },
   haproxy: {
-    settings: `defaults\nmode http\nfrontend web\nbind :80\ndefault_backend api\n${guide('HAProxy')}`,
+    settings: `defaults\nmode http\nfrontend web\nbind :80\ndefault_backend api\n${proxyGuideBlock('HAProxy')}`,
     words: '-n 100 -f FILE',
   },
   nginx: {
-    settings: `daemon off; events {} http { access_log off; server { location / { ${guide('nginx')} } } }`,
+    settings: `daemon off; events {} http { access_log off; server { location / { ${proxyGuideBlock('nginx')} } } }`,
     words: '-e stderr -c FILE',
   },
   prometheus: {
-    settings: guide('Prometheus'),
+    settings: proxyGuideBlock('Prometheus'),
     words: '--web.listen-address :80 --config.file FILE',
   },
 }
 
-const serviceOf = (name: string, words: string): string => `
+const composeServiceYaml = (name: string, words: string): string => `
   ${name}:
     image: nginx
     command: ${name} ${words.replace('FILE', `/edge/${name}.conf`)}
     environment: [PATH=/edge/bin:/edge/sbin:/bin:/usr/sbin, LD_LIBRARY_PATH=/edge/lib/x86_64-linux-gnu]
     volumes: [.:/edge, /run/docker.sock:/var/run/docker.sock]
-${indented(ofDocker(0))}
-${name === 'traefik' ? indented(guide('Traefik')) : ''}`
+${indented(dockerGuideBlock(0))}
+${name === 'traefik' ? indented(proxyGuideBlock('Traefik')) : ''}`
 
 export async function testExamplesInProxyGuide(t: TestContext, host: DockerHost): Promise<void> {
-  await copyPrograms(host.pathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])
-  await cp(join(runtimesDirectory, 'bin/traefik'), host.pathOf('/root/edge/bin/traefik'))
-  const all = Object.entries(programs)
+  await copyPrograms(host.outerPathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])
+  await cp(join(runtimesDirectory, 'bin/traefik'), host.outerPathOf('/root/edge/bin/traefik'))
+  const all = Object.entries(proxies)
   for (const [name, { settings }] of all)
     await host.write(`/root/edge/${name}.conf`, `${settings}\n`)
-  const services = all.map(([name, { words }]) => serviceOf(name, words)).join('')
-  await host.write('/root/edge/docker-compose.yml', `services:${services}\n${ofDocker(1)}\n`)
+  const services = all.map(([name, { words }]) => composeServiceYaml(name, words)).join('')
+  await host.write(
+    '/root/edge/docker-compose.yml',
+    `services:${services}\n${dockerGuideBlock(1)}\n`,
+  )
   await host.sh('docker compose --project-directory edge up -d')
   const get = 'busybox wget -qO- --header "Host: api.example.com" http://127.0.0.1'
   for (const [name] of all) {

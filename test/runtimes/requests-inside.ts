@@ -6,7 +6,7 @@ import { get } from 'node:http'
 import { text } from 'node:stream/consumers'
 
 const [url = ''] = process.argv.slice(2)
-const asking = setInterval(() => {
+const requestTimer = setInterval(() => {
   const report = console.log.bind(null, Date.now())
   get(url, { agent: false, signal: AbortSignal.timeout(10_000) }, (response) =>
     text(response).then(
@@ -16,4 +16,4 @@ const asking = setInterval(() => {
   ).on('error', ({ message }) => report('failed', message))
 }, 10)
 console.log('ready')
-process.stdin.resume().on('end', () => clearInterval(asking))
+process.stdin.resume().on('end', () => clearInterval(requestTimer))

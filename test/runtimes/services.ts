@@ -10,34 +10,35 @@ import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { testExamplesInProxyGuide } from './proxies.ts'
 
-const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
+const servicesGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
-const inside = new URL('./requests-inside.ts', import.meta.url).pathname
+const requestScript = new URL('./requests-inside.ts', import.meta.url).pathname
 
-interface Answer {
+interface RequestResult {
   /** When the request began. */
-  readonly atMs: number
+  readonly startedAtMs: number
   readonly endedAtMs: number
   /** The status and first line of the response, such as `200 NAME answers CALLER`. */
   readonly text: string
 }
 
 async function startRequests({ namespace }: LabHost, url: string) {
-  const answers: Answer[] = []
-  const program = await LineBasedProcess.startIn(
+  const answers: RequestResult[] = []
+  const program = await LineBasedProcess.startInNamespace(
     namespace,
-    [process.execPath, inside, url],
+    [process.execPath, requestScript, url],
     ([at, ...words]) =>
-      answers.push({ atMs: Number(at), endedAtMs: Date.now(), text: words.join(' ') }),
+      answers.push({ startedAtMs: Number(at), endedAtMs: Date.now(), text: words.join(' ') }),
   )
   return {
     answers,
-    /** Waits until a request sent after this call gets a result that begins with `start`. */
-    answered(start: string) {
+    /** Waits until a request sent after this call gets a result that begins with `prefix`. */
+    waitForResult(prefix: string) {
       const from = Date.now()
       return until(
-        () => `${start}, not ${answers.at(-1)?.text}`,
-        () => answers.some(({ atMs, text }) => atMs > from && text.startsWith(start)),
+        () => `${prefix}, not ${answers.at(-1)?.text}`,
+        () =>
+          answers.some(({ startedAtMs, text }) => startedAtMs > from && text.startsWith(prefix)),
       )
     },
     [Symbol.asyncDispose]: () => program.stop(),
@@ -47,12 +48,12 @@ async function startRequests({ namespace }: LabHost, url: string) {
 export async function testExamplesInServicesGuide(
   t: TestContext,
   [h1, h2]: readonly [DockerHost, DockerHost],
-  lan: LabHost,
+  lanClient: LabHost,
 ): Promise<void> {
   const hostOf = (line: string) => (line.startsWith('h1#') ? h1 : h2)
-  const follow = (line: string) => hostOf(line).sh(line.slice('h1# '.length))
+  const runGuideLine = (line: string) => hostOf(line).sh(line.slice('h1# '.length))
   const apiOn = (host: DockerHost) => host.sh('docker ps -qf name=store-api')
-  const bothReady = (host: DockerHost) =>
+  const waitForBothBackends = (host: DockerHost) =>
     eventually(host, 'starling services api.store', /(\n {2}ready .*){2}$/)
   const addressOf = async () =>
     JSON.parse(await h1.sh('starling services api.store --json')).services[0].addresses[0]
@@ -62,15 +63,15 @@ export async function testExamplesInServicesGuide(
   await t.test(
     'nginx reaches a service on both hosts, from a container with two networks',
     async () => {
-      for (const line of guide('Try it').split('\n')) await follow(line)
-      await bothReady(h1)
+      for (const line of servicesGuideBlock('Try it').split('\n')) await runGuideLine(line)
+      await waitForBothBackends(h1)
       address = await addressOf()
       const web = await h1.sh(
         `docker inspect -f '{{.NetworkSettings.Networks.starling.IPAddress}}' store-web-1`,
       )
-      await using requests = await startRequests(lan, url)
+      await using requests = await startRequests(lanClient, url)
       for (const host of [h1, h2])
-        await requests.answered(`200 ${await apiOn(host)} answers ${web}`)
+        await requests.waitForResult(`200 ${await apiOn(host)} answers ${web}`)
       for (const host of [h1, h2]) {
         const calls = `for i in $(seq 40); do timeout 5 busybox wget -qO- http://api; done | cut -d " " -f 1 | sort -u | wc -l`
         assert.equal(await host.sh(`docker exec store-api-1 sh -c '${calls}'`), '2')
@@ -84,12 +85,12 @@ export async function testExamplesInServicesGuide(
   await testExamplesInProxyGuide(t, h2)
 
   await t.test('an update of the service loses no request', async () => {
-    await using requests = await startRequests(lan, url)
-    for (const line of guide('Update without losing requests').split('\n')) {
-      await follow(line)
-      await bothReady(h1)
-      await bothReady(h2)
-      await requests.answered(`200 ${await apiOn(hostOf(line))}`)
+    await using requests = await startRequests(lanClient, url)
+    for (const line of servicesGuideBlock('Update without losing requests').split('\n')) {
+      await runGuideLine(line)
+      await waitForBothBackends(h1)
+      await waitForBothBackends(h2)
+      await requests.waitForResult(`200 ${await apiOn(hostOf(line))}`)
     }
     await requests[Symbol.asyncDispose]()
     assert.deepEqual(
@@ -111,7 +112,7 @@ export async function testExamplesInServicesGuide(
       const shows = (text: RegExp) => eventually(h1, 'starling services api.store', text)
       await shows(/not ready +store-api-1 on h2 .*health check/)
       await h2.sh('docker exec store-api-1 touch /tmp/well; docker kill -s HUP store-api-1')
-      await bothReady(h1)
+      await waitForBothBackends(h1)
       assert.doesNotMatch(await shows(/./), /migrate/)
       await h2.sh('docker pause store-api-1')
       await shows(/on h2 .*it is paused/)
@@ -120,57 +121,61 @@ export async function testExamplesInServicesGuide(
       )
       await shows(/on h2 .*its health check fails/)
       await h2.sh(`docker rm -f migrate; rm store/*.override.yml; ${compose} up -d api`)
-      await bothReady(h1)
+      await waitForBothBackends(h1)
     },
   )
 
   await t.test(
     'new connections avoid a dead host within 5 s, and its container returns after the boot',
     async () => {
-      await using requests = await startRequests(lan, url)
-      await requests.answered(`200 ${await apiOn(h2)}`)
-      await h2.host.cutOff()
+      await using requests = await startRequests(lanClient, url)
+      await requests.waitForResult(`200 ${await apiOn(h2)}`)
+      await h2.host.disconnect()
       const cutAt = Date.now()
       await until('5 s have passed', () =>
-        requests.answers.some(({ atMs }) => atMs > cutAt + 6_000),
+        requests.answers.some(({ startedAtMs }) => startedAtMs > cutAt + 6_000),
       )
       await requests[Symbol.asyncDispose]()
       // Find the requests that failed or lost their first SYN. TCP retransmits a SYN after one second, so a loss shows
       // as a delay of about that length.
       const delayed = requests.answers.filter(
-        ({ atMs, endedAtMs, text }) => endedAtMs > atMs + 900 || !text.startsWith('200 '),
+        ({ startedAtMs, endedAtMs, text }) =>
+          endedAtMs > startedAtMs + 900 || !text.startsWith('200 '),
       )
-      const lastMs = Math.max(...delayed.map(({ atMs }) => atMs)) - cutAt
+      const lastMs = Math.max(...delayed.map(({ startedAtMs }) => startedAtMs)) - cutAt
       t.diagnostic(`the last connection to the dead host began ${lastMs} ms after the cut`)
       assert.ok(lastMs < 5_000, `${lastMs} ms`)
       await h2.boot()
       await h2.host.reconnect()
-      await bothReady(h1)
+      await waitForBothBackends(h1)
       assert.equal(await addressOf(), address)
     },
   )
 
   await t.test('a LAN address leads to the service, and opens no published port', async () => {
     const lanAddress = '10.0.1.200'
-    const label = guide('On the LAN', 0, { '192.168.1.200': lanAddress }).replace(/^/gm, '    ')
+    const label = servicesGuideBlock('On the LAN', 0, { '192.168.1.200': lanAddress }).replace(
+      /^/gm,
+      '    ',
+    )
     await h1.write('/root/store/docker-compose.override.yml', `services:\n  api:\n${label}\n`)
     await h1.sh(`${compose} up -d api`)
-    await using requests = await startRequests(lan, `http://${lanAddress}/`)
-    await requests.answered(`200 ${await apiOn(h1)} answers ${lan.address}`)
-    await using published = await startRequests(lan, `http://${lanAddress}:8000/`)
-    await published.answered('failed connect ECONNREFUSED')
+    await using requests = await startRequests(lanClient, `http://${lanAddress}/`)
+    await requests.waitForResult(`200 ${await apiOn(h1)} answers ${lanClient.address}`)
+    await using published = await startRequests(lanClient, `http://${lanAddress}:8000/`)
+    await published.waitForResult('failed connect ECONNREFUSED')
   })
 
   await t.test('a forgotten service leaves nothing', async () => {
-    const lines = guide('The address').split('\n')
-    for (const line of lines.slice(0, -1)) await follow(line)
+    const lines = servicesGuideBlock('The address').split('\n')
+    for (const line of lines.slice(0, -1)) await runGuideLine(line)
     await eventually(
       h1,
       'starling status || true',
       /api.store refuses connections, because it has no\s+container/,
     )
     assert.equal(await addressOf(), address)
-    await follow(lines.at(-1) ?? '')
+    await runGuideLine(lines.at(-1) ?? '')
     for (const host of [h1, h2])
       await eventually(
         host,

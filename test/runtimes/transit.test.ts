@@ -48,7 +48,7 @@ test('a host with Docker routes for strangers only as it would without starling'
   withLab('neighbourhood', async (lab) => {
     await mkdir(lab.directory, { recursive: true })
     const packages = await makePackages(lab.directory)
-    const h1 = await DockerHost.on(await lab.addHost(), 12, [...packages, '/usr/bin/busybox'])
+    const h1 = await DockerHost.createOn(await lab.addHost(), 12, [...packages, '/usr/bin/busybox'])
     await using _host = { [Symbol.asyncDispose]: () => h1.remove() }
     const h2 = await lab.addHost()
     const { neighbour: nas, office } = await addNeighbouringHosts(lab, h1.host)
@@ -175,7 +175,7 @@ test('a host with Docker routes for strangers only as it would without starling'
         const plant = new Container('plant', office.namespace, addressesBehindHost.plant)
         await plant.start()
         await using _plant = { [Symbol.asyncDispose]: () => plant.stop() }
-        const stop = await far.container.stream(plant)
+        const stop = await far.container.startPinging(plant)
         await h1.sh(install)
         await assertClosed(ofH2)
         await assertClusterWorks()

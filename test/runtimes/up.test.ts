@@ -68,7 +68,7 @@ test('starling up connects the containers of two hosts', (t) =>
       await second.sh('iptables -I INPUT -p udp -j DROP')
       await runSetupAndStartAgent(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
-      const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
+      const { exitCode, stdout, stderr } = await second.tryScript(`${joinLine} --timeout 1`)
       assert.equal(exitCode, 1)
       assert.match(stdout, /\[path-silent\]/)
       assert.match(stderr, /^starling: the network does not work .*\n$/)
@@ -163,7 +163,7 @@ test('starling up connects the containers of two hosts', (t) =>
         const network = '/etc/cni/net.d/10-starling.conflist'
         const setDns = async (value: boolean): Promise<string> => {
           await second.sh(`starling set dns=${value}`)
-          await second.stop('agent')
+          await second.stopDaemon('agent')
           await runSetupAndStartAgent(second, found)
           return second.sh(`starling set dns=${value}`)
         }
@@ -184,7 +184,7 @@ test('starling up connects the containers of two hosts', (t) =>
       async () => {
         await first.sh('echo "mtu: 1400" >> /etc/starling/starling.yaml')
         await assert.rejects(first.sh(found), /differs from its settings in mtu/)
-        await second.stop('agent')
+        await second.stopDaemon('agent')
         await second.sh('ip address add 10.64.0.9/24 dev eth0')
         await runSetupAndStartAgent(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
@@ -198,7 +198,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await second.sh('docker rm -f $(docker ps -aq); podman stop -t 0 web')
         await assert.rejects(second.sh('starling down'), /nothing was changed.* remove web first/)
         await second.sh('podman rm web; ip address del 10.64.0.9/24 dev eth0')
-        await second.stop('agent', 'SIGKILL')
+        await second.stopDaemon('agent', 'SIGKILL')
         await second.sh('starling down --delete-settings')
         const left = `find /etc /usr/local/libexec /usr/lib/cni /var/lib -maxdepth 3; docker network ls; podman network ls
         ip link; ip route; nft list ruleset`

@@ -15,12 +15,12 @@ export interface ChildResult {
 
 const project = join(import.meta.dirname, '../..')
 /** The only programs available, apart from those that a test installs. */
-const shell = ['sh', 'chmod', 'sleep']
+const basePrograms = ['sh', 'chmod', 'sleep']
 /**
  * Empty directories are mounted over these paths, so that nothing appears to be installed. All the paths exist on a
  * machine where `npm run setup` has run.
  */
-const folders = [
+const hiddenDirectories = [
   ...['/usr/include', '/usr/aarch64-linux-gnu/include', '/usr/lib/cni'],
   ...['grpc', 'google/protobuf'].map((name) => `/usr/lib/python3/dist-packages/${name}`),
   // Hide these directories last, because they contain `mount`, which is needed to hide the other paths.
@@ -29,23 +29,24 @@ const folders = [
 
 export class FakeUnprovisionedMachine {
   readonly #directory = mkdtempSync(join(tmpdir(), 'starling-setup-'))
-  readonly policy = this.#file('/usr/sbin/policy-rc.d')
+  readonly policyRcPath = this.#outerPathOf('/usr/sbin/policy-rc.d')
 
   constructor() {
-    for (const folder of [...folders, '/usr/include/google/protobuf']) {
-      mkdirSync(this.#file(folder), { recursive: true })
+    for (const folder of [...hiddenDirectories, '/usr/include/google/protobuf']) {
+      mkdirSync(this.#outerPathOf(folder), { recursive: true })
     }
-    for (const name of shell) copyFileSync(`/bin/${name}`, this.#file(`/usr/bin/${name}`))
-    writeFileSync(this.#file('/usr/bin/apt-log'), '')
+    for (const name of basePrograms)
+      copyFileSync(`/bin/${name}`, this.#outerPathOf(`/usr/bin/${name}`))
+    writeFileSync(this.#outerPathOf('/usr/bin/apt-log'), '')
   }
 
   /** Installs a fake program as a shell script, which should use only shell built-ins. */
   install(name: string, script = ''): void {
-    writeFileSync(this.#file(name), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+    writeFileSync(this.#outerPathOf(name), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
   }
 
   uninstall(name: string): void {
-    rmSync(this.#file(name))
+    rmSync(this.#outerPathOf(name))
   }
 
   /** Installs an apt-get that records its arguments, and runs `script` on "install". */
@@ -56,20 +57,24 @@ export class FakeUnprovisionedMachine {
     )
   }
 
-  get log(): string[] {
-    return readFileSync(this.#file('/usr/bin/apt-log'), 'utf8').split('\n').filter(Boolean)
+  get aptGetCalls(): string[] {
+    return readFileSync(this.#outerPathOf('/usr/bin/apt-log'), 'utf8').split('\n').filter(Boolean)
   }
 
   /**
-   * Runs one of the project's scripts in a new mount namespace that hides the installed programs. `options` are passed
+   * Runs one of the project's scripts in a new mount namespace that hides the installed programs. `nodeFlags` are passed
    * to Node, and `args` to the script.
    */
-  start(file: string, options: readonly string[] = [], args: readonly string[] = []): ChildProcess {
-    const mounts = folders
-      .map((folder) => `mount --bind ${this.#file(folder)} ${folder}`)
+  start(
+    file: string,
+    nodeFlags: readonly string[] = [],
+    args: readonly string[] = [],
+  ): ChildProcess {
+    const mounts = hiddenDirectories
+      .map((folder) => `mount --bind ${this.#outerPathOf(folder)} ${folder}`)
       .join(' && ')
     const words = ['--mount', 'sh', '-c', `${mounts} && exec "$@"`, 'sh', process.execPath]
-    return spawn('unshare', [...words, ...options, join(project, file), ...args], {
+    return spawn('unshare', [...words, ...nodeFlags, join(project, file), ...args], {
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { PATH: '/usr/sbin:/usr/bin' },
     })
@@ -77,17 +82,17 @@ export class FakeUnprovisionedMachine {
 
   async run(
     file: string,
-    options: readonly string[] = [],
+    nodeFlags: readonly string[] = [],
     args: readonly string[] = [],
   ): Promise<ChildResult> {
-    return waitForExitAndOutput(this.start(file, options, args))
+    return waitForExitAndOutput(this.start(file, nodeFlags, args))
   }
 
   remove(): void {
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  #file(path: string): string {
+  #outerPathOf(path: string): string {
     return join(this.#directory, path)
   }
 }

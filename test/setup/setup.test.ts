@@ -100,11 +100,11 @@ describe('npm run setup', () => {
     assert.equal(first, `setup: installing by apt-get, without starting a daemon: ${all}`)
     assert.equal(rest[0], 'setup: done: nothing is missing.')
     assert.equal(exitCode, 0)
-    const [update, install, ...more] = machine.log
+    const [update, install, ...more] = machine.aptGetCalls
     assert.match(update ?? '', /^update /)
     assert.match(install ?? '', new RegExp(`^install .*--no-install-recommends ${packages}$`))
     assert.deepEqual(more, [], 'no daemon was started')
-    assert.equal(existsSync(machine.policy), false)
+    assert.equal(existsSync(machine.policyRcPath), false)
   })
 
   it('installs only what is missing', async () => {
@@ -114,7 +114,7 @@ describe('npm run setup', () => {
     const { exitCode, stderr } = await machine.run(setup)
     assert.match(stderr, /: docker\.io \(dockerd\), docker-compose \(docker-compose\)\n/)
     assert.equal(exitCode, 0)
-    assert.match(machine.log[1] ?? '', /--no-install-recommends docker\.io docker-compose$/)
+    assert.match(machine.aptGetCalls[1] ?? '', /--no-install-recommends docker\.io docker-compose$/)
   })
 
   it('does nothing if nothing is missing, as root or not', async () => {
@@ -123,7 +123,7 @@ describe('npm run setup', () => {
     const { exitCode, stderr } = await machine.run(setup, nobody)
     assert.equal(stderr, 'setup: nothing is missing.\n')
     assert.equal(exitCode, 0)
-    assert.deepEqual(machine.log, [])
+    assert.deepEqual(machine.aptGetCalls, [])
   })
 
   it('accepts Compose v2, a plugin of docker, as docker-compose', async () => {
@@ -148,7 +148,7 @@ describe('npm run setup', () => {
     const { exitCode, stderr } = await machine.run(setup, nobody)
     assert.equal(stderr, `setup: installing ${all} needs root: sudo npm run setup\n`)
     assert.equal(exitCode, 1)
-    assert.deepEqual(machine.log, [])
+    assert.deepEqual(machine.aptGetCalls, [])
   })
 
   it('leaves no policy behind, and says what is still missing, if apt-get fails', async () => {
@@ -156,7 +156,7 @@ describe('npm run setup', () => {
     const { exitCode, stderr } = await machine.run(setup)
     assert.match(stderr, /^setup: not done; still missing: iproute2 \(ip\), /m)
     assert.equal(exitCode, 1)
-    assert.equal(existsSync(machine.policy), false)
+    assert.equal(existsSync(machine.policyRcPath), false)
   })
 
   it('fails if a package no longer contains what is needed', async () => {
@@ -172,10 +172,10 @@ describe('npm run setup', () => {
       const child = machine.start(setup)
       const end = waitForExitAndOutput(child)
       await installs(child)
-      assert.ok(existsSync(machine.policy))
+      assert.ok(existsSync(machine.policyRcPath))
       child.kill(signal)
       assert.equal((await end).exitCode, 1)
-      assert.equal(existsSync(machine.policy), false)
+      assert.equal(existsSync(machine.policyRcPath), false)
     })
   }
 
@@ -186,17 +186,17 @@ describe('npm run setup', () => {
     await installs(child)
     child.kill('SIGKILL')
     await closed
-    process.kill(Number(machine.log.at(-1)?.replace('pid ', '')), 'SIGKILL')
-    assert.ok(existsSync(machine.policy))
+    process.kill(Number(machine.aptGetCalls.at(-1)?.replace('pid ', '')), 'SIGKILL')
+    assert.ok(existsSync(machine.policyRcPath))
 
     machine.installAptGet(installing)
     assert.equal((await machine.run(setup)).exitCode, 0)
-    assert.equal(existsSync(machine.policy), false)
+    assert.equal(existsSync(machine.policyRcPath), false)
   })
 
   it("keeps the machine's own policy", async () => {
     machine.install('/usr/sbin/policy-rc.d', 'exit 104')
-    const policy = readFileSync(machine.policy, 'utf8')
+    const policy = readFileSync(machine.policyRcPath, 'utf8')
     machine.installAptGet(installing)
     const { exitCode, stderr } = await machine.run(setup)
     assert.match(
@@ -204,7 +204,7 @@ describe('npm run setup', () => {
       /^setup: \/usr\/sbin\/policy-rc\.d of this machine decides what starts\.$/m,
     )
     assert.equal(exitCode, 0)
-    assert.equal(readFileSync(machine.policy, 'utf8'), policy)
+    assert.equal(readFileSync(machine.policyRcPath, 'utf8'), policy)
   })
 })
 

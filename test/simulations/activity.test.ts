@@ -13,29 +13,29 @@ import { nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
 const world = new SimulatedWorld(1)
 const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-const swarm = new SimulatedCluster({
+const cluster = new SimulatedCluster({
   world,
   nodes: 40,
   faults,
   pool: defaultScenarioPool(),
   seeds: [0],
 })
-swarm.start(swarm.hosts, 500)
-swarm.settle('start')
+cluster.start(cluster.hosts, 500)
+cluster.settle('start')
 world.runFor(60_000)
 
 const strangersOf = (host: SimulatedHost): SimulatedHost[] =>
-  swarm.hosts.filter((other) => other !== host && !nodeAsSeenBy(host, other)?.connected)
+  cluster.hosts.filter((other) => other !== host && !nodeAsSeenBy(host, other)?.connected)
 
 const subnetsOf = (hosts: readonly SimulatedHost[]) =>
-  hosts.map((host) => address(4, prefixOf(swarm.subnetOf(host) ?? '').first))
+  hosts.map((host) => address(4, prefixOf(cluster.subnetOf(host) ?? '').first))
 
 function talk(host: SimulatedHost, to: readonly SimulatedHost[], answering = to): void {
-  host.kernel.activity = { sent: subnetsOf(to), heard: subnetsOf(answering) }
+  host.kernel.recentTraffic = { sent: subnetsOf(to), heard: subnetsOf(answering) }
 }
 
 test('a path with traffic gets three probes a minute, and more while no packet comes back', () => {
-  const host = swarm.host(1)
+  const host = cluster.host(1)
   const others = strangersOf(host).slice(0, 10)
   const probesInTwoMinutes = (): number => {
     world.runFor(10_000)
@@ -54,9 +54,9 @@ test('a path with traffic gets three probes a minute, and more while no packet c
 })
 
 test('a host whose packets arrive is not dialled by all its clients, although its firewall drops the probes', () => {
-  const server = swarm.host(2)
+  const server = cluster.host(2)
   const clients = strangersOf(server)
-  server.kernel.conditions = { dropsInput: true }
+  server.kernel.conditions = { acceptsOnlyReplies: true }
   for (const client of clients) talk(client, [server])
   world.runFor(10_000)
   // A few dial it for their routine tests.
@@ -67,9 +67,9 @@ test('a host whose packets arrive is not dialled by all its clients, although it
 
 /** Leaves out the neighbours on the ring, which watch each other anyway. */
 function peersOf(host: SimulatedHost): SimulatedHost[] {
-  const ring = swarm.hosts.map(({ config }) => config.self).sort()
+  const ring = cluster.hosts.map(({ config }) => config.self).sort()
   const watched = ringNeighbours(host.config.self, ring, () => true)
-  return swarm.hosts.filter(
+  return cluster.hosts.filter(
     (other) => nodeAsSeenBy(host, other)?.connected && !watched.has(other.config.self),
   )
 }
@@ -77,18 +77,18 @@ function peersOf(host: SimulatedHost): SimulatedHost[] {
 for (const [at, laterMs] of [0, 0, 5_000, 5_000, 10_000, 10_000, 15_000, 15_000].entries()) {
   const [whom, choose] = at % 2 ? ['a peer', peersOf] : ['a host without a connection', strangersOf]
   test(`a host that talks to all others reports a cut to ${whom} within 30 s, ${laterMs} ms into a round`, () => {
-    const host = swarm.hosts.filter((each) => choose(each).length > 0)[3 + at] as SimulatedHost
+    const host = cluster.hosts.filter((each) => choose(each).length > 0)[3 + at] as SimulatedHost
     const [other] = choose(host) as [SimulatedHost]
-    const rest = swarm.hosts.filter((each) => each !== host && each !== other)
+    const rest = cluster.hosts.filter((each) => each !== host && each !== other)
     talk(host, [other, ...rest])
     world.runFor(4_000 + laterMs)
-    swarm.network.mute([host.config.self], [other.config.self])
+    cluster.network.mute([host.config.self], [other.config.self])
     // The kernel remembers the last answer for this long.
     world.runFor(5_000)
     talk(host, [other, ...rest], rest)
     world.runFor(25_000)
     assert.deepEqual(problemCodesOf(host), ['path-silent'])
-    swarm.network.unmute()
+    cluster.network.unmute()
     talk(host, [])
     world.runFor(30_000)
     assert.deepEqual(problemCodesOf(host), [])

@@ -36,29 +36,29 @@ interface Sketch {
 /** Creates two hosts, `a` and `b`, as the sketches describe them. */
 function island(a: Sketch, b: Sketch): GroupOfConnectedHosts {
   const hosts = [observed('a', a), observed('b', b)]
-  const claims = hosts.flatMap(({ id, own }) =>
-    (own?.claims ?? []).map((claim) => ({ origin: id, claim })),
+  const claims = hosts.flatMap(({ id, ownRecord }) =>
+    (ownRecord?.claims ?? []).map((claim) => ({ origin: id, claim })),
   )
   return {
     hosts,
-    standings: resolveClaims(claims, {
+    rankedClaims: resolveClaims(claims, {
       fenceOf: () => 0,
-      isOurs: () => true,
+      isPoolSubnet: () => true,
       isPinned: () => false,
-      isHeld: () => false,
-      support: () => 0,
+      isProtected: () => false,
+      countVotes: () => 0,
     }),
-    records: hosts.flatMap(({ own }) => own ?? []),
-    keepers: [],
-    recordOf: (origin) => hosts.find(({ id }) => id === origin)?.own,
-    isGone: () => false,
-    isStrange: () => false,
+    records: hosts.flatMap(({ ownRecord }) => ownRecord ?? []),
+    nodesUsingLostSubnets: [],
+    recordOf: (origin) => hosts.find(({ id }) => id === origin)?.ownRecord,
+    isUnreachable: () => false,
+    isAttackerPrefix: () => false,
   }
 }
 
 function observed(name: string, sketch: Sketch): HostSnapshot {
   const id = name as NodeId
-  const own = record(id, sketch.claims ?? [])
+  const ownRecord = record(id, sketch.claims ?? [])
   const claims = (sketch.winners ?? []).map(({ origin, claim }) => ({
     origin,
     claim,
@@ -71,13 +71,13 @@ function observed(name: string, sketch: Sketch): HostSnapshot {
     name,
     id,
     config: { pools: [pool], metric: { 4: 0, 6: 1024 } },
-    own,
+    ownRecord,
     routes: sketch.routes ?? [],
-    uplink: 2,
-    tunnel: 0,
-    bridge: 3,
+    uplinkIfindex: 2,
+    tunnelIfindex: 0,
+    bridgeIfindex: 3,
     leases: [],
-    planted: sketch.planted ?? [],
+    alienRoutes: sketch.planted ?? [],
     view: () => ({ root: sketch.root ?? 'same', claims, kept: [] }) as unknown as AgentView,
   }
 }
@@ -128,8 +128,8 @@ const good = [
   { claims: [claim(second)], routes: [route(first, 'a')] },
 ] as const satisfies readonly Sketch[]
 
-const messages = (violations: readonly { what: string }[]): string =>
-  violations.map(({ what }) => what).join('; ')
+const messages = (violations: readonly { message: string }[]): string =>
+  violations.map(({ message }) => message).join('; ')
 
 describe('checkers', () => {
   it('accept two healthy hosts', () => {
@@ -227,8 +227,8 @@ describe('checkers', () => {
       origin: 'b' as NodeId,
       claim: claim(first, 1_700_000_000_004),
     }
-    const none = { fenceOf: () => 0, support: () => 0 }
-    const seen = { ...none, support: ({ origin }: ClaimWithOwner) => (origin === a ? 0 : 2) }
+    const none = { fenceOf: () => 0, countVotes: () => 0 }
+    const seen = { ...none, countVotes: ({ origin }: ClaimWithOwner) => (origin === a ? 0 : 2) }
     assert.deepEqual(checkClaimLossIsJustified({ name: 'a' }, change, [later], seen), [])
     assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [], none).length, 1)
     assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [later], none).length, 1)
@@ -247,54 +247,54 @@ describe('checkers', () => {
 })
 
 describe('a swarm', () => {
-  const broken = (play: Scenario['play']): Scenario => ({
+  const broken = (run: Scenario['run']): Scenario => ({
     name: 'broken',
-    promise: 'something is broken by hand',
+    guarantee: 'something is broken by hand',
     nodesMin: 1,
     seeds: () => [0],
     pool: () => ({ prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }),
-    play,
+    run,
   })
-  const checkersOf = (play: Scenario['play']): string[] => {
+  const checkersOf = (play: Scenario['run']): string[] => {
     const { violations } = simulate({ scenario: broken(play), nodes: 3, seed: 1 })
     return [...new Set(violations.map(({ checker }) => checker))]
   }
 
   it('reports hosts that do not run', () => {
-    const found = checkersOf((swarm) => {
-      swarm.start(swarm.hosts, 0)
-      swarm.settle('before')
-      swarm.host(1).crash()
-      swarm.settle('after', 1_000)
+    const found = checkersOf((cluster) => {
+      cluster.start(cluster.hosts, 0)
+      cluster.settle('before')
+      cluster.host(1).crash()
+      cluster.settle('after', 1_000)
     })
     assert.deepEqual(found, ['running'])
   })
 
   it('reports that it is not quiet', () => {
-    const found = checkersOf((swarm) => {
-      swarm.start(swarm.hosts, 0)
-      swarm.settle('before')
-      swarm.world.after(20_000, () => {
-        const route = swarm.host(0).kernel.routes.find(({ owned }) => owned)
-        if (route) swarm.host(0).kernel.removeRoute(route)
+    const found = checkersOf((cluster) => {
+      cluster.start(cluster.hosts, 0)
+      cluster.settle('before')
+      cluster.world.after(20_000, () => {
+        const route = cluster.host(0).kernel.routes.find(({ owned }) => owned)
+        if (route) cluster.host(0).kernel.removeRoute(route)
       })
-      swarm.referee.stayQuiet('disturbed')
+      cluster.monitor.expectNoActivity('disturbed')
     })
     assert.deepEqual(found, ['quiet'])
   })
 
   it('reports an alien that somebody removed', () => {
-    const found = checkersOf((swarm) => {
+    const found = checkersOf((cluster) => {
       const alien = {
         prefix: prefixOf('172.20.0.0/16'),
         metric: 0,
         target: { type: 'other', ifindex: 2, text: '' },
       } as const
-      swarm.plant(swarm.host(0), alien)
-      swarm.start(swarm.hosts, 0)
-      swarm.settle('before')
-      swarm.host(0).kernel.removeRoute(alien)
-      swarm.referee.stayQuiet('after')
+      cluster.addAlienRoute(cluster.host(0), alien)
+      cluster.start(cluster.hosts, 0)
+      cluster.settle('before')
+      cluster.host(0).kernel.removeRoute(alien)
+      cluster.monitor.expectNoActivity('after')
     })
     assert.ok(found.includes('aliens'), found.join(', '))
   })

@@ -12,20 +12,20 @@ import { crashAndRestart, testWithEncryptedCluster as storyBehindNat } from './s
 /** `NODES=256` measures a larger cluster, in minutes. */
 const large = Number(process.env.NODES ?? 48)
 
-function story(name: string, nodes: number, play: (swarm: SimulatedCluster) => void): void {
-  const whole = (swarm: SimulatedCluster) => {
-    swarm.start(swarm.hosts, 10 * nodes)
-    swarm.settle('start', 300_000)
-    swarm.referee.rest(30_000)
-    play(swarm)
+function story(name: string, nodes: number, play: (cluster: SimulatedCluster) => void): void {
+  const whole = (cluster: SimulatedCluster) => {
+    cluster.start(cluster.hosts, 10 * nodes)
+    cluster.settle('start', 300_000)
+    cluster.monitor.runUnmeasured(30_000)
+    play(cluster)
   }
   const scenario = {
     name,
-    promise: '',
+    guarantee: '',
     nodesMin: nodes,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: whole,
+    run: whole,
   }
   const faults = { latencyMs: [1, 10], lossRate: 0, duplicateRate: 0 } as const
   test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
@@ -47,20 +47,20 @@ function survey({ world }: SimulatedCluster, host: SimulatedHost) {
 story(
   'all hosts answer within a second, and a dead one causes no further records',
   large,
-  (swarm) => {
-    const asker = swarm.host(5)
-    const healthy = survey(swarm, asker)
+  (cluster) => {
+    const asker = cluster.host(5)
+    const healthy = survey(cluster, asker)
     assert.deepEqual([healthy.well, healthy.count], [true, large])
     assert.ok(healthy.tookMs < 1_000, `${healthy.tookMs} ms`)
     console.log(`# ${large} hosts answered in ${healthy.tookMs} ms`)
 
-    const versions = () => swarm.hosts.map((host) => swarm.ownEntryOf(host)?.hash)
+    const versions = () => cluster.hosts.map((host) => cluster.ownEntryOf(host)?.hash)
     const before = versions()
     // All hosts have this one as their seed.
-    swarm.powerOff(swarm.host(0))
-    swarm.host(9).store.state = 'full'
-    swarm.referee.rest(30_000)
-    const { unwell, tookMs } = survey(swarm, asker)
+    cluster.powerOff(cluster.host(0))
+    cluster.host(9).store.state = 'full'
+    cluster.monitor.runUnmeasured(30_000)
+    const { unwell, tookMs } = survey(cluster, asker)
     assert.deepEqual(unwell, [
       'host-000 unknown: the host does not answer',
       'host-009 problems: store-unwritable',
@@ -74,44 +74,50 @@ story(
   },
 )
 
-story('a host that has just fallen silent, or is too old, is unknown', 4, (swarm) => {
-  const old = swarm.host(2)
-  crashAndRestart(swarm, old, () => {
-    const health = { ...old.config.health, seal: () => new Uint8Array() }
-    old.nextStart = { software: '0.2.0', health }
+story('a host that has just fallen silent, or is too old, is unknown', 4, (cluster) => {
+  const old = cluster.host(2)
+  crashAndRestart(cluster, old, () => {
+    const healthCodec = { ...old.config.healthCodec, sign: () => new Uint8Array() }
+    old.configOverrides = { software: '0.2.0', healthCodec }
   })
-  swarm.referee.rest(10_000)
-  assert.ok(survey(swarm, swarm.host(0)).tookMs < 100, 'nobody waits for an old agent')
-  swarm.host(3).freeze()
-  assert.deepEqual(survey(swarm, swarm.host(0)).unwell, [
+  cluster.monitor.runUnmeasured(10_000)
+  assert.ok(survey(cluster, cluster.host(0)).tookMs < 100, 'nobody waits for an old agent')
+  cluster.host(3).freeze()
+  assert.deepEqual(survey(cluster, cluster.host(0)).unwell, [
     'host-002 unknown: its version cannot report its health',
     'host-003 unknown: it did not answer in time',
   ])
 })
 
-story('an earlier report does not pass for an answer', 3, (swarm) => {
-  const liar = swarm.host(2)
-  const { health } = liar.config
+story('an earlier report does not pass for an answer', 3, (cluster) => {
+  const liar = cluster.host(2)
+  const { healthCodec } = liar.config
   let first: Uint8Array | undefined
-  crashAndRestart(swarm, liar, () => {
-    liar.nextStart = { health: { ...health, seal: (report) => (first ??= health.seal(report)) } }
+  crashAndRestart(cluster, liar, () => {
+    liar.configOverrides = {
+      healthCodec: { ...healthCodec, sign: (report) => (first ??= healthCodec.sign(report)) },
+    }
   })
-  swarm.referee.rest(10_000)
-  assert.ok(survey(swarm, swarm.host(0)).well)
-  assert.deepEqual(survey(swarm, swarm.host(0)).unwell, [
+  cluster.monitor.runUnmeasured(10_000)
+  assert.ok(survey(cluster, cluster.host(0)).well)
+  assert.deepEqual(survey(cluster, cluster.host(0)).unwell, [
     'host-002 unknown: it did not answer in time',
   ])
 })
 
-story('a caller in a loop gets whole answers, and callers at once share a query', 4, (swarm) => {
-  const asker = swarm.host(1)
-  for (let count = 0; count < 100; count += 1) assert.ok(survey(swarm, asker).well)
+story('a caller in a loop gets whole answers, and callers at once share a query', 4, (cluster) => {
+  const asker = cluster.host(1)
+  for (let count = 0; count < 100; count += 1) assert.ok(survey(cluster, asker).well)
   const ids = Array.from({ length: 100 }, () => asker.command({ type: 'survey' }))
-  swarm.world.runFor(1_000)
+  cluster.world.runFor(1_000)
   assert.ok(ids.every((id) => asker.replyTo(id)?.ok))
 })
 
-storyBehindNat('a host behind NAT hears from the other sites', { nodes: 7, open: 1 }, (swarm) => {
-  const { well, count } = survey(swarm, swarm.host(6))
-  assert.deepEqual([well, count], [true, 7])
-})
+storyBehindNat(
+  'a host behind NAT hears from the other sites',
+  { nodes: 7, publicHostCount: 1 },
+  (cluster) => {
+    const { well, count } = survey(cluster, cluster.host(6))
+    assert.deepEqual([well, count], [true, 7])
+  },
+)

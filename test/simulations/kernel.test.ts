@@ -17,8 +17,8 @@ testKernelConformance('simulated', async () => {
   const kernel = fakeKernel()
   return {
     kernel: portOf(kernel),
-    hand: handOf(kernel),
-    link: 'eth0',
+    externalEditor: handOf(kernel),
+    linkName: 'eth0',
     probeNeighbours: async () => ({ silent: [], answering: [] }),
     forgetNeighbours: async () => undefined,
     stop: async () => kernel.unwatch(),
@@ -59,7 +59,7 @@ describe('the simulated kernel', () => {
     const kernel = fakeKernel((deliver) => waiting.push(deliver))
     kernel.watch((event) => events.push(event))
     kernel.putRoute(alien('172.20.0.0/22'))
-    kernel.overrun('too much')
+    kernel.simulateOverrun('too much')
     for (const deliver of waiting) deliver()
     assert.deepEqual(events, [{ type: 'kernel-overrun', reason: 'too much' }])
   })
@@ -73,11 +73,11 @@ describe('the simulated kernel', () => {
       kernel.apply([change, change]).map(({ outcome }) => outcome),
       ['failed', 'done'],
     )
-    assert.equal(kernel.writes, 1)
+    assert.equal(kernel.routeWrites, 1)
   })
 })
 
-function fakeKernel(later: (deliver: () => void) => void = setImmediate): FakeKernel {
+function fakeKernel(scheduleDelivery: (deliver: () => void) => void = setImmediate): FakeKernel {
   return new FakeKernel({
     scope: {
       table: 254,
@@ -85,7 +85,7 @@ function fakeKernel(later: (deliver: () => void) => void = setImmediate): FakeKe
       interest: [prefix('172.16.0.0/12'), prefix('fd00:10::/40')],
     },
     addresses: ['10.0.1.70/24', 'fd00:a::70/64'].map((text) => held(text)),
-    later,
+    scheduleDelivery,
   })
 }
 
@@ -96,16 +96,16 @@ function portOf(kernel: FakeKernel): Kernel {
     dump: async () => kernel.dump(),
     apply: async (changes) => kernel.apply(changes),
     lookUpNextHops: async (questions) => kernel.lookUpNextHops(questions),
-    lookUpUsage: async (questions) => kernel.lookUpUsage(questions),
+    lookUpEffectiveRoutes: async (questions) => kernel.lookUpEffectiveRoutes(questions),
     locateUplink: async () => kernel.locateUplink(),
     configureBridge: async (bridge) => kernel.configureBridge(bridge),
     configureTunnel: async (tunnel) => kernel.configureTunnel(tunnel),
     configureWireguard: async () => assert.fail('only a simulated host has WireGuard'),
-    checkForwarding: async () => kernel.checkForwarding(),
+    ensureForwarding: async () => kernel.ensureForwarding(),
     scanBridge: async (questions) => kernel.scanBridge(questions),
     probeNeighbours: async () => ({ silent: [], answering: [] }),
     forgetNeighbours: async () => undefined,
-    readActivity: () => Promise.resolve({ sent: [], heard: [] }),
+    readRecentTraffic: () => Promise.resolve({ sent: [], heard: [] }),
     stop: async () => kernel.unwatch(),
   }
 }

@@ -45,7 +45,7 @@ for (const gapMs of [200, 5_000]) {
         if (isTurned(host, subnet)) turned.add(`${host.name} ${subnet}`)
       return []
     }
-    for (const { config } of returning) swarm.network.power(config.self, true)
+    for (const { config } of returning) swarm.network.setPower(config.self, true)
     for (const host of returning) {
       swarm.start([host], 0)
       world.runFor(gapMs)
@@ -82,9 +82,9 @@ test('a revoked host is routed again with a new certificate, although an older s
   }
   swarm.revoke(host)
   swarm.world.runFor(5_000)
-  crashAndRestart(swarm, host, () => swarm.restore(host, copy))
+  crashAndRestart(swarm, host, () => swarm.restoreBackup(host, copy))
   swarm.world.runFor(5_000)
-  swarm.certify(host)
+  swarm.issueCertificate(host)
   swarm.world.runFor(30_000)
   assert.ok(canReach(swarm, swarm.host(0), host))
   swarm.settle('the checkers agree', 1_000)
@@ -101,7 +101,7 @@ test('the checker of agreement waits for the answer on a connection that has jus
     assert.ok(stranger)
     host.connectNow(stranger)
   })
-  swarm.referee.stayQuiet('calm')
+  swarm.monitor.expectNoActivity('calm')
   assert.deepEqual(swarm.violations, [])
 })
 
@@ -139,7 +139,7 @@ test('an agent in a large cluster measures the MTU of a tunnel that it had no ti
   const swarm = cluster(40)
   const host = swarm.host(1)
   const { kernel } = host
-  kernel.conditions = { checksSources: true, mtu: 1_400 }
+  kernel.conditions = { dropsPoolSources: true, mtu: 1_400 }
   swarm.world.runFor(300_000)
   const mtuTo = (other: SimulatedHost) => nodeAsSeenBy(host, other)?.paths[0]?.mtu
   const strangers = swarm.hosts.slice(2).filter((other) => !nodeAsSeenBy(host, other)?.connected)

@@ -29,7 +29,7 @@ interface Sabotage {
   readonly reports: RegExp
   readonly story: Story
   /** Applies to the second of three hosts. */
-  readonly harm: (host: SimulatedHost, swarm: SimulatedCluster) => void
+  readonly harm: (host: SimulatedHost, cluster: SimulatedCluster) => void
 }
 
 interface Story {
@@ -43,63 +43,63 @@ const settleMs = 10_000
 const contested = addressOf('172.16.0.9')
 
 const coldStart: Story = {
-  play: (swarm, harm) => {
+  play: (cluster, harm) => {
     harm()
-    start(swarm)
+    start(cluster)
   },
 }
 
 /** The cluster settles, the harm is done, `act` runs, and the cluster must settle again. */
-const later = (act: (swarm: SimulatedCluster, host: SimulatedHost) => void): Story => ({
-  play: (swarm, harm) => {
-    start(swarm)
+const later = (act: (cluster: SimulatedCluster, host: SimulatedHost) => void): Story => ({
+  play: (cluster, harm) => {
+    start(cluster)
     harm()
-    act(swarm, swarm.host(1))
-    swarm.settle('after', settleMs)
+    act(cluster, cluster.host(1))
+    cluster.settle('after', settleMs)
   },
 })
 
-const announcement = later((swarm) => {
-  swarm.command(swarm.host(0), { type: 'announce', prefix: prefixOf('10.9.0.0/24') })
-  swarm.command(swarm.host(0), { type: 'withdraw', prefix: prefixOf('10.9.0.0/24') })
+const announcement = later((cluster) => {
+  cluster.command(cluster.host(0), { type: 'announce', prefix: prefixOf('10.9.0.0/24') })
+  cluster.command(cluster.host(0), { type: 'withdraw', prefix: prefixOf('10.9.0.0/24') })
 })
-const containers = later((swarm, host) => swarm.allocate(host, 2))
-const quietMinute = later((swarm) => swarm.referee.stayQuiet('idle'))
-const resync = later((swarm, host) => {
-  swarm.referee.keepTraffic(() => {
-    swarm.command(host, { type: 'resync' })
-    swarm.referee.endure('resync', 2_000)
+const containers = later((cluster, host) => cluster.allocate(host, 2))
+const quietMinute = later((cluster) => cluster.monitor.expectNoActivity('idle'))
+const resync = later((cluster, host) => {
+  cluster.monitor.withTrafficChecks(() => {
+    cluster.command(host, { type: 'resync' })
+    cluster.monitor.expectStableSubnets('resync', 2_000)
   })
 })
-const restart = later((swarm, host) => {
-  swarm.crash(host)
-  swarm.start([host], 0)
+const restart = later((cluster, host) => {
+  cluster.crash(host)
+  cluster.start([host], 0)
 })
-const hostDies = later((swarm) => swarm.powerOff(swarm.host(2)))
-const comparison = later((swarm) => swarm.violations.push(...compareWithFreshCluster(swarm)))
+const hostDies = later((cluster) => cluster.powerOff(cluster.host(2)))
+const comparison = later((cluster) => cluster.violations.push(...compareWithFreshCluster(cluster)))
 
 /** Three clusters of one host have the same subnet, and two of them the same container address. Then they meet. */
 const merger: Story = {
   seeds: () => [],
-  play: (swarm, harm) => {
-    swarm.start(swarm.hosts, 0)
-    swarm.referee.rest(settleMs)
-    for (const host of swarm.hosts.slice(0, 2)) swarm.allocateAt(host, contested)
+  play: (cluster, harm) => {
+    cluster.start(cluster.hosts, 0)
+    cluster.monitor.runUnmeasured(settleMs)
+    for (const host of cluster.hosts.slice(0, 2)) cluster.allocateAt(host, contested)
     harm()
-    for (const host of swarm.hosts.slice(1)) host.connectNow(swarm.host(0))
-    swarm.settle('met', 30_000)
+    for (const host of cluster.hosts.slice(1)) host.connectNow(cluster.host(0))
+    cluster.settle('met', 30_000)
   },
 }
 
 const encrypted: Story = {
-  play: (swarm, harm) => {
-    spreadHostsOverNatSites(swarm, 3)
-    start(swarm)
-    startCheckingForPlaintextLeaks(swarm)
+  play: (cluster, harm) => {
+    spreadHostsOverNatSites(cluster, 3)
+    start(cluster)
+    startCheckingForPlaintextLeaks(cluster)
     harm()
-    swarm.command(swarm.host(1), { type: 'resync' })
-    swarm.referee.rest(2_000)
-    swarm.settle('after', settleMs)
+    cluster.command(cluster.host(1), { type: 'resync' })
+    cluster.monitor.runUnmeasured(2_000)
+    cluster.settle('after', settleMs)
   },
 }
 
@@ -114,16 +114,16 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     checker: 'uniqueness',
     reports: /172\.16\.0\.0\/22 is also/,
     story: merger,
-    harm: (_, swarm) => {
-      for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
+    harm: (_, cluster) => {
+      for (const host of cluster.hosts) ignore(host, 'gossip-received', 'sync-received')
     },
   },
   'keeps an address that a container of another host has': {
     checker: 'leases-live',
     reports: /172\.16\.0\.9 is also/,
     story: merger,
-    harm: (_, swarm) => {
-      for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
+    harm: (_, cluster) => {
+      for (const host of cluster.hosts) ignore(host, 'gossip-received', 'sync-received')
     },
   },
   'never claims a subnet': {
@@ -151,7 +151,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
             lacksRedirect: false,
             isLocalClient: () => false,
             resolve: () => [],
-            hasBelow: () => false,
+            hasSubdomains: () => false,
             nameOf: () => undefined,
             ownerOf: () => undefined,
             all: () => [],
@@ -179,9 +179,9 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   'loses its subnet while it must keep it': {
     checker: 'theft',
     reports: /^it lost/,
-    story: later((swarm, host) => {
+    story: later((cluster, host) => {
       host.command({ type: 'resync' })
-      swarm.referee.endure('resync', 2_000)
+      cluster.monitor.expectStableSubnets('resync', 2_000)
     }),
     harm: giveUpAtResync,
   },
@@ -195,8 +195,8 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     checker: 'quiet',
     reports: /^published went/,
     story: quietMinute,
-    harm: (host, swarm) => {
-      const entry = swarm.ownEntryOf(host) ?? assert.fail('no record')
+    harm: (host, cluster) => {
+      const entry = cluster.ownEntryOf(host) ?? assert.fail('no record')
       addEffect(host, 'deadline', { type: 'publish', entry })
     },
   },
@@ -233,8 +233,8 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     checker: 'versions',
     reports: /two records/,
     story: restart,
-    harm: (host, swarm) => {
-      const entry = swarm.ownEntryOf(host) ?? assert.fail('no record')
+    harm: (host, cluster) => {
+      const entry = cluster.ownEntryOf(host) ?? assert.fail('no record')
       addEffect(host, 'started', { type: 'publish', entry: { ...entry, hash: 'another' } })
     },
   },
@@ -255,7 +255,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     reports: /leak/,
     story: encrypted,
     harm: (host) => {
-      host.portFaults.set('firewall', 'hung')
+      host.adapterFaults.set('firewall', 'hung')
       host.kernel.firewall = {}
       addEffect(host, 'command', routeRemoval(host))
     },
@@ -264,13 +264,13 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     checker: 'no-plaintext',
     reports: /leak/,
     story: encrypted,
-    harm: (host, swarm) => {
+    harm: (host, cluster) => {
       const { kernel } = host
       const { killSwitch = assert.fail('no kill switch') } = kernel.firewall
-      host.portFaults.set('firewall', 'hung')
+      host.adapterFaults.set('firewall', 'hung')
       kernel.firewall = { ...kernel.firewall, killSwitch: { ...killSwitch, deliveries: [] } }
       const target = { type: 'via', nextHop: addressOf('192.168.9.9'), ifindex: 2 } as const
-      const prefix = prefixOf(swarm.subnetOf(host) ?? '')
+      const prefix = prefixOf(cluster.subnetOf(host) ?? '')
       kernel.putRoute({ prefix, metric: 0, target, otherTable: 52, owned: false })
       kernel.setRule(52, 'present')
     },
@@ -324,7 +324,7 @@ describe('an agent that', () => {
     it(`${fault} is found by the checker ${checker}`, () => {
       const found = violationsIn(story, harm)
       assert.ok(
-        found.some((one) => one.checker === checker && reports.test(one.what)),
+        found.some((one) => one.checker === checker && reports.test(one.message)),
         JSON.stringify(found, undefined, 1),
       )
     })
@@ -345,24 +345,24 @@ function violationsIn(
 ): Violation[] {
   const scenario = {
     name: 'sabotage',
-    promise: '',
+    guarantee: '',
     nodesMin: 3,
     seeds,
     pool: defaultScenarioPool,
-    play: (swarm: SimulatedCluster) => play(swarm, () => harm(swarm.host(1), swarm)),
+    run: (cluster: SimulatedCluster) => play(cluster, () => harm(cluster.host(1), cluster)),
   }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
   return [...simulate({ scenario, nodes: 3, seed: 1, faults }).violations]
 }
 
-function start(swarm: SimulatedCluster): void {
-  swarm.start(swarm.hosts, 0)
-  swarm.settle('start', settleMs)
-  swarm.referee.rest(settleMs)
+function start(cluster: SimulatedCluster): void {
+  cluster.start(cluster.hosts, 0)
+  cluster.settle('start', settleMs)
+  cluster.monitor.runUnmeasured(settleMs)
 }
 
-function giveUpAtResync(host: SimulatedHost, swarm: SimulatedCluster): void {
-  const command = { type: 'give-up', prefix: prefixOf(swarm.subnetOf(host) ?? '') } as const
+function giveUpAtResync(host: SimulatedHost, cluster: SimulatedCluster): void {
+  const command = { type: 'give-up', prefix: prefixOf(cluster.subnetOf(host) ?? '') } as const
   onStep(host, (event, step) => step(event.type === 'command' ? { ...event, command } : event))
 }
 

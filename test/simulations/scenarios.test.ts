@@ -15,7 +15,7 @@ describe('simulation', () => {
     const nodes = scenario.name === 'insider' && seeds === 1 ? scenario.nodesMin : 8
     const traces = new Set<string>()
     for (let seed = 1; seed <= seeds; seed += 1) {
-      it(`${scenario.name}: ${scenario.promise} (seed ${seed})`, () => {
+      it(`${scenario.name}: ${scenario.guarantee} (seed ${seed})`, () => {
         const { violations, phases, traceHash } = simulate({ scenario, nodes, seed })
         assert.deepEqual(violations, [])
         assert.ok(phases.length > 0)

@@ -25,8 +25,8 @@ const storms = [
 describe('a seed', () => {
   it('plays storms of random faults', () => {
     for (const [seed, hosts] of storms) {
-      const { violations, again } = runFaultStorm(stormCaseWithAllFaults(seed, hosts))
-      assert.deepEqual(violations, [], `npm run sim -- ${again}`)
+      const { violations, reproductionFlags } = runFaultStorm(stormCaseWithAllFaults(seed, hosts))
+      assert.deepEqual(violations, [], `npm run sim -- ${reproductionFlags}`)
     }
   })
 
@@ -36,19 +36,28 @@ describe('a seed', () => {
   })
 
   it('expects no record that a host published to nobody before it lost its disk', () => {
-    assert.deepEqual(runFaultStorm({ seed: 103, nodes: 8, only: [3, 5, 7] }).violations, [])
+    assert.deepEqual(runFaultStorm({ seed: 103, nodes: 8, faultIndexes: [3, 5, 7] }).violations, [])
   })
 
   it('keeps the route to a hidden host that only one of several open nodes misses', () => {
-    assert.deepEqual(runFaultStorm({ seed: 415, nodes: 6, only: [0, 4, 5, 6] }).violations, [])
+    assert.deepEqual(
+      runFaultStorm({ seed: 415, nodes: 6, faultIndexes: [0, 4, 5, 6] }).violations,
+      [],
+    )
   })
 
   it('separates two sites that took one number, although their hosts have one address', () => {
-    assert.deepEqual(runFaultStorm({ seed: 205, nodes: 5, only: [3, 9, 10] }).violations, [])
+    assert.deepEqual(
+      runFaultStorm({ seed: 205, nodes: 5, faultIndexes: [3, 9, 10] }).violations,
+      [],
+    )
   })
 
   it('does not hold the join of a node that was in sync before it began to wait', () => {
-    assert.deepEqual(runFaultStorm({ seed: 257, nodes: 8, only: [0, 3, 6, 10, 11] }).violations, [])
+    assert.deepEqual(
+      runFaultStorm({ seed: 257, nodes: 8, faultIndexes: [0, 3, 6, 10, 11] }).violations,
+      [],
+    )
   })
 
   it('converges if a fifth of all messages is lost and many arrive twice', () => {

@@ -17,19 +17,19 @@ import {
 
 testWithEncryptedCluster(
   "a member that copies another's key gets no peer, and the owner loses nothing",
-  { nodes: 3, open: 3 },
-  (swarm) => {
-    const viewer = swarm.host(0)
-    const owner = swarm.host(1)
-    const thief = swarm.host(2)
-    swarm.checkKernel = () =>
-      canReach(swarm, viewer, owner)
+  { nodes: 3, publicHostCount: 3 },
+  (cluster) => {
+    const viewer = cluster.host(0)
+    const owner = cluster.host(1)
+    const thief = cluster.host(2)
+    cluster.checkKernel = () =>
+      canReach(cluster, viewer, owner)
         ? []
-        : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
-    crashAndRestart(swarm, thief, () => {
+        : [{ checker: 'traffic', host: owner.name, message: 'cut off' }]
+    crashAndRestart(cluster, thief, () => {
       thief.encryption = owner.encryption
     })
-    swarm.referee.rest(30_000)
+    cluster.monitor.runUnmeasured(30_000)
     assert.deepEqual(problemCodesOf(viewer), ['encryption-refused'])
     assert.equal(
       viewer.agent?.view().routes.find(({ name }) => name === thief.name)?.kernel?.target.type,
@@ -40,22 +40,22 @@ testWithEncryptedCluster(
 
 testWithEncryptedCluster(
   'after a boot, containers get no address, gateway or forwarding before the kill switch',
-  { nodes: 3, open: 3 },
-  (swarm) => {
-    const host = swarm.host(1)
-    host.portFaults.set('firewall', 'hung')
-    natSiteFaults.reboot(swarm, [host])()
-    swarm.referee.rest(5_000)
-    swarm.tryAllocate(host)
-    swarm.referee.rest(30_000)
+  { nodes: 3, publicHostCount: 3 },
+  (cluster) => {
+    const host = cluster.host(1)
+    host.adapterFaults.set('firewall', 'hung')
+    natSiteFaults.reboot(cluster, [host])()
+    cluster.monitor.runUnmeasured(5_000)
+    cluster.allocateWithoutWaiting(host)
+    cluster.monitor.runUnmeasured(30_000)
     assert.deepEqual(
-      [leasesOf(host), host.kernel.linkIndex('starling0'), host.kernel.forwards],
+      [leasesOf(host), host.kernel.linkIndex('starling0'), host.kernel.isForwarding],
       [[], undefined, false],
     )
-    host.portFaults.clear()
-    swarm.referee.rest(5_000)
-    swarm.allocate(host, 1)
-    assert.ok(host.kernel.forwards)
+    host.adapterFaults.clear()
+    cluster.monitor.runUnmeasured(5_000)
+    cluster.allocate(host, 1)
+    assert.ok(host.kernel.isForwarding)
   },
 )
 
@@ -65,21 +65,21 @@ for (const [fault, harm] of [
 ] as const) {
   testWithEncryptedCluster(
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
-    { nodes: 14, open: 2 },
-    (swarm) => {
-      const a = swarm.host(2)
-      const b = swarm.host(3)
+    { nodes: 14, publicHostCount: 2 },
+    (cluster) => {
+      const a = cluster.host(2)
+      const b = cluster.host(3)
       const first = nodeAsSeenBy(a, b)?.paths[0]?.relay
       const fix = harm(
-        swarm,
-        swarm.hosts.filter(({ name }) => name === first),
+        cluster,
+        cluster.hosts.filter(({ name }) => name === first),
       )
-      assert.ok(!canReach(swarm, a, b))
-      swarm.referee.rest(15_000)
-      for (const other of swarm.hosts.slice(3)) assert.ok(canReach(swarm, a, other), other.name)
+      assert.ok(!canReach(cluster, a, b))
+      cluster.monitor.runUnmeasured(15_000)
+      for (const other of cluster.hosts.slice(3)) assert.ok(canReach(cluster, a, other), other.name)
       fix()
-      swarm.settle('mended')
-      swarm.referee.rest(60_000)
+      cluster.settle('mended')
+      cluster.monitor.runUnmeasured(60_000)
       assert.notEqual(nodeAsSeenBy(a, b)?.paths[0]?.relay, first)
     },
   )
@@ -87,13 +87,13 @@ for (const [fault, harm] of [
 
 testWithEncryptedCluster(
   'only a neighbour tells that a hidden host is down',
-  { nodes: 5, open: 1 },
-  (swarm) => {
-    const withNeighbour = swarm.host(1)
-    const alone = swarm.host(2)
-    for (const host of [withNeighbour, alone]) swarm.powerOff(host)
-    swarm.referee.rest(30_000)
-    for (const viewer of swarm.running)
+  { nodes: 5, publicHostCount: 1 },
+  (cluster) => {
+    const withNeighbour = cluster.host(1)
+    const alone = cluster.host(2)
+    for (const host of [withNeighbour, alone]) cluster.powerOff(host)
+    cluster.monitor.runUnmeasured(30_000)
+    for (const viewer of cluster.running)
       assert.deepEqual(
         [withNeighbour, alone].map((host) => nodeAsSeenBy(viewer, host)?.liveness),
         ['host-down', 'agent-down'],
@@ -103,17 +103,17 @@ testWithEncryptedCluster(
 
 testWithEncryptedCluster(
   'the advised eviction ends the former node of a reinstalled hidden host',
-  { nodes: 4, open: 1 },
-  (swarm) => {
-    const open = swarm.host(0)
-    const former = swarm.host(1)
-    const anew = swarm.setUpAnew(former)
-    swarm.referee.rest(30_000)
+  { nodes: 4, publicHostCount: 1 },
+  (cluster) => {
+    const open = cluster.host(0)
+    const former = cluster.host(1)
+    const anew = cluster.reinstall(former)
+    cluster.monitor.runUnmeasured(30_000)
     const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
     const advice = down && messages.get(down.code)?.describe(down).fix
     const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
-    swarm.command(open, { type: 'evict', node })
-    swarm.referee.rest(90_000)
+    cluster.command(open, { type: 'evict', node })
+    cluster.monitor.runUnmeasured(90_000)
     assert.deepEqual(
       [nodeAsSeenBy(open, former), nodeAsSeenBy(open, anew)?.liveness],
       [undefined, 'alive'],
@@ -123,133 +123,133 @@ testWithEncryptedCluster(
 
 testWithEncryptedCluster(
   'sites that have lost the internet evict nobody',
-  { nodes: 7, open: 1 },
-  (swarm) => {
-    swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)
-    swarm.partition([swarm.hosts.slice(0, 1), swarm.hosts.slice(1)])
-    swarm.referee.rest(300_000)
-    swarm.heal()
-    swarm.settle('healed')
+  { nodes: 7, publicHostCount: 1 },
+  (cluster) => {
+    cluster.onNote = ({ code }) => cluster.expect(!code.includes('evict'), code)
+    cluster.partition([cluster.hosts.slice(0, 1), cluster.hosts.slice(1)])
+    cluster.monitor.runUnmeasured(300_000)
+    cluster.heal()
+    cluster.settle('healed')
   },
 )
 
 testWithEncryptedCluster(
   'a host that was offline during an eviction at another site applies it afterwards',
-  { nodes: 5, open: 2 },
-  (swarm) => {
-    const gone = swarm.host(2)
-    const offline = swarm.host(3)
-    swarm.partition([swarm.hosts.filter((host) => host !== offline), [offline]])
-    swarm.powerOff(gone)
-    swarm.referee.rest(30_000)
-    swarm.command(swarm.host(0), { type: 'evict', node: gone.name })
+  { nodes: 5, publicHostCount: 2 },
+  (cluster) => {
+    const gone = cluster.host(2)
+    const offline = cluster.host(3)
+    cluster.partition([cluster.hosts.filter((host) => host !== offline), [offline]])
+    cluster.powerOff(gone)
+    cluster.monitor.runUnmeasured(30_000)
+    cluster.command(cluster.host(0), { type: 'evict', node: gone.name })
     // By then its watchers have withdrawn their reports.
-    swarm.referee.rest(300_000)
-    swarm.heal()
-    swarm.referee.rest(90_000)
+    cluster.monitor.runUnmeasured(300_000)
+    cluster.heal()
+    cluster.monitor.runUnmeasured(90_000)
     assert.equal(nodeAsSeenBy(offline, gone), undefined)
-    swarm.settle('healed', 1_000)
+    cluster.settle('healed', 1_000)
   },
 )
 
 testWithEncryptedCluster(
   'no site ends a hidden host that answers its eviction',
-  { nodes: 5, open: 2 },
-  (swarm) => {
-    const host = swarm.host(2)
-    swarm.onNote = ({ code }) => swarm.expect(code !== 'node-evicted', code)
-    swarm.crash(host)
-    swarm.referee.rest(20_000)
-    swarm.command(swarm.host(0), { type: 'evict', node: host.name })
-    swarm.referee.rest(20_000)
-    assert.ok(problemCodesOf(swarm.host(3))?.includes('eviction-pending'))
-    swarm.start([host], 0)
-    swarm.referee.rest(120_000)
-    swarm.settle('back', 1_000)
+  { nodes: 5, publicHostCount: 2 },
+  (cluster) => {
+    const host = cluster.host(2)
+    cluster.onNote = ({ code }) => cluster.expect(code !== 'node-evicted', code)
+    cluster.crash(host)
+    cluster.monitor.runUnmeasured(20_000)
+    cluster.command(cluster.host(0), { type: 'evict', node: host.name })
+    cluster.monitor.runUnmeasured(20_000)
+    assert.ok(problemCodesOf(cluster.host(3))?.includes('eviction-pending'))
+    cluster.start([host], 0)
+    cluster.monitor.runUnmeasured(120_000)
+    cluster.settle('back', 1_000)
   },
 )
 
 testWithEncryptedCluster(
   'a host that leaves its NAT stops being hidden, and one that changes sites follows',
-  { nodes: 6, open: 1 },
-  (swarm) => {
-    const leaver = swarm.host(3)
-    const former = swarm.host(1)
-    const traveller = swarm.host(4)
-    const neighbour = swarm.host(2)
-    crashAndRestart(swarm, leaver, () => {
+  { nodes: 6, publicHostCount: 1 },
+  (cluster) => {
+    const leaver = cluster.host(3)
+    const former = cluster.host(1)
+    const traveller = cluster.host(4)
+    const neighbour = cluster.host(2)
+    crashAndRestart(cluster, leaver, () => {
       leaver.location = publicInternetLocation
-      swarm.readdress(leaver)
+      cluster.assignNewAddresses(leaver)
     })
-    crashAndRestart(swarm, traveller, () => {
+    crashAndRestart(cluster, traveller, () => {
       traveller.location = locationBehindNat(addressOf('203.0.113.2'))
-      swarm.readdress(traveller)
+      cluster.assignNewAddresses(traveller)
     })
-    swarm.referee.rest(90_000)
-    swarm.settle('moved', 1_000)
-    assert.equal(swarm.ownEntryOf(leaver)?.body.nat, undefined)
+    cluster.monitor.runUnmeasured(90_000)
+    cluster.settle('moved', 1_000)
+    assert.equal(cluster.ownEntryOf(leaver)?.body.nat, undefined)
     assert.deepEqual(
       [former, neighbour].map((host) => nodeAsSeenBy(traveller, host)?.paths[0]?.kind),
       ['relay', 'wireguard'],
     )
-    assert.deepEqual(swarm.hosts.flatMap(problemCodesOf), [])
+    assert.deepEqual(cluster.hosts.flatMap(problemCodesOf), [])
   },
 )
 
 testWithEncryptedCluster(
   'above the full mesh, hidden hosts keep few connections and are watched',
-  { nodes: 40, open: 8 },
-  (swarm) => {
-    swarm.referee.rest(60_000)
-    const connections = swarm.hosts
+  { nodes: 40, publicHostCount: 8 },
+  (cluster) => {
+    cluster.monitor.runUnmeasured(60_000)
+    const connections = cluster.hosts
       .slice(8)
       .map(({ agent }) => agent?.view().nodes.filter(({ connected }) => connected).length ?? 0)
     // Ten neighbours at its site, and four open nodes.
     assert.equal(Math.max(...connections), 14)
-    assert.deepEqual(swarm.hosts.flatMap(problemCodesOf), [])
-    swarm.powerOff(swarm.host(20))
-    swarm.referee.rest(20_000)
-    for (const viewer of swarm.running)
-      assert.equal(nodeAsSeenBy(viewer, swarm.host(20))?.liveness, 'host-down')
+    assert.deepEqual(cluster.hosts.flatMap(problemCodesOf), [])
+    cluster.powerOff(cluster.host(20))
+    cluster.monitor.runUnmeasured(20_000)
+    for (const viewer of cluster.running)
+      assert.equal(nodeAsSeenBy(viewer, cluster.host(20))?.liveness, 'host-down')
     // A guest and the hosts beside it have no open neighbour in common.
-    const guest = swarm.host(8)
-    const beside = swarm.running.filter(
+    const guest = cluster.host(8)
+    const beside = cluster.running.filter(
       (host) => host !== guest && host.location.site === guest.location.site,
     )
-    swarm.relocate(guest, locationBehindNat(addressOf('203.0.113.1'), 'guests'))
-    const isRelayed = () => beside.every((host) => canReach(swarm, guest, host))
-    assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
+    cluster.relocate(guest, locationBehindNat(addressOf('203.0.113.1'), 'guests'))
+    const isRelayed = () => beside.every((host) => canReach(cluster, guest, host))
+    assert.ok(cluster.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
   },
 )
 
 testWithEncryptedCluster(
   'a host that comes back from the dead without encryption is let through again',
-  { nodes: 3, open: 3 },
-  (swarm) => {
-    const host = swarm.host(2)
-    for (const each of swarm.hosts)
-      crashAndRestart(swarm, each, () =>
+  { nodes: 3, publicHostCount: 3 },
+  (cluster) => {
+    const host = cluster.host(2)
+    for (const each of cluster.hosts)
+      crashAndRestart(cluster, each, () =>
         enableEncryption(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
       )
-    swarm.referee.rest(10_000)
-    swarm.powerOff(host)
-    swarm.referee.rest(20_000)
+    cluster.monitor.runUnmeasured(10_000)
+    cluster.powerOff(host)
+    cluster.monitor.runUnmeasured(20_000)
     host.encryption = undefined
-    swarm.powerOn(host)
-    swarm.referee.rest(15_000)
-    assert.ok(canReach(swarm, swarm.host(0), host))
+    cluster.powerOn(host)
+    cluster.monitor.runUnmeasured(15_000)
+    assert.ok(canReach(cluster, cluster.host(0), host))
   },
 )
 
 testWithEncryptedCluster(
   "decrypted packets may leave only by the interfaces that have the host's prefixes",
-  { nodes: 3, open: 3 },
-  (swarm) => {
-    const host = swarm.host(0)
+  { nodes: 3, publicHostCount: 3 },
+  (cluster) => {
+    const host = cluster.host(0)
     const { kernel } = host
-    const subnet = swarm.subnetOf(host) ?? ''
+    const subnet = cluster.subnetOf(host) ?? ''
     const allowed = () => {
-      swarm.referee.rest(2_000)
+      cluster.monitor.runUnmeasured(2_000)
       return kernel.firewall.killSwitch?.deliveries.map(
         ({ prefix, links }) => `${prefix.text} ${links}`,
       )
@@ -257,12 +257,12 @@ testWithEncryptedCluster(
     const lan = { ifindex: kernel.addLink('lan'), address: addressOf('10.50.0.2'), length: 24 }
     kernel.addAddress(lan)
     for (const text of ['10.50.0.0/24', '10.60.0.0/24'])
-      swarm.command(host, { type: 'announce', prefix: prefixOf(text) })
+      cluster.command(host, { type: 'announce', prefix: prefixOf(text) })
     assert.deepEqual(allowed(), [`${subnet} `, '10.50.0.0/24 lan'])
     const part = { prefix: prefixOf(subnet.replace('/22', '/24')), metric: 0 }
     const over = (name: string) =>
       ({ type: 'other', ifindex: kernel.addLink(name), text: '' }) as const
-    swarm.plant(host, { ...part, target: over('virbr0') })
+    cluster.addAlienRoute(host, { ...part, target: over('virbr0') })
     kernel.putRoute({ ...part, metric: 1, target: over('vpn0'), otherTable: 52, owned: false })
     kernel.setRule(52, 'present')
     kernel.removeAddress(lan)

@@ -12,21 +12,21 @@ import { canReach, crashAndRestart, problemCodesOf } from './stories.ts'
 
 function story(
   name: string,
-  play: (swarm: SimulatedCluster, hosts: [SimulatedHost, SimulatedHost, SimulatedHost]) => void,
+  play: (cluster: SimulatedCluster, hosts: [SimulatedHost, SimulatedHost, SimulatedHost]) => void,
 ): void {
-  const whole = (swarm: SimulatedCluster) => {
-    startWireguardKeepalives(swarm)
-    swarm.start(swarm.hosts, 500)
-    swarm.settle('start')
-    play(swarm, swarm.hosts as [SimulatedHost, SimulatedHost, SimulatedHost])
+  const whole = (cluster: SimulatedCluster) => {
+    startWireguardKeepalives(cluster)
+    cluster.start(cluster.hosts, 500)
+    cluster.settle('start')
+    play(cluster, cluster.hosts as [SimulatedHost, SimulatedHost, SimulatedHost])
   }
   const scenario = {
     name,
-    promise: '',
+    guarantee: '',
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: whole,
+    run: whole,
   }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
   test(name, () =>
@@ -34,13 +34,13 @@ function story(
   )
 }
 
-function set(swarm: SimulatedCluster, host: SimulatedHost, value: 'required' | 'off'): void {
-  crashAndRestart(swarm, host, () => {
+function set(cluster: SimulatedCluster, host: SimulatedHost, value: 'required' | 'off'): void {
+  crashAndRestart(cluster, host, () => {
     if (value === 'off') host.encryption = undefined
-    else enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
-    host.nextStart = { staged: value === 'off' ? [] : ['encrypt'] }
+    else enableEncryption(host, { isRequired: true, isRelay: true }, cluster.world.random.bytes(32))
+    host.configOverrides = { staged: value === 'off' ? [] : ['encrypt'] }
   })
-  swarm.referee.rest(30_000)
+  cluster.monitor.runUnmeasured(30_000)
 }
 
 const requires = ({ agent }: SimulatedHost): boolean =>
@@ -49,59 +49,59 @@ const requires = ({ agent }: SimulatedHost): boolean =>
 const waitsFor = ({ agent }: SimulatedHost) =>
   agent?.view().problems.flatMap((each) => (each.code === 'setting-staged' ? each.nodes : []))
 
-story('hosts require encryption only once the last one offers it', (swarm, [a, b, c]) => {
-  set(swarm, b, 'required')
-  set(swarm, a, 'required')
+story('hosts require encryption only once the last one offers it', (cluster, [a, b, c]) => {
+  set(cluster, b, 'required')
+  set(cluster, a, 'required')
   assert.deepEqual([a, b].map(waitsFor), [[c.name], [c.name]])
-  assert.ok(!requires(a) && canReach(swarm, a, c) && canReach(swarm, a, b))
-  set(swarm, c, 'required')
-  for (const host of swarm.hosts) {
-    assert.ok(requires(host) && canReach(swarm, host, host === a ? b : a), host.name)
+  assert.ok(!requires(a) && canReach(cluster, a, c) && canReach(cluster, a, b))
+  set(cluster, c, 'required')
+  for (const host of cluster.hosts) {
+    assert.ok(requires(host) && canReach(cluster, host, host === a ? b : a), host.name)
     assert.deepEqual(problemCodesOf(host), [])
   }
 })
 
 story(
   'neither a restart nor a host without encryption makes a host fall back',
-  (swarm, [a, b, c]) => {
-    for (const host of swarm.hosts) set(swarm, host, 'required')
-    set(swarm, c, 'off')
-    crashAndRestart(swarm, a)
-    swarm.world.runFor(1)
+  (cluster, [a, b, c]) => {
+    for (const host of cluster.hosts) set(cluster, host, 'required')
+    set(cluster, c, 'off')
+    crashAndRestart(cluster, a)
+    cluster.world.runFor(1)
     assert.ok(requires(a))
-    swarm.referee.rest(30_000)
-    assert.ok(requires(a) && requires(b) && !canReach(swarm, a, c))
+    cluster.monitor.runUnmeasured(30_000)
+    assert.ok(requires(a) && requires(b) && !canReach(cluster, a, c))
     // A host that the operator has set back waits again.
-    set(swarm, a, 'off')
-    set(swarm, a, 'required')
+    set(cluster, a, 'off')
+    set(cluster, a, 'required')
     assert.deepEqual(waitsFor(a), [c.name])
   },
 )
 
-story('hosts wait for one that is down', (swarm, [a, b, c]) => {
-  swarm.powerOff(c)
-  for (const host of [a, b]) set(swarm, host, 'required')
+story('hosts wait for one that is down', (cluster, [a, b, c]) => {
+  cluster.powerOff(c)
+  for (const host of [a, b]) set(cluster, host, 'required')
   assert.deepEqual(waitsFor(a), [c.name])
-  swarm.command(a, { type: 'evict', node: c.name })
-  swarm.referee.rest(90_000)
+  cluster.command(a, { type: 'evict', node: c.name })
+  cluster.monitor.runUnmeasured(90_000)
   assert.ok(requires(a) && requires(b))
 })
 
-story('a closed port keeps the way back open', (swarm, [a, b, c]) => {
+story('a closed port keeps the way back open', (cluster, [a, b, c]) => {
   c.wireguard.isBlocked = true
-  for (const host of swarm.hosts) set(swarm, host, 'required')
-  assert.deepEqual(swarm.hosts.map(requires), [false, false, false])
+  for (const host of cluster.hosts) set(cluster, host, 'required')
+  assert.deepEqual(cluster.hosts.map(requires), [false, false, false])
   assert.deepEqual(waitsFor(b), [c.name])
-  set(swarm, c, 'off')
-  assert.ok(canReach(swarm, a, c))
+  set(cluster, c, 'off')
+  assert.ok(canReach(cluster, a, c))
 })
 
-story('the full effect waits until the decision is on the disk', (swarm, [a, b, c]) => {
-  for (const host of [a, b]) set(swarm, host, 'required')
+story('the full effect waits until the decision is on the disk', (cluster, [a, b, c]) => {
+  for (const host of [a, b]) set(cluster, host, 'required')
   a.store.state = 'full'
-  set(swarm, c, 'required')
+  set(cluster, c, 'required')
   assert.deepEqual([a, b].map(requires), [false, true])
   a.store.state = 'well'
-  swarm.referee.rest(10_000)
+  cluster.monitor.runUnmeasured(10_000)
   assert.ok(requires(a))
 })

@@ -7,10 +7,10 @@ import type { Store } from '../../src/ports/store.ts'
 import { sampleOwnState, testStoreConformance } from '../conformance/store.ts'
 
 testStoreConformance('simulated', async () => {
-  const store = new FakeStore({ later: setImmediate })
+  const store = new FakeStore({ scheduleSync: setImmediate })
   return {
     store: portOf(store),
-    crash: async () => {
+    crashAndReopen: async () => {
       store.crash()
       return portOf(store)
     },
@@ -21,7 +21,7 @@ testStoreConformance('simulated', async () => {
 describe('the simulated store', () => {
   it('loses an unsynced write when the process ends', () => {
     const synced: (() => void)[] = []
-    const store = new FakeStore({ later: (action) => synced.push(action) })
+    const store = new FakeStore({ scheduleSync: (action) => synced.push(action) })
     const isNever = () => assert.fail('a process that has ended heard of it')
     store.persistOwn(sampleOwnState(1)).then(isNever, isNever)
     store.crash()
@@ -32,7 +32,7 @@ describe('the simulated store', () => {
   it('fails while it is full, and answers nothing while it hangs', () => {
     const synced: (() => void)[] = []
     const answers: string[] = []
-    const store = new FakeStore({ later: (action) => synced.push(action) })
+    const store = new FakeStore({ scheduleSync: (action) => synced.push(action) })
     const write = (incarnation: number) => {
       store.persistOwn(sampleOwnState(incarnation)).then(
         () => answers.push(`wrote ${incarnation}`),
@@ -55,8 +55,8 @@ describe('the simulated store', () => {
 function portOf(store: FakeStore): Store {
   return {
     load: async () => store.load(),
-    persistOwn: (own) => Promise.race([store.persistOwn(own), twoTurns()]),
-    persistKnown: (known) => Promise.race([store.persistKnown(known), twoTurns()]),
+    persistOwnState: (own) => Promise.race([store.persistOwn(own), twoTurns()]),
+    persistKnownEntries: (known) => Promise.race([store.persistKnown(known), twoTurns()]),
     persistLists: (lists) => Promise.race([store.persistLists(lists), twoTurns()]),
   }
 }

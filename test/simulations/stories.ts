@@ -11,35 +11,35 @@ import { placeHostsBehindOneRouter, spreadHostsOverNatSites } from '../../simula
 import { canExchangePackets } from '../../simulations/sim/traffic.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 
-interface Layout {
+interface ClusterLayout {
   readonly nodes: number
   /**
-   * The number of hosts without NAT. The remaining hosts are spread over three LANs behind NAT. If `open` is omitted,
+   * The number of hosts without NAT. The remaining hosts are spread over three LANs behind NAT. If `publicHostCount` is omitted,
    * all hosts are behind one router.
    */
-  readonly open?: number
+  readonly publicHostCount?: number
 }
 
 export function testWithEncryptedCluster(
   name: string,
-  { nodes, open }: Layout,
-  play: (swarm: SimulatedCluster) => void,
+  { nodes, publicHostCount }: ClusterLayout,
+  run: (cluster: SimulatedCluster) => void,
 ): void {
-  const whole = (swarm: SimulatedCluster) => {
-    if (open === undefined) placeHostsBehindOneRouter(swarm)
-    else spreadHostsOverNatSites(swarm, open)
-    swarm.start(swarm.hosts, 500)
-    swarm.settle('start')
-    swarm.referee.rest(30_000)
-    play(swarm)
+  const setUpAndRun = (cluster: SimulatedCluster) => {
+    if (publicHostCount === undefined) placeHostsBehindOneRouter(cluster)
+    else spreadHostsOverNatSites(cluster, publicHostCount)
+    cluster.start(cluster.hosts, 500)
+    cluster.settle('start')
+    cluster.monitor.runUnmeasured(30_000)
+    run(cluster)
   }
   const scenario = {
     name,
-    promise: '',
+    guarantee: '',
     nodesMin: nodes,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    play: whole,
+    run: setUpAndRun,
     timing: { reclaimMs: 60_000 },
   }
   const faults = { latencyMs: [5, 30], lossRate: 0, duplicateRate: 0 } as const
@@ -52,21 +52,21 @@ export const nodeAsSeenBy = (viewer: SimulatedHost, { config }: SimulatedHost) =
 export const problemCodesOf = (host: SimulatedHost) =>
   host.agent?.view().problems.map(({ code }) => code)
 
-export function canReach(swarm: SimulatedCluster, a: SimulatedHost, b: SimulatedHost): boolean {
+export function canReach(cluster: SimulatedCluster, a: SimulatedHost, b: SimulatedHost): boolean {
   const socketOf = (host: SimulatedHost) => ({
     kernel: host.kernel,
     wireguard: host.wireguard,
-    address: gatewayOf(prefixOf(swarm.subnetOf(host) ?? '')),
+    address: gatewayOf(prefixOf(cluster.subnetOf(host) ?? '')),
   })
   return canExchangePackets(socketOf(a), socketOf(b))
 }
 
 export function crashAndRestart(
-  swarm: SimulatedCluster,
+  cluster: SimulatedCluster,
   host: SimulatedHost,
-  change = (): void => undefined,
+  whileStopped = (): void => undefined,
 ): void {
-  swarm.crash(host)
-  change()
-  swarm.start([host], 0)
+  cluster.crash(host)
+  whileStopped()
+  cluster.start([host], 0)
 }

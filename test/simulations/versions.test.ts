@@ -13,29 +13,29 @@ test('no crash leads to two different records of one version', () => {
   let kills = 0
   for (let seed = 1; seed <= runs; seed += 1) {
     const world = new SimulatedWorld(seed)
-    const swarm = new SimulatedCluster({
+    const cluster = new SimulatedCluster({
       world,
       nodes: 3,
       faults: { latencyMs: [0.1, 2], lossRate: 0, duplicateRate: 0 },
       pool: { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
       seeds: [0],
     })
-    swarm.start(swarm.hosts, 5)
+    cluster.start(cluster.hosts, 5)
     world.runFor(3_000)
     for (let round = 0; round < 30; round += 1) {
-      const host = world.random.sample(swarm.hosts, 1)[0]
+      const host = world.random.sample(cluster.hosts, 1)[0]
       if (!host?.isRunning) continue
       const prefix = prefixOf(`192.168.${round % 8}.0/24`)
       host.command({ type: round % 3 === 2 ? 'withdraw' : 'announce', prefix })
       // A write takes some milliseconds, so many kills interrupt one, including the first write of a start.
       world.runFor(world.random.between(0, 8))
-      if (host.isRunning) swarm.crash(host)
-      swarm.start([host], 0)
+      if (host.isRunning) cluster.crash(host)
+      cluster.start([host], 0)
       kills += 1
       world.runFor(world.random.between(0, 60))
     }
     assert.deepEqual(
-      swarm.violations.filter(({ checker }) => checker === 'versions'),
+      cluster.violations.filter(({ checker }) => checker === 'versions'),
       [],
       `seed ${seed}`,
     )

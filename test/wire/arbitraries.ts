@@ -27,14 +27,14 @@ import {
 import { findNodeFixture, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
-const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
-const counter = fc.oneof(fc.nat(), fc.constant(versionNumberLimits.version))
+const anyNaturalNumber = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
+const anyVersionNumber = fc.oneof(fc.nat(), fc.constant(versionNumberLimits.version))
 const fence = fc.nat({ max: 2 ** 31 - 1 })
 const name = fc
   .string({ unit: 'grapheme', maxLength: 20 })
   .filter((text) => text.length <= 64 && isPrintable(text))
 export const anyNode = fc.integer({ min: 1, max: 5 }).map(testNode)
-const version = plainObjectArbitrary({ incarnation: counter, seqno: counter })
+const version = plainObjectArbitrary({ incarnation: anyVersionNumber, seqno: anyVersionNumber })
 
 const nextHops: fc.Arbitrary<Address[]> = fc
   .tuple(anyAddressOfFamily(4), anyAddressOfFamily(6), fc.constantFrom(0, 1, 2, 3))
@@ -46,12 +46,12 @@ const nextHops: fc.Arbitrary<Address[]> = fc
 const certificate = fc.uint8Array({ maxLength: 200 })
 
 /** Wraps the generator `body`, so that some of the objects it generates get a random `certificate` field. */
-const certified = <B extends object>(body: fc.Arbitrary<B>): fc.Arbitrary<B> =>
+const withOptionalCertificate = <B extends object>(body: fc.Arbitrary<B>): fc.Arbitrary<B> =>
   fc
     .tuple(body, fc.option(certificate, { nil: undefined }))
     .map(([plain, credential]) => (credential ? { ...plain, certificate: credential } : plain))
 
-const dialable: fc.Arbitrary<string> = fc
+const anyMultiaddr: fc.Arbitrary<string> = fc
   .tuple(anyAddress, fc.integer({ min: 1, max: 65_535 }))
   .map(([{ family, text }, port]) => `/ip${family}/${text}/tcp/${port}`)
 
@@ -65,7 +65,7 @@ const claim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({
   fence,
   state: fc.constantFrom<SubnetClaim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
-  confirmedAtMs: natural,
+  confirmedAtMs: anyNaturalNumber,
 })
 
 const addressList: fc.Arbitrary<PackedAddressList> = fc
@@ -87,12 +87,12 @@ const base64 = (length: number) =>
     .uint8Array({ minLength: length, maxLength: length })
     .map((bytes) => Buffer.from(bytes).toString('base64'))
 
-const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
+const anyOptionalFields: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
   {
-    tunnel: plainObjectArbitrary({ port, isAlways: fc.boolean(), hasGateway: fc.boolean() }),
+    tunnel: plainObjectArbitrary({ port, isUsedOnLan: fc.boolean(), hasGateway: fc.boolean() }),
     paths: plainObjectArbitrary({
       probePort: port,
-      mtu: natural,
+      mtu: anyNaturalNumber,
       publicAddresses: nextHops,
       alternates: fc.array(anyAddress, { maxLength: recordLimits.alternates }),
     }),
@@ -105,18 +105,18 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       { maxLength: 3, selector: (head) => head.name },
     ),
     keys: plainObjectArbitrary({
-      serial: natural,
+      serial: anyNaturalNumber,
       proofs: fc.array(base64(18), { maxLength: recordLimits.keyProofs }),
     }),
     staged: fc.array(plainObjectArbitrary({ setting: name, isReady: fc.boolean() }), {
       maxLength: recordLimits.staged,
     }),
     nat: fc.oneof(
-      plainObjectArbitrary({ outside: anyAddress, site: natural }),
+      plainObjectArbitrary({ outside: anyAddress, site: anyNaturalNumber }),
       plainObjectArbitrary({
         outside: anyAddress,
-        site: natural,
-        former: fc.array(natural, { maxLength: recordLimits.formerSites }),
+        site: anyNaturalNumber,
+        former: fc.array(anyNaturalNumber, { maxLength: recordLimits.formerSites }),
       }),
     ),
     wireguard: plainObjectArbitrary({
@@ -133,19 +133,21 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
 )
 
 export const anyRecordAuthoredBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
-  fc.tuple(bareRecordBy(origin), offers).map(([record, offered]) => ({ ...record, ...offered }))
+  fc
+    .tuple(anyBaseRecordBy(origin), anyOptionalFields)
+    .map(([record, optionalFields]) => ({ ...record, ...optionalFields }))
 
-const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
-  certified(
+const anyBaseRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
+  withOptionalCertificate(
     plainObjectArbitrary({
       kind: fc.constant('record' as const),
       origin: fc.constant(origin),
       cluster: name,
       version,
       name,
-      bootedAtMs: natural,
+      bootedAtMs: anyNaturalNumber,
       nextHops,
-      addresses: fc.array(dialable, { maxLength: recordLimits.addresses }),
+      addresses: fc.array(anyMultiaddr, { maxLength: recordLimits.addresses }),
       pools: fc.array(pool, { maxLength: recordLimits.pools }),
       claims: fc.array(claim, { maxLength: recordLimits.claims }),
       extras: fc.array(anyPrefix, { maxLength: recordLimits.extras }),
@@ -157,8 +159,8 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
       observed: fc.uniqueArray(
         plainObjectArbitrary({
           node: anyNode.map(({ id }) => id),
-          incarnation: counter,
-          observer: counter,
+          incarnation: anyVersionNumber,
+          observer: anyVersionNumber,
           state: fc.constantFrom<NodeFailureState>('agent-down', 'host-down', 'displaced'),
         }),
         { maxLength: recordLimits.observed, selector: ({ node: id }) => id },
@@ -177,12 +179,12 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
   )
 
 export const anyTombstoneAuthoredBy = (author: Tombstone['author']): fc.Arbitrary<Tombstone> =>
-  certified(
+  withOptionalCertificate(
     fc.tuple(anyNode, fc.boolean()).chain(([other, isLeave]) => {
       const writer = isLeave ? findNodeFixture(author) : other
       const reason = isLeave ? ('left' as const) : ('evicted' as const)
       return anyRecordAuthoredBy(writer.id)
-        .map((record) => writer.seal(record))
+        .map((record) => writer.signer(record))
         .filter(({ envelope }) => envelope.length <= recordLimits.recordBytes)
         .map((ended) => createTombstoneFor(ended, { reason, author }))
     }),
@@ -195,19 +197,19 @@ export const anyRecordOrTombstoneBy = (
 
 const digest = fc.bigInt(0n, 2n ** 64n - 1n).map((value) => value.toString(16).padStart(16, '0'))
 
-const stamp: fc.Arbitrary<VersionStamp> = fc
+const anyVersionStamp: fc.Arbitrary<VersionStamp> = fc
   .tuple(
     fc.oneof(
       anyNode.map(({ id }) => id as string),
       anyPrefix.map(({ text }) => text),
     ),
-    natural,
-    natural,
+    anyNaturalNumber,
+    anyNaturalNumber,
     digest,
   )
   .map(([id, first, second, hash]) => ({ id, version: [first, second], hash }))
 
-const carried = fc.tuple(anySignedEntry, fc.nat()).map(([entry, remainMs]) => ({
+const anyEntryWithTtl = fc.tuple(anySignedEntry, fc.nat()).map(([entry, remainMs]) => ({
   entry,
   remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : remainMs,
 }))
@@ -219,14 +221,14 @@ const pathMessage = plainObjectArbitrary({
   step: fc.constantFrom(...pathTestMessageKinds),
   family: fc.constantFrom<Family>(4, 6),
   candidate: name,
-  test: natural,
-  mtu: natural,
+  test: anyNaturalNumber,
+  mtu: anyNaturalNumber,
   seenAt: maybeAddress,
 })
 
 const delta = plainObjectArbitrary({
   type: fc.constant('delta' as const),
-  carried: fc.array(carried, { maxLength: 6 }),
+  carried: fc.array(anyEntryWithTtl, { maxLength: 6 }),
   want: fc.array(
     anyNode.map(({ id }) => id as string),
     { maxLength: 20 },
@@ -241,7 +243,7 @@ export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
     .map(([path, from, to]) => ({ ...path, relayed: { from, to } })),
   plainObjectArbitrary({
     type: fc.constant('nat' as const),
-    dialled: dialable,
+    dialled: anyMultiaddr,
     outside: maybeAddress,
   }),
   plainObjectArbitrary({
@@ -256,7 +258,7 @@ export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
   plainObjectArbitrary({
     type: fc.constant('summary' as const),
     buckets: fc.array(fc.nat(syncLimits.buckets - 1), { maxLength: syncLimits.buckets }),
-    stamps: fc.array(stamp, { maxLength: 40 }),
+    stamps: fc.array(anyVersionStamp, { maxLength: 40 }),
     last: fc.boolean(),
   }),
   plainObjectArbitrary({
@@ -270,7 +272,7 @@ export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
   }),
   delta,
   delta.map((each) => ({ ...each, isSponsored: true as const })),
-  plainObjectArbitrary({ type: fc.constant('clock' as const), wallMs: natural }),
+  plainObjectArbitrary({ type: fc.constant('clock' as const), wallMs: anyNaturalNumber }),
   plainObjectArbitrary({ type: fc.constant('survey' as const), query: digest }),
   plainObjectArbitrary({
     type: fc.constant('health' as const),
@@ -279,6 +281,6 @@ export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
   }),
   plainObjectArbitrary({
     type: fc.constant('papers' as const),
-    credentials: fc.array(certificate, { maxLength: credentialLimits.sent }),
+    credentials: fc.array(certificate, { maxLength: credentialLimits.perMessage }),
   }),
 )

@@ -63,7 +63,7 @@ describe('an entry', () => {
       fc.property(
         anyNode.chain((of) => fc.tuple(fc.constant(of), anyRecordOrTombstoneBy(of.id))),
         ([of, body]) => {
-          const entry = of.seal(body)
+          const entry = of.signer(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
           for (const verified of [new VerifiedEntryCache(), lasting]) {
             const decoded = decodeEntry(entry.envelope, verified)
@@ -110,7 +110,7 @@ describe('an entry', () => {
         former: Array(recordLimits.formerSites).fill(most),
       },
       wireguard: {
-        ...deriveWireguardKey(new Uint8Array(32), author.id).proven,
+        ...deriveWireguardKey(new Uint8Array(32), author.id).publicKeyWithProof,
         port: 65_535,
         isRequired: true,
         isRelay: true,
@@ -118,17 +118,17 @@ describe('an entry', () => {
         relays: ids.slice(0, recordLimits.relays),
       },
     })
-    assert.equal(codeOf(author.seal(record).envelope), 'ok')
-    assert.equal(codeOf(stranger.seal(makeTombstone(record, stranger.id)).envelope), 'ok')
+    assert.equal(codeOf(author.signer(record).envelope), 'ok')
+    assert.equal(codeOf(stranger.signer(makeTombstone(record, stranger.id)).envelope), 'ok')
   })
 
   it('has the same bytes whenever one key seals one body', () => {
     const record = makeRecord(author)
-    assert.deepEqual(author.seal(record), author.seal({ ...record }))
+    assert.deepEqual(author.signer(record), author.signer({ ...record }))
   })
 
   it('keeps no reference to the bytes that it was read from', () => {
-    const { envelope, hash } = author.seal(makeRecord(author))
+    const { envelope, hash } = author.signer(makeRecord(author))
     const received = new Uint8Array(envelope)
     const decoded = decodeEntry(received)
     received.fill(0)
@@ -190,13 +190,13 @@ describe('an entry', () => {
 describe('a decoder', () => {
   it('refuses entries signed by another key', () => {
     const payload = encodeEntryBody(makeRecord(author))
-    const { signature } = unpacked(stranger.seal(makeRecord(stranger)).envelope)
+    const { signature } = unpacked(stranger.signer(makeRecord(stranger)).envelope)
     const { publicKey } = author.keys
     assert.equal(codeOf(encodeEnvelope({ payload, publicKey, signature })), 'forged')
   })
 
   it('refuses an entry with any changed byte', () => {
-    const { envelope } = author.seal(makeRecord(author))
+    const { envelope } = author.signer(makeRecord(author))
     for (let at = 0; at < envelope.length; at += 1) {
       const changed = new Uint8Array(envelope)
       changed[at] = (changed[at] ?? 0) ^ 1
@@ -206,7 +206,7 @@ describe('a decoder', () => {
 
   it('verifies an entry once, and never confuses a different one with it', () => {
     const verified = new VerifiedEntryCache()
-    const { envelope } = author.seal(makeRecord(author))
+    const { envelope } = author.signer(makeRecord(author))
     const first = decodeEntry(envelope, verified)
     const again = decodeEntry(new Uint8Array(envelope), verified)
     assert.ok(first.ok && again.ok && again.value === first.value)
@@ -218,7 +218,7 @@ describe('a decoder', () => {
   })
 
   it('refuses the same signed payload in another encoding, because it would compete with itself', () => {
-    const { envelope } = author.seal(makeRecord(author))
+    const { envelope } = author.signer(makeRecord(author))
     const { payload, publicKey, signature } = unpacked(envelope)
     assert.equal(codeOf(packr.pack([payload, publicKey, signature])), 'ok')
     assert.equal(codeOf(packr.pack([payload, publicKey, signature, 1])), 'malformed')
@@ -237,19 +237,19 @@ describe('a decoder', () => {
 
   it('refuses a tombstone whose record its node did not sign', () => {
     const record = makeRecord(stranger)
-    const { payload, publicKey } = unpacked(stranger.seal(record).envelope)
+    const { payload, publicKey } = unpacked(stranger.signer(record).envelope)
     const envelope = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     const ended = { body: record, envelope, hash: '' }
     const forgery = { ...makeTombstone(record, author.id), ended }
     assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(forgery))), 'forged')
-    const nested = { ...forgery, ended: { ...author.seal(makeTombstone(record)), body: record } }
+    const nested = { ...forgery, ended: { ...author.signer(makeTombstone(record)), body: record } }
     assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(nested))), 'malformed')
   })
 
   it('refuses entries that are too long', () => {
     const addresses = Array.from({ length: recordLimits.addresses }, () => longestAddress)
     const longest = makeRecord(author, { addresses, name: 'n'.repeat(recordLimits.nameLength) })
-    assert.equal(codeOf(author.seal(longest).envelope), 'ok')
+    assert.equal(codeOf(author.signer(longest).envelope), 'ok')
     for (const more of [
       { name: 'n'.repeat(recordLimits.nameLength + 1) },
       { addresses: [...addresses, longestAddress] },
@@ -257,7 +257,7 @@ describe('a decoder', () => {
       { extras: Array.from({ length: recordLimits.extras + 1 }, () => prefixOf('10.0.0.0/8')) },
       { nextHops: [author.nextHop, stranger.nextHop] },
     ]) {
-      assert.equal(codeOf(author.seal(makeRecord(author, more)).envelope), 'malformed')
+      assert.equal(codeOf(author.signer(makeRecord(author, more)).envelope), 'malformed')
     }
     assert.equal(
       codeOf(altered(makeRecord(author), { padding: 'x'.repeat(recordLimits.recordBytes) })),
@@ -314,25 +314,25 @@ describe('a decoder', () => {
   it('remembers no author before its signature is checked', () => {
     const verified = new VerifiedEntryCache()
     const { publicKey } = author.keys
-    const { payload } = decodeEnvelope(author.seal(makeRecord(author)).envelope)
+    const { payload } = decodeEnvelope(author.signer(makeRecord(author)).envelope)
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     assert.equal(decodeEntry(forgery, verified).ok, false)
-    assert.notEqual(verified.author(publicKey), verified.author(publicKey))
-    assert.equal(decodeEntry(author.seal(makeRecord(author)).envelope, verified).ok, true)
-    assert.equal(verified.author(publicKey), verified.author(publicKey))
+    assert.notEqual(verified.signerFor(publicKey), verified.signerFor(publicKey))
+    assert.equal(decodeEntry(author.signer(makeRecord(author)).envelope, verified).ok, true)
+    assert.equal(verified.signerFor(publicKey), verified.signerFor(publicKey))
   })
 
   it('asks its caller before it checks a signature, reports forgeries, and charges nothing for known entries', () => {
     const verified = new VerifiedEntryCache()
     const reported: string[] = []
     const limit = (may: boolean) => ({
-      mayCheck() {
+      mayVerify() {
         reported.push('asked')
         return may
       },
-      noteForgery: () => void reported.push('forged'),
+      recordForgery: () => void reported.push('forged'),
     })
-    const { envelope } = author.seal(makeRecord(author))
+    const { envelope } = author.signer(makeRecord(author))
     const { payload } = decodeEnvelope(envelope)
     const { publicKey } = author.keys
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
@@ -468,7 +468,7 @@ describe('a message', () => {
   })
 
   it('continues without the entries that it cannot read', () => {
-    const good = author.seal(makeRecord(author))
+    const good = author.signer(makeRecord(author))
     const newer = altered(makeRecord(stranger), { kind: 'weather' }, stranger)
     const forged = new Uint8Array(good.envelope)
     forged[forged.length - 1] = (forged[forged.length - 1] ?? 0) ^ 1

@@ -11,7 +11,7 @@ import { messageCatalogue } from '../product.ts'
 const author = testNode(1)
 const relay = testNode(2)
 const written = createHealthReportCodec(author.keys, messageCatalogue.describe)
-const { open, seal } = createHealthReportCodec(relay.keys, messageCatalogue.describe)
+const { verify, sign } = createHealthReportCodec(relay.keys, messageCatalogue.describe)
 
 const longest = '€'.repeat(healthReportLimits.textLength)
 const report: HealthReport = {
@@ -34,20 +34,20 @@ const report: HealthReport = {
 }
 
 test('the longest report fits its limit, and arrives unchanged', () => {
-  const envelope = written.seal(report)
+  const envelope = written.sign(report)
   assert.ok(envelope.length <= healthReportLimits.reportBytes, `${envelope.length} bytes`)
-  assert.deepEqual(open(envelope), report)
+  assert.deepEqual(verify(envelope), report)
 })
 
 test("a relay can neither change a report nor write one in another node's name", () => {
-  const forged = decodeEnvelope(seal({ ...report, problems: [], problemCount: 0 }))
-  const genuine = decodeEnvelope(written.seal(report))
-  assert.equal(open(encodeEnvelope(forged))?.node, relay.id)
-  assert.equal(open(encodeEnvelope({ ...forged, publicKey: genuine.publicKey })), undefined)
-  assert.equal(open(encodeEnvelope({ ...genuine, payload: forged.payload })), undefined)
+  const forged = decodeEnvelope(sign({ ...report, problems: [], problemCount: 0 }))
+  const genuine = decodeEnvelope(written.sign(report))
+  assert.equal(verify(encodeEnvelope(forged))?.node, relay.id)
+  assert.equal(verify(encodeEnvelope({ ...forged, publicKey: genuine.publicKey })), undefined)
+  assert.equal(verify(encodeEnvelope({ ...genuine, payload: forged.payload })), undefined)
 })
 
 test('a signed record and random bytes are no reports', () => {
-  assert.equal(open(author.seal(makeRecord(author)).envelope), undefined)
-  assert.equal(open(new Uint8Array([0x93, 1, 2])), undefined)
+  assert.equal(verify(author.signer(makeRecord(author)).envelope), undefined)
+  assert.equal(verify(new Uint8Array([0x93, 1, 2])), undefined)
 })

@@ -23,53 +23,60 @@ export interface ChaosResult {
     readonly excused: ReadonlyMap<FaultName, number>
     readonly unexcused: number
     /** An upper bound on the number of lost test packets that the injected faults could explain. */
-    readonly allowed: number
+    readonly excusableMax: number
   }
   /**
    * The recovery times for each kind of fault. A round of faults has one recovery time, measured from its last repair
    * until all checks pass. That time is listed under every kind of fault in the round.
    */
-  readonly recoveries: ReadonlyMap<FaultName, readonly Millis[]>
+  readonly recoveryTimesMs: ReadonlyMap<FaultName, readonly Millis[]>
   /** How often each kind of fault was injected. */
-  readonly played: ReadonlyMap<FaultName, number>
+  readonly faultCounts: ReadonlyMap<FaultName, number>
   readonly skipped: ReadonlyMap<string, number>
   /** The number of messages that were echoed over TCP. */
-  readonly moved: number
+  readonly tcpMessagesEchoed: number
   /** The codes of the log events that no agent emitted during the run. */
-  readonly unseen: readonly string[]
+  readonly unseenLogCodes: readonly string[]
 }
 
 /** Runs all checkers on a run's log. Throws if the log has no schedule. */
 export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
   const schedule = lines.find((line) => line.type === 'run')?.schedule
   if (!schedule) throw new Error('this is no run of chaos: it has no schedule')
-  const played = injectedFaultsOf(lines, schedule)
+  const injectedFaults = injectedFaultsOf(lines, schedule)
   const rounds = lines.flatMap((line) => (line.type === 'round' ? [line] : []))
   const roundAt = ({ atMs = 0 }: ChaosViolation): number | undefined =>
     rounds.findLast((round) => round.atMs <= atMs)?.number
   const seen = new Set(lines.flatMap((line) => (line.type === 'event' ? [line.code] : [])))
-  const losses = checkEchoLosses(lines, played)
+  const losses = checkEchoLosses(lines, injectedFaults)
   return {
     violations: [
       ...losses.violations,
-      ...checkTcpStreams(lines, played),
-      ...checkIcmpUnreachableReplies(lines, played),
-      ...checkInvariants(lines, played),
+      ...checkTcpStreams(lines, injectedFaults),
+      ...checkIcmpUnreachableReplies(lines, injectedFaults),
+      ...checkInvariants(lines, injectedFaults),
       ...(schedule.isEncrypted ? checkForPlaintextLeaks(lines) : []),
-      ...settling(lines, schedule),
-      ...unwitnessed(lines, schedule),
+      ...checkRecovery(lines, schedule),
+      ...checkFaultsTookEffect(lines, schedule),
     ].map((violation) => ({ round: roundAt(violation), ...violation })),
     echoes: {
-      ...totals(lines),
+      ...echoTotals(lines),
       excused: losses.excused,
       unexcused: losses.unexcused,
-      allowed: maxLostEchoesExcusedByFaults(played, schedule.hosts, endOf(lines)),
+      excusableMax: maxLostEchoesExcusedByFaults(
+        injectedFaults,
+        schedule.hosts,
+        lastObservationTime(lines),
+      ),
     },
-    recoveries: recoveriesOf(lines, schedule, played),
-    played: counted(played.map(({ fault }) => fault.name)),
-    skipped: counted(lines.flatMap((line) => (line.type === 'skipped' ? [line.why] : []))),
-    moved: lines.reduce((sum, line) => sum + (line.type === 'moved' ? line.count : 0), 0),
-    unseen: [...messages.keys()].filter((code) => !seen.has(code)).sort(),
+    recoveryTimesMs: recoveryTimesByFault(lines, schedule, injectedFaults),
+    faultCounts: countOccurrences(injectedFaults.map(({ fault }) => fault.name)),
+    skipped: countOccurrences(lines.flatMap((line) => (line.type === 'skipped' ? [line.why] : []))),
+    tcpMessagesEchoed: lines.reduce(
+      (sum, line) => sum + (line.type === 'moved' ? line.count : 0),
+      0,
+    ),
+    unseenLogCodes: [...messages.keys()].filter((code) => !seen.has(code)).sort(),
   }
 }
 
@@ -79,47 +86,54 @@ export function injectedFaultsOf(
 ): InjectedFault[] {
   const { rounds } = schedule
   const faults = new Map(rounds.flatMap((round) => round.faults.map((each) => [each.id, each])))
-  const fixes = new Map(
+  const repairs = new Map(
     lines.flatMap((line) => (line.type === 'mended' ? [[line.fault, line] as const] : [])),
   )
-  const played = lines.flatMap((line) => {
+  const injectedFaults = lines.flatMap((line) => {
     const fault = line.type === 'begun' ? faults.get(line.fault) : undefined
     if (line.type !== 'begun' || !fault) return []
-    const mended = fixes.get(fault.id)
-    const mendingAtMs = mended?.sinceMs
-    const mendedAtMs = mended?.atMs
-    const { atMs: begunAtMs, bittenAtMs } = line
-    return [{ fault, begunAtMs, bittenAtMs, mendingAtMs, mendedAtMs }]
+    const repair = repairs.get(fault.id)
+    const repairStartedAtMs = repair?.sinceMs
+    const repairedAtMs = repair?.atMs
+    const { atMs: startedAtMs, bittenAtMs: tookEffectAtMs } = line
+    return [{ fault, startedAtMs, tookEffectAtMs, repairStartedAtMs, repairedAtMs }]
   })
-  return played.map((each) => ({ ...each, healedAtMs: healedAtMs(each, played, schedule) }))
+  return injectedFaults.map((each) => ({
+    ...each,
+    recoverableAtMs: recoveryStartOf(each, injectedFaults, schedule),
+  }))
 }
 
 /**
  * Returns the time at which the cluster could begin to recover from a fault. This is normally when the fault was
  * repaired. It can be later if containers had to be reattached, or if another fault kept the host's agent down.
  */
-function healedAtMs(
-  { fault, mendedAtMs }: Omit<InjectedFault, 'healedAtMs'>,
-  played: readonly Omit<InjectedFault, 'healedAtMs'>[],
+function recoveryStartOf(
+  { fault, repairedAtMs }: Omit<InjectedFault, 'recoverableAtMs'>,
+  injectedFaults: readonly Omit<InjectedFault, 'recoverableAtMs'>[],
   { rounds }: ChaosSchedule,
 ): Millis | undefined {
-  const { realm, takesContainer } = faultDefinitionOf(fault.name)
-  if (mendedAtMs === undefined || !(realm === 'kernel' || takesContainer)) return mendedAtMs
+  const { category, breaksContainerNetwork } = faultDefinitionOf(fault.name)
+  if (repairedAtMs === undefined || !(category === 'kernel' || breaksContainerNetwork))
+    return repairedAtMs
   const inRound = rounds.find(({ faults }) => faults.some(({ id }) => id === fault.id))
-  const others = played.filter((other) => inRound?.faults.some(({ id }) => id === other.fault.id))
-  const fixes = others.map((other) => other.mendedAtMs ?? Number.POSITIVE_INFINITY)
-  const hindering = others.filter(
+  const others = injectedFaults.filter((other) =>
+    inRound?.faults.some(({ id }) => id === other.fault.id),
+  )
+  const repairTimes = others.map((other) => other.repairedAtMs ?? Number.POSITIVE_INFINITY)
+  const blockingFaults = others.filter(
     (other) =>
       other.fault !== fault &&
-      faultDefinitionOf(other.fault.name).isAlone &&
+      faultDefinitionOf(other.fault.name).isExclusive &&
       other.fault.hosts.some((host) => fault.hosts.includes(host)),
   )
-  if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
-  const bounds = hindering.map((other) => faultDefinitionOf(other.fault.name).rightWithinMs)
-  return Math.max(...fixes) + Math.max(...bounds) - shortestRecoveryDeadlineMs
+  if (blockingFaults.length === 0)
+    return breaksContainerNetwork ? Math.max(...repairTimes) : repairedAtMs
+  const bounds = blockingFaults.map((other) => faultDefinitionOf(other.fault.name).recoveryLimitMs)
+  return Math.max(...repairTimes) + Math.max(...bounds) - shortestRecoveryDeadlineMs
 }
 
-function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): ChaosViolation[] {
+function checkRecovery(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): ChaosViolation[] {
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type === 'quiet' && line.changes > 0) {
       const what = `${line.changes} route changes while nothing happened`
@@ -144,20 +158,23 @@ function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): Chao
 }
 
 /**
- * Returns how long the cluster may take to recover from the round of faults with this `number`. Each fault has its own
+ * Returns how long the cluster may take to recover from the round of faults with this `roundNumber`. Each fault has its own
  * time limit, and the longest applies.
  */
-export function recoveryDeadlineMsOf({ rounds }: ChaosSchedule, number: number): Millis {
-  const faults = rounds.find((round) => round.number === number)?.faults ?? []
+export function recoveryDeadlineMsOf({ rounds }: ChaosSchedule, roundNumber: number): Millis {
+  const faults = rounds.find((round) => round.number === roundNumber)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {
-    const { rightWithinMs, rightPerHostMs } = faultDefinitionOf(name)
-    return rightWithinMs + rightPerHostMs * hosts.length
+    const { recoveryLimitMs, recoveryPerHostMs } = faultDefinitionOf(name)
+    return recoveryLimitMs + recoveryPerHostMs * hosts.length
   })
   return Math.max(shortestRecoveryDeadlineMs, ...bounds)
 }
 
 /** Reports faults that had no observable effect, because surviving them proves nothing. */
-function unwitnessed(lines: readonly ChaosLogLine[], { rounds }: ChaosSchedule): ChaosViolation[] {
+function checkFaultsTookEffect(
+  lines: readonly ChaosLogLine[],
+  { rounds }: ChaosSchedule,
+): ChaosViolation[] {
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'mended' || line.witness.count > 0) return []
     const round = rounds.find(({ faults }) => faults.some(({ id }) => id === line.fault))
@@ -168,7 +185,7 @@ function unwitnessed(lines: readonly ChaosLogLine[], { rounds }: ChaosSchedule):
   })
 }
 
-function totals(lines: readonly ChaosLogLine[]) {
+function echoTotals(lines: readonly ChaosLogLine[]) {
   let sent = 0
   let good = 0
   for (const line of lines) {
@@ -179,10 +196,10 @@ function totals(lines: readonly ChaosLogLine[]) {
   return { sent, good }
 }
 
-function recoveriesOf(
+function recoveryTimesByFault(
   lines: readonly ChaosLogLine[],
   { rounds }: ChaosSchedule,
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
 ) {
   const recoveries = new Map<FaultName, Millis[]>()
   for (const line of lines) {
@@ -191,7 +208,8 @@ function recoveriesOf(
       rounds.find(({ number }) => number === line.round)?.faults ?? []
     const names = new Set(faults.map(({ name }) => name))
     for (const name of names) {
-      if (!played.some(({ fault }) => fault.name === name && faults.includes(fault))) continue
+      if (!injectedFaults.some(({ fault }) => fault.name === name && faults.includes(fault)))
+        continue
       const known = recoveries.get(name) ?? []
       recoveries.set(name, [...known, Math.max(0, line.rightAtMs - line.mendedAtMs)])
     }
@@ -200,10 +218,10 @@ function recoveriesOf(
 }
 
 /** Returns the time of the last observation. */
-const endOf = (lines: readonly ChaosLogLine[]): Millis =>
+const lastObservationTime = (lines: readonly ChaosLogLine[]): Millis =>
   lines.reduce((end, line) => ('atMs' in line ? Math.max(end, line.atMs) : end), 0)
 
-function counted<T>(items: readonly T[]): Map<T, number> {
+function countOccurrences<T>(items: readonly T[]): Map<T, number> {
   const counts = new Map<T, number>()
   for (const item of items) counts.set(item, (counts.get(item) ?? 0) + 1)
   return counts

@@ -11,17 +11,17 @@ import type { ScheduledFault } from '../plan/schedule.ts'
 /** An injected fault with its recorded times. */
 export interface InjectedFault {
   readonly fault: ScheduledFault
-  readonly begunAtMs: Millis
-  readonly bittenAtMs: Millis
+  readonly startedAtMs: Millis
+  readonly tookEffectAtMs: Millis
   /** When the repair started. */
-  readonly mendingAtMs: Millis | undefined
+  readonly repairStartedAtMs: Millis | undefined
   /** When the repair finished, or undefined if it never did. */
-  readonly mendedAtMs: Millis | undefined
+  readonly repairedAtMs: Millis | undefined
   /**
    * When the cluster could begin to recover: the fault was repaired, and the host's agent was available again.
    * Undefined if that never happened.
    */
-  readonly healedAtMs: Millis | undefined
+  readonly recoverableAtMs: Millis | undefined
 }
 
 export interface TimeSpan {
@@ -42,14 +42,14 @@ export interface EchoStreamId {
  * A fault also explains the loss of echoes sent up to this long before it started, because they may have been in
  * flight.
  */
-const underWayMs = 50
-/** How long a test packet may be in flight while another fault is delaying traffic. Used instead of `underWayMs`. */
-const lateMs = 300
+const inFlightMs = 50
+/** How long a test packet may be in flight while another fault is delaying traffic. Used instead of `inFlightMs`. */
+const delayedInFlightMs = 300
 /**
  * Some faults only reroute traffic, and so lose packets only as they start and end. Packet loss is tolerated for this
  * long at each of those two moments.
  */
-const edgeMs = 1_000
+const transitionToleranceMs = 1_000
 
 export interface PeriodOfExcusedPacketLoss extends TimeSpan {
   readonly name: FaultName
@@ -60,53 +60,56 @@ export interface PeriodOfExcusedPacketLoss extends TimeSpan {
  * it.
  */
 export function periodsOfExcusedPacketLoss(
-  played: readonly InjectedFault[],
-  way: EchoStreamId,
+  injectedFaults: readonly InjectedFault[],
+  stream: EchoStreamId,
 ): PeriodOfExcusedPacketLoss[] {
-  const slow = played.filter(
+  const delayFaults = injectedFaults.filter(
     ({ fault: { name, hosts } }) =>
-      faultDefinitionOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
+      faultDefinitionOf(name).allowedLoss === 'edges' &&
+      isStreamAffected('edges', hosts, stream.from, stream.to),
   )
-  return played.flatMap((each) => {
-    const isLate = slow.some(
-      ({ begunAtMs, healedAtMs = Number.POSITIVE_INFINITY }) =>
-        begunAtMs <= each.begunAtMs && each.begunAtMs <= healedAtMs,
+  return injectedFaults.flatMap((each) => {
+    const isLate = delayFaults.some(
+      ({ startedAtMs, recoverableAtMs = Number.POSITIVE_INFINITY }) =>
+        startedAtMs <= each.startedAtMs && each.startedAtMs <= recoverableAtMs,
     )
     const { name } = each.fault
-    return excusesOf(each, way, isLate ? lateMs : underWayMs).map((span) => ({ name, ...span }))
+    return periodsExcusedByFault(each, stream, isLate ? delayedInFlightMs : inFlightMs).map(
+      (span) => ({ name, ...span }),
+    )
   })
 }
 
-function excusesOf(
+function periodsExcusedByFault(
   {
     fault,
-    begunAtMs,
-    bittenAtMs,
-    mendingAtMs = Number.POSITIVE_INFINITY,
-    healedAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
+    startedAtMs,
+    tookEffectAtMs,
+    repairStartedAtMs = Number.POSITIVE_INFINITY,
+    recoverableAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
   }: InjectedFault,
   { from, to, isFull }: EchoStreamId,
-  pending: Millis,
+  flightTimeMs: Millis,
 ): readonly TimeSpan[] {
-  const { costs, rightWithinMs } = faultDefinitionOf(fault.name)
-  if (costs === 'full' && !isFull) return []
-  if (!isHit(costs, fault.hosts, from, to)) return []
-  const fromMs = begunAtMs - pending
-  if (costs !== 'edges') return [{ fromMs, toMs: mendedAtMs + rightWithinMs }]
+  const { allowedLoss, recoveryLimitMs } = faultDefinitionOf(fault.name)
+  if (allowedLoss === 'full' && !isFull) return []
+  if (!isStreamAffected(allowedLoss, fault.hosts, from, to)) return []
+  const fromMs = startedAtMs - flightTimeMs
+  if (allowedLoss !== 'edges') return [{ fromMs, toMs: mendedAtMs + recoveryLimitMs }]
   return [
-    { fromMs, toMs: bittenAtMs + edgeMs },
-    { fromMs: mendingAtMs - edgeMs, toMs: mendedAtMs + edgeMs },
+    { fromMs, toMs: tookEffectAtMs + transitionToleranceMs },
+    { fromMs: repairStartedAtMs - transitionToleranceMs, toMs: mendedAtMs + transitionToleranceMs },
   ]
 }
 
-function isHit(
-  costs: ReturnType<typeof faultDefinitionOf>['costs'],
+function isStreamAffected(
+  allowedLoss: ReturnType<typeof faultDefinitionOf>['allowedLoss'],
   hosts: readonly number[],
   from: number,
   to: number,
 ): boolean {
   const hits = [from, to].filter((host) => hosts.includes(host)).length
-  switch (costs) {
+  switch (allowedLoss) {
     case 'nothing':
       return false
     case 'own':
@@ -125,11 +128,11 @@ function isHit(
 /** Returns the parts of `span` that `others` do not cover. A span may have zero length. */
 export function subtractTimeSpans(span: TimeSpan, others: readonly TimeSpan[]): TimeSpan[] {
   let rest = [span]
-  for (const other of others) rest = rest.flatMap((each) => without(each, other))
+  for (const other of others) rest = rest.flatMap((each) => subtractTimeSpan(each, other))
   return rest
 }
 
-function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
+function subtractTimeSpan(span: TimeSpan, other: TimeSpan): TimeSpan[] {
   if (other.toMs < span.fromMs || other.fromMs > span.toMs) return [span]
   return [
     ...(span.fromMs < other.fromMs ? [{ fromMs: span.fromMs, toMs: other.fromMs }] : []),
@@ -138,11 +141,11 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 }
 
 /** Echoes per second between two containers: 20 small echoes and one full-size echo. */
-const perSecond = 21
+const echoesPerSecond = 21
 
-/** Returns an upper bound on how many lost test packets (echoes) the faults in `played` could explain. */
+/** Returns an upper bound on how many lost test packets (echoes) the faults in `injectedFaults` could explain. */
 export function maxLostEchoesExcusedByFaults(
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
   hosts: number,
   endMs: Millis,
 ): number {
@@ -150,14 +153,17 @@ export function maxLostEchoesExcusedByFaults(
   for (let from = 0; from < hosts; from += 1) {
     for (let to = 0; to < hosts; to += 1) {
       if (from === to) continue
-      allowedMs += covered(periodsOfExcusedPacketLoss(played, { from, to, isFull: true }), endMs)
+      allowedMs += coveredDurationMs(
+        periodsOfExcusedPacketLoss(injectedFaults, { from, to, isFull: true }),
+        endMs,
+      )
     }
   }
-  return Math.ceil((allowedMs / 1_000) * perSecond)
+  return Math.ceil((allowedMs / 1_000) * echoesPerSecond)
 }
 
 /** Returns the total time that `spans` cover up to `endMs`, counting overlaps once. */
-function covered(spans: readonly TimeSpan[], endMs: Millis): Millis {
+function coveredDurationMs(spans: readonly TimeSpan[], endMs: Millis): Millis {
   const whole = { fromMs: Math.min(endMs, ...spans.map(({ fromMs }) => fromMs)), toMs: endMs }
   const left = subtractTimeSpans(whole, spans)
   return left.reduce((sum, { fromMs, toMs }) => sum - (toMs - fromMs), whole.toMs - whole.fromMs)

@@ -13,22 +13,25 @@ import {
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
-type Lost = Extract<ChaosLogLine, { type: 'lost' }>
+type LossLine = Extract<ChaosLogLine, { type: 'lost' }>
 
-export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]) {
+export function checkEchoLosses(
+  lines: readonly ChaosLogLine[],
+  injectedFaults: readonly InjectedFault[],
+) {
   const violations: ChaosViolation[] = []
   const excused = new Map<FaultName, number>()
   let unexcused = 0
   for (const line of lines) {
     // Skip late replies, because their echoes have already been logged as lost.
     if (line.type !== 'lost' || line.isProbe || line.kind === 'late') continue
-    const { rest, by } = classifyLoss(line, played)
-    if (by) excused.set(by, (excused.get(by) ?? 0) + line.count - rest)
-    if (rest === 0) continue
-    unexcused += rest
+    const { unexplained, excusedBy } = classifyLoss(line, injectedFaults)
+    if (excusedBy) excused.set(excusedBy, (excused.get(excusedBy) ?? 0) + line.count - unexplained)
+    if (unexplained === 0) continue
+    unexcused += unexplained
     violations.push({
       checker: checkerOf(line),
-      what: lossText(line, rest),
+      what: lossText(line, unexplained),
       atMs: line.firstMs,
       hosts: [line.from, line.to],
     })
@@ -37,34 +40,36 @@ export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly
 }
 
 /**
- * Compares a log entry about lost echo packets with the injected faults. `rest` is the number of losses that remain
- * unexplained. `by` is the fault that explains the other losses.
+ * Compares a log entry about lost echo packets with the injected faults. `unexplained` is the number of losses that remain
+ * unexplained. `excusedBy` is the fault that explains the other losses.
  */
 function classifyLoss(
-  line: Lost,
-  played: readonly InjectedFault[],
-): { rest: number; by?: FaultName } {
+  line: LossLine,
+  injectedFaults: readonly InjectedFault[],
+): { unexplained: number; excusedBy?: FaultName } {
   const whole: TimeSpan = { fromMs: line.firstMs, toMs: line.lastMs }
   // No fault can explain a reply from the wrong container or a changed source address, so these are always violations.
-  if (line.kind === 'wrong-responder' || line.kind === 'source-changed') return { rest: line.count }
-  const found = periodsOfExcusedPacketLoss(played, line).filter(
+  if (line.kind === 'wrong-responder' || line.kind === 'source-changed')
+    return { unexplained: line.count }
+  const found = periodsOfExcusedPacketLoss(injectedFaults, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
   )
   const [first] = found
-  if (!first) return { rest: line.count }
+  if (!first) return { unexplained: line.count }
   const left = subtractTimeSpans(whole, found)
   const lengthMs = whole.toMs - whole.fromMs
   const leftMs = left.reduce((sum, { fromMs, toMs }) => sum + toMs - fromMs, 0)
-  const rest = left.length === 0 ? 0 : Math.ceil((line.count * leftMs) / Math.max(1, lengthMs))
-  return { rest, by: first.name }
+  const unexplained =
+    left.length === 0 ? 0 : Math.ceil((line.count * leftMs) / Math.max(1, lengthMs))
+  return { unexplained, excusedBy: first.name }
 }
 
-function checkerOf({ kind }: Lost): ChaosViolation['checker'] {
+function checkerOf({ kind }: LossLine): ChaosViolation['checker'] {
   if (kind === 'wrong-responder') return 'responder'
   return kind === 'source-changed' ? 'source' : 'echo'
 }
 
-function lossText(line: Lost, count: number): string {
+function lossText(line: LossLine, count: number): string {
   const size = line.isFull ? ' of full size' : ''
   const detail = line.detail === '-' ? '' : ` ${line.detail}`
   const took = ((line.lastMs - line.firstMs) / 1_000).toFixed(1)
@@ -77,14 +82,14 @@ function lossText(line: Lost, count: number): string {
  */
 export function checkTcpStreams(
   lines: readonly ChaosLogLine[],
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
 ): ChaosViolation[] {
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
     // Tolerate a TCP failure that began while an injected fault could drop MTU-sized packets (`isFull`). Even a fault
     // that drops only large packets disrupts TCP.
-    const isExcused = periodsOfExcusedPacketLoss(played, { from, to, isFull: true }).some(
+    const isExcused = periodsOfExcusedPacketLoss(injectedFaults, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
     if (isExcused && kind !== 'disordered') return []

@@ -9,20 +9,20 @@ import { type InjectedFault, periodsOfExcusedPacketLoss, subtractTimeSpans } fro
 import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
-type Probe = Extract<ChaosLogLine, { type: 'lost' }>
+type LostProbeLine = Extract<ChaosLogLine, { type: 'lost' }>
 
 /** The time from a host's death until all other hosts must treat its subnet as unreachable. */
-const deadMs = 6_000
-const answerMs = 1_000
+const deathDetectionMs = 6_000
+const icmpReplyTimeoutMs = 1_000
 /**
  * The kernel limits the rate of ICMP errors to each sender, and a fault can use up that allowance. This is how long
  * the allowance takes to refill.
  */
-const emptiedMs = 10_000
+const icmpRateLimitRefillMs = 10_000
 
 export function checkIcmpUnreachableReplies(
   lines: readonly ChaosLogLine[],
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
 ): ChaosViolation[] {
   const free = lines.find((line) => line.type === 'free')?.prefix ?? ''
   const wasClaimed = lines.some((line) => line.type === 'node' && line.claims.includes(free))
@@ -36,8 +36,8 @@ export function checkIcmpUnreachableReplies(
         to === hostNumberForUnclaimedSubnet
           ? wasClaimed
             ? []
-            : unexcused(line, played)
-          : ofDead(line, played)
+            : unexcusedSilentPeriods(line, injectedFaults)
+          : faultsKeepingTargetDead(line, injectedFaults)
       if (rest.length === 0) return []
       const whom =
         to === hostNumberForUnclaimedSubnet
@@ -46,17 +46,20 @@ export function checkIcmpUnreachableReplies(
       const what = `asked by ${from}, ${whom} is answered by silence`
       return [{ checker: 'probe', what, atMs: firstMs, hosts: [from] }]
     }),
-    ...leaks(lines, played),
+    ...checkForGatewayLeaks(lines, injectedFaults),
   ]
 }
 
 /**
  * Returns the periods in which probes went unanswered, leaving out the time that a fault on the sending host explains.
  */
-function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
-  if (isFlooded(played, firstMs, lastMs)) return []
-  const way = { from, to: hostNumberForUnclaimedSubnet, isFull: false }
-  const spans = periodsOfExcusedPacketLoss(played, way)
+function unexcusedSilentPeriods(
+  { from, firstMs, lastMs }: LostProbeLine,
+  injectedFaults: readonly InjectedFault[],
+) {
+  if (mayBeRateLimited(injectedFaults, firstMs, lastMs)) return []
+  const stream = { from, to: hostNumberForUnclaimedSubnet, isFull: false }
+  const spans = periodsOfExcusedPacketLoss(injectedFaults, stream)
   return subtractTimeSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 
@@ -64,11 +67,17 @@ function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFa
  * True if several hosts were unreachable at once, so that ICMP errors may have been rate-limited. Linux sends each
  * sender only one error every 2 s, because ip_error() and icmp_send() share a limit.
  */
-function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Millis): boolean {
-  const gone = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
-    const isMeanwhile = begunAtMs <= toMs && mendedAtMs + emptiedMs >= fromMs
-    return isMeanwhile && !['nothing', 'full'].includes(faultDefinitionOf(fault.name).costs)
-  })
+function mayBeRateLimited(
+  injectedFaults: readonly InjectedFault[],
+  fromMs: Millis,
+  toMs: Millis,
+): boolean {
+  const gone = injectedFaults.filter(
+    ({ fault, startedAtMs, repairedAtMs = Number.POSITIVE_INFINITY }) => {
+      const isMeanwhile = startedAtMs <= toMs && repairedAtMs + icmpRateLimitRefillMs >= fromMs
+      return isMeanwhile && !['nothing', 'full'].includes(faultDefinitionOf(fault.name).allowedLoss)
+    },
+  )
   return new Set(gone.flatMap(({ fault }) => fault.hosts)).size > 1
 }
 
@@ -77,43 +86,58 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
  * Probes to a dead host should have got an ICMP error. A fault is left out if the sender may not have known that the
  * target was dead.
  */
-function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
-  if (isFlooded(played, firstMs, lastMs)) return []
-  return played.filter(({ fault, bittenAtMs, mendingAtMs }) => {
-    if (!faultDefinitionOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
-    if (mendingAtMs === undefined || fault.hosts.includes(from)) return false
-    const fromMs = bittenAtMs + deadMs
-    const toMs = mendingAtMs - answerMs
+function faultsKeepingTargetDead(
+  { from, to, firstMs, lastMs, count }: LostProbeLine,
+  injectedFaults: readonly InjectedFault[],
+) {
+  if (mayBeRateLimited(injectedFaults, firstMs, lastMs)) return []
+  return injectedFaults.filter(({ fault, tookEffectAtMs, repairStartedAtMs }) => {
+    if (!faultDefinitionOf(fault.name).isPowerOff || !fault.hosts.includes(to)) return false
+    if (repairStartedAtMs === undefined || fault.hosts.includes(from)) return false
+    const fromMs = tookEffectAtMs + deathDetectionMs
+    const toMs = repairStartedAtMs - icmpReplyTimeoutMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
     // Only the first and last send times of the unanswered probes are recorded. If a series of three or more probes
     // spans the whole interval, assume that a probe was also sent within the interval.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
-    return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))
+    return !injectedFaults.some(
+      (other) => other.fault !== fault && mayDelayDetection(other, from, tookEffectAtMs, toMs),
+    )
   })
 }
 
-function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Millis): boolean {
-  const { realm, rightWithinMs } = faultDefinitionOf(other.fault.name)
-  const { fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY } = other
-  const isMeanwhile = begunAtMs < toMs && mendedAtMs + rightWithinMs > fromMs
-  return isMeanwhile && (realm === 'line' || fault.hosts.includes(from))
+function mayDelayDetection(
+  other: InjectedFault,
+  from: number,
+  fromMs: Millis,
+  toMs: Millis,
+): boolean {
+  const { category, recoveryLimitMs } = faultDefinitionOf(other.fault.name)
+  const { fault, startedAtMs, repairedAtMs = Number.POSITIVE_INFINITY } = other
+  const isMeanwhile = startedAtMs < toMs && repairedAtMs + recoveryLimitMs > fromMs
+  return isMeanwhile && (category === 'line' || fault.hosts.includes(from))
 }
 
 /**
  * Reports packets for container addresses that leaked to the LAN's default gateway. Leaks are excused while a fault is
  * affecting routes.
  */
-function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
+function checkForGatewayLeaks(
+  lines: readonly ChaosLogLine[],
+  injectedFaults: readonly InjectedFault[],
+): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
-  const touching = played.filter(({ fault }) => faultDefinitionOf(fault.name).costs === 'own')
+  const routeFaults = injectedFaults.filter(
+    ({ fault }) => faultDefinitionOf(fault.name).allowedLoss === 'own',
+  )
   return samples.flatMap((sample, at): ChaosViolation[] => {
     const before = samples[at - 1]
     if (!before || sample.leaked <= before.leaked) return []
-    const isExcused = touching.some(
-      ({ fault, begunAtMs, healedAtMs = Number.POSITIVE_INFINITY }) =>
-        begunAtMs <= sample.atMs &&
-        healedAtMs + faultDefinitionOf(fault.name).rightWithinMs >= before.atMs,
+    const isExcused = routeFaults.some(
+      ({ fault, startedAtMs, recoverableAtMs = Number.POSITIVE_INFINITY }) =>
+        startedAtMs <= sample.atMs &&
+        recoverableAtMs + faultDefinitionOf(fault.name).recoveryLimitMs >= before.atMs,
     )
     if (isExcused) return []
     const { atMs } = sample

@@ -19,42 +19,42 @@ import type { InjectedFault, TimeSpan } from './excuse.ts'
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
-type Lost = Extract<ChaosLogLine, { type: 'lost' }>
+type LossLine = Extract<ChaosLogLine, { type: 'lost' }>
 type Sample = Extract<ChaosLogLine, { type: 'sample' }>
 
-const evidenceMs = 5_000
+const evidenceWindowMs = 5_000
 const eventsMax = 30
 /** The fault categories. A category's index selects its colour. */
-const realms = [...new Set(Object.values(faultCatalogue).map(({ realm }) => realm))]
+const faultCategories = [...new Set(Object.values(faultCatalogue).map(({ category }) => category))]
 
 /** Renders the report. Throws if the log has no schedule. */
 export function renderChaosReport(
   lines: readonly ChaosLogLine[],
   verdict: ChaosResult,
-  again: string,
+  replayArguments: string,
 ): string {
   const run = lines.find((line) => line.type === 'run')
   if (run?.type !== 'run') throw new Error('this is no run of chaos: it has no schedule')
   const { schedule } = run
-  const played = injectedFaultsOf(lines, schedule)
-  const time = timeOf(lines)
+  const injectedFaults = injectedFaultsOf(lines, schedule)
+  const time = timeSpanOf(lines)
   const title = `chaos: ${schedule.scenario}, ${schedule.hosts} hosts, seed ${schedule.seed}`
   return renderPage(title, [
-    header(verdict, schedule, again, time),
-    renderViolations(verdict.violations, (each) => violation(each, lines, time)),
-    `<h2>What was done</h2><p>${renderLegend(realms)}</p>`,
-    ...charts(lines, schedule, played, time).map(chartSvg),
+    renderSummary(verdict, schedule, replayArguments, time),
+    renderViolations(verdict.violations, (each) => describeViolation(each, lines, time)),
+    `<h2>What was done</h2><p>${renderLegend(faultCategories)}</p>`,
+    ...buildCharts(lines, schedule, injectedFaults, time).map(chartSvg),
     '<h2>Lost echoes</h2>',
-    matrix(lines, schedule),
+    renderLossMatrix(lines, schedule),
     '<h2>Until all was right</h2>',
-    recoveries(verdict, schedule),
+    renderRecoveryTimes(verdict, schedule),
     '<h2>Never told</h2>',
-    `<p>Events that no agent told in this run: ${verdict.unseen.join(', ') || 'none'}.</p>`,
+    `<p>Events that no agent told in this run: ${verdict.unseenLogCodes.join(', ') || 'none'}.</p>`,
   ])
 }
 
 /** Returns the period that the log covers. */
-function timeOf(lines: readonly ChaosLogLine[]): TimeSpan {
+function timeSpanOf(lines: readonly ChaosLogLine[]): TimeSpan {
   let fromMs = Number.POSITIVE_INFINITY
   let toMs = 0
   for (const line of lines) {
@@ -65,10 +65,10 @@ function timeOf(lines: readonly ChaosLogLine[]): TimeSpan {
   return { fromMs, toMs }
 }
 
-function header(
+function renderSummary(
   verdict: ChaosResult,
   schedule: ChaosSchedule,
-  again: string,
+  replayArguments: string,
   time: TimeSpan,
 ): string {
   const { echoes, skipped } = verdict
@@ -76,23 +76,23 @@ function header(
   const share = (count: number) => (echoes.sent === 0 ? 0 : (100 * count) / echoes.sent).toFixed(1)
   const faults = schedule.rounds.flatMap((round) => round.faults).length
   return `<dl><dt>played</dt><dd>${schedule.rounds.length} rounds with ${faults} faults, ${[...skipped.values()].reduce((sum, count) => sum + count, 0)} of them skipped, in ${Math.round((time.toMs - time.fromMs) / 1_000)} s</dd>
-<dt>echoes</dt><dd>${echoes.sent} sent, ${echoes.good} answered, ${excused} (${share(excused)} %) lost with an excuse, ${echoes.unexcused} without; what was played allows ${share(echoes.allowed)} %</dd>
-<dt>by TCP</dt><dd>${verdict.moved} numbers went and came back</dd>
-<dt>again</dt><dd><code>npm run chaos -- ${escapeHtml(again)}</code></dd></dl>`
+<dt>echoes</dt><dd>${echoes.sent} sent, ${echoes.good} answered, ${excused} (${share(excused)} %) lost with an excuse, ${echoes.unexcused} without; what was played allows ${share(echoes.excusableMax)} %</dd>
+<dt>by TCP</dt><dd>${verdict.tcpMessagesEchoed} numbers went and came back</dd>
+<dt>again</dt><dd><code>npm run chaos -- ${escapeHtml(replayArguments)}</code></dd></dl>`
 }
 
-function charts(
+function buildCharts(
   lines: readonly ChaosLogLine[],
   { hosts }: ChaosSchedule,
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
   time: TimeSpan,
 ): Chart[] {
   const seconds = (ms: Millis) => (ms - time.fromMs) / 1_000
   const x = { label: 's', to: seconds(time.toMs) }
-  const bands = played.map(({ fault, begunAtMs, mendedAtMs = time.toMs }) => ({
-    from: seconds(begunAtMs),
-    to: seconds(mendedAtMs),
-    colour: realms.indexOf(faultDefinitionOf(fault.name).realm),
+  const bands = injectedFaults.map(({ fault, startedAtMs, repairedAtMs = time.toMs }) => ({
+    from: seconds(startedAtMs),
+    to: seconds(repairedAtMs),
+    colour: faultCategories.indexOf(faultDefinitionOf(fault.name).category),
     what: formatFault(fault),
     hosts: fault.hosts,
   }))
@@ -111,7 +111,7 @@ function charts(
     {
       title: 'reached, and kernels complete, %',
       lines: {
-        'pairs that reach each other': reached(lines, hosts, time),
+        'pairs that reach each other': reachabilityOverTime(lines, hosts, time),
         'kernels with a route to each host': curve(({ complete }) => (100 * complete) / hosts),
       },
       y: { to: 100 },
@@ -137,7 +137,11 @@ function charts(
 }
 
 /** Returns, for each half second, the share of host pairs that lost no packets. */
-function reached(lines: readonly ChaosLogLine[], hosts: number, time: TimeSpan): Point[] {
+function reachabilityOverTime(
+  lines: readonly ChaosLogLine[],
+  hosts: number,
+  time: TimeSpan,
+): Point[] {
   const stepMs = 500
   const count = Math.ceil((time.toMs - time.fromMs) / stepMs)
   const failing = Array.from({ length: count }, () => new Set<string>())
@@ -154,10 +158,10 @@ function reached(lines: readonly ChaosLogLine[], hosts: number, time: TimeSpan):
   ])
 }
 
-function matrix(lines: readonly ChaosLogLine[], { hosts }: ChaosSchedule): string {
+function renderLossMatrix(lines: readonly ChaosLogLine[], { hosts }: ChaosSchedule): string {
   const numbers = Array.from({ length: hosts }, (_, host) => host)
   const lost = lines.filter(
-    (line): line is Lost => line.type === 'lost' && !line.isProbe && line.kind !== 'late',
+    (line): line is LossLine => line.type === 'lost' && !line.isProbe && line.kind !== 'late',
   )
   const cell = (from: number, to: number) => {
     if (from === to) return '–'
@@ -172,7 +176,10 @@ function matrix(lines: readonly ChaosLogLine[], { hosts }: ChaosSchedule): strin
   ])
 }
 
-function recoveries({ recoveries: all }: ChaosResult, schedule: ChaosSchedule): string {
+function renderRecoveryTimes(
+  { recoveryTimesMs: all }: ChaosResult,
+  schedule: ChaosSchedule,
+): string {
   const rows = [...all].map(([name, times]) => {
     const boundMs = Math.max(
       ...schedule.rounds
@@ -187,7 +194,7 @@ function recoveries({ recoveries: all }: ChaosResult, schedule: ChaosSchedule): 
 }
 
 /** Describes a violation, followed by the events on the affected hosts around that time. */
-function violation(
+function describeViolation(
   { checker, what, atMs, hosts }: ChaosViolation,
   lines: readonly ChaosLogLine[],
   time: TimeSpan,
@@ -198,7 +205,9 @@ function violation(
       ? []
       : lines
           .flatMap((line) => (line.type === 'event' || line.type === 'route' ? [line] : []))
-          .filter((line) => hosts.includes(line.host) && Math.abs(line.atMs - atMs) <= evidenceMs)
+          .filter(
+            (line) => hosts.includes(line.host) && Math.abs(line.atMs - atMs) <= evidenceWindowMs,
+          )
           .slice(0, eventsMax)
   const reported = events.map((line) => {
     const what =

@@ -20,41 +20,43 @@ const descriptorsMax = 600
  * The maximum number of log events per agent and minute. The test's own lease requests cause 120 a minute. During the
  * `announce-storm` fault, 300 a minute were measured.
  */
-const eventsMax = 1_000
+const eventsPerMinuteMax = 1_000
 const minuteMs = 60_000
 /** The leading octets of every prefix announced by the `announce-storm` fault. */
 const stormPrefix = '10.200.'
 /** How long after a fault's repair an agent may still log errors. */
-const errorMs = 30_000
+const errorGracePeriodMs = 30_000
 
 export function checkInvariants(
   lines: readonly ChaosLogLine[],
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
 ): ChaosViolation[] {
   const nodes = lines.flatMap((line) => (line.type === 'node' ? [line] : []))
   const routes = lines.flatMap((line) => (line.type === 'route' ? [line] : []))
   // Skip the log lines in which an agent has no subnet. An agent that has just started has not claimed one yet.
-  const holders = successions(nodes.filter(({ claims }) => claims.length > 0))
-  const left = holders.flatMap(([before, after]) =>
+  const statePairs = pairWithPreviousState(nodes.filter(({ claims }) => claims.length > 0))
+  const formerSubnets = statePairs.flatMap(([before, after]) =>
     before.claims.filter((claim) => !after.claims.includes(claim)),
   )
   return [
-    ...holders.flatMap(([before, after]) => succession(before, after, played)),
+    ...statePairs.flatMap(([before, after]) => checkStateTransition(before, after, injectedFaults)),
     ...nodes
       .filter(({ residentMb }) => residentMb > residentMbMax)
-      .map(({ host, atMs, residentMb }) => found('memory', atMs, host, `${residentMb} MB`)),
-    ...growing(nodes),
+      .map(({ host, atMs, residentMb }) => hostViolation('memory', atMs, host, `${residentMb} MB`)),
+    ...checkMemoryGrowth(nodes),
     ...nodes
       .filter(({ descriptors }) => descriptors > descriptorsMax)
       .map(({ host, atMs, descriptors }) =>
-        found('descriptors', atMs, host, `${descriptors} files and sockets are open`),
+        hostViolation('descriptors', atMs, host, `${descriptors} files and sockets are open`),
       ),
-    ...chatter(lines),
-    ...routes.flatMap((route) => routing(route, nodes, left)),
+    ...checkLogRate(lines),
+    ...routes.flatMap((route) => checkRouteChange(route, nodes, formerSubnets)),
     ...lines.flatMap((line) => {
-      if (line.type === 'lease') return [found('lease', line.atMs, line.host, line.what)]
+      if (line.type === 'lease') return [hostViolation('lease', line.atMs, line.host, line.what)]
       if (line.type !== 'event' || line.level !== 'error') return []
-      return isDuring(played, line.atMs) ? [] : [found('error', line.atMs, line.host, line.text)]
+      return isErrorExcused(injectedFaults, line.atMs)
+        ? []
+        : [hostViolation('error', line.atMs, line.host, line.text)]
     }),
   ]
 }
@@ -72,12 +74,17 @@ export function checkForPlaintextLeaks(lines: readonly ChaosLogLine[]): ChaosVio
     }))
 }
 
-function found(checker: CheckerName, atMs: Millis, host: number, what: string): ChaosViolation {
+function hostViolation(
+  checker: CheckerName,
+  atMs: Millis,
+  host: number,
+  what: string,
+): ChaosViolation {
   return { checker, what: `host${host}: ${what}`, atMs, hosts: [host] }
 }
 
 /** Reports agent processes whose memory grew too much, once per process. */
-function growing(nodes: readonly NodeLine[]): ChaosViolation[] {
+function checkMemoryGrowth(nodes: readonly NodeLine[]): ChaosViolation[] {
   // Key by host as well as pid, because another host's agent may get the same pid later in the run. Pids can be reused
   // within half an hour.
   const processes = new Map<string, { readonly first: NodeLine; isReported: boolean }>()
@@ -89,24 +96,33 @@ function growing(nodes: readonly NodeLine[]): ChaosViolation[] {
     if (known.isReported || node.residentMb - before <= growthMbMax) return []
     known.isReported = true
     const what = `its agent grew from ${before} to ${node.residentMb} MB`
-    return [found('memory', node.atMs, node.host, what)]
+    return [hostViolation('memory', node.atMs, node.host, what)]
   })
 }
 
-function chatter(lines: readonly ChaosLogLine[]): ChaosViolation[] {
+function checkLogRate(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   const counts = new Map<string, number>()
   return lines.flatMap((line) => {
     if (line.type !== 'event') return []
     const minute = `${line.host} ${Math.floor(line.atMs / minuteMs)}`
     const count = (counts.get(minute) ?? 0) + 1
     counts.set(minute, count)
-    if (count !== eventsMax + 1) return []
-    return [found('chatter', line.atMs, line.host, `more than ${eventsMax} events in a minute`)]
+    if (count !== eventsPerMinuteMax + 1) return []
+    return [
+      hostViolation(
+        'chatter',
+        line.atMs,
+        line.host,
+        `more than ${eventsPerMinuteMax} events in a minute`,
+      ),
+    ]
   })
 }
 
 /** Pairs each logged agent state with the previous state of the same host. */
-function successions(nodes: readonly NodeLine[]): readonly (readonly [NodeLine, NodeLine])[] {
+function pairWithPreviousState(
+  nodes: readonly NodeLine[],
+): readonly (readonly [NodeLine, NodeLine])[] {
   const last = new Map<number, NodeLine>()
   return nodes.flatMap((after) => {
     const before = last.get(after.host)
@@ -115,30 +131,38 @@ function successions(nodes: readonly NodeLine[]): readonly (readonly [NodeLine, 
   })
 }
 
-function succession(
+function checkStateTransition(
   before: NodeLine,
   after: NodeLine,
-  played: readonly InjectedFault[],
+  injectedFaults: readonly InjectedFault[],
 ): ChaosViolation[] {
   const { host, atMs } = after
-  const meanwhile = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
-    const untilMs = mendedAtMs + faultDefinitionOf(fault.name).rightWithinMs
-    return fault.hosts.includes(host) && begunAtMs <= atMs && untilMs >= after.sinceMs
-  })
-  const isLost = meanwhile.some(({ fault }) => faultDefinitionOf(fault.name).agents === 'lost')
-  const isEnded = meanwhile.some(({ fault }) => faultDefinitionOf(fault.name).agents !== 'none')
+  const concurrentFaults = injectedFaults.filter(
+    ({ fault, startedAtMs, repairedAtMs = Number.POSITIVE_INFINITY }) => {
+      const untilMs = repairedAtMs + faultDefinitionOf(fault.name).recoveryLimitMs
+      return fault.hosts.includes(host) && startedAtMs <= atMs && untilMs >= after.sinceMs
+    },
+  )
+  const isLost = concurrentFaults.some(
+    ({ fault }) => faultDefinitionOf(fault.name).agentImpact === 'lost',
+  )
+  const isEnded = concurrentFaults.some(
+    ({ fault }) => faultDefinitionOf(fault.name).agentImpact !== 'none',
+  )
   const violations: ChaosViolation[] = []
   const had = before.claims.join(' ')
   const has = after.claims.join(' ')
   if (!isLost && (had !== has || before.node !== after.node)) {
-    violations.push(found('subnet', atMs, host, `it had ${had}, and has ${has || 'none'}`))
+    violations.push(hostViolation('subnet', atMs, host, `it had ${had}, and has ${has || 'none'}`))
   }
   if (!isLost && before.node === after.node && after.incarnation < before.incarnation) {
     const what = `incarnation ${after.incarnation} after ${before.incarnation}`
-    violations.push(found('incarnation', atMs, host, what))
+    violations.push(hostViolation('incarnation', atMs, host, what))
   }
   if (!isEnded && before.pid !== after.pid) {
-    violations.push(found('crash', atMs, host, 'its agent is another process, and nobody ended it'))
+    violations.push(
+      hostViolation('crash', atMs, host, 'its agent is another process, and nobody ended it'),
+    )
   }
   return violations
 }
@@ -151,38 +175,46 @@ const testRoutesOf = (subnet: string): string[] =>
   ['.0/32', '.1/32'].map((end) => subnet.replace(/\.0\/22$/, end))
 
 /**
- * True for a /32 route into one of the subnets that hosts have given up (`left`). Such a route is legitimate, because
+ * True for a /32 route into one of the subnets that hosts have given up (`formerSubnets`). Such a route is legitimate, because
  * containers keep their addresses when their host gets another subnet.
  */
-function isKept(destination: string, left: readonly string[]): boolean {
+function isRetainedAddressRoute(destination: string, formerSubnets: readonly string[]): boolean {
   const kept = parsePrefix(destination)
-  const former = left.flatMap((claim) => parsePrefix(claim) ?? [])
+  const former = formerSubnets.flatMap((claim) => parsePrefix(claim) ?? [])
   return kept?.length === 32 && former.some((subnet) => overlaps(subnet, kept))
 }
 
-function routing(
+function checkRouteChange(
   route: RouteLine,
   nodes: readonly NodeLine[],
-  left: readonly string[],
+  formerSubnets: readonly string[],
 ): ChaosViolation[] {
   const { host, atMs, destination, change, isOwned } = route
-  if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
+  if (!isOwned)
+    return [hostViolation('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
   // Compare the route with the subnet claims of the whole run, including later ones. The log may show a route before
   // it shows the matching claim.
   const isClaimed = (claim: string) => [claim, ...testRoutesOf(claim)].includes(destination)
-  if (!nodes.some(({ claims }) => claims.some(isClaimed)) && !isKept(destination, left)) {
-    return [found('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`)]
+  if (
+    !nodes.some(({ claims }) => claims.some(isClaimed)) &&
+    !isRetainedAddressRoute(destination, formerSubnets)
+  ) {
+    return [
+      hostViolation('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`),
+    ]
   }
   const own = nodes.filter((line) => line.host === host)
   const before = own.findLast((line) => line.atMs <= atMs)
   const after = own.find((line) => line.atMs > atMs) ?? before
   const isOwn = [before, after].every((line) => line?.claims.includes(destination))
-  return isOwn ? [found('own-subnet', atMs, host, `a route to ${destination}, its own`)] : []
+  return isOwn
+    ? [hostViolation('own-subnet', atMs, host, `a route to ${destination}, its own`)]
+    : []
 }
 
-const isDuring = (played: readonly InjectedFault[], atMs: Millis): boolean =>
-  played.some(
-    ({ begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) =>
-      begunAtMs <= atMs && atMs <= mendedAtMs + errorMs,
+const isErrorExcused = (injectedFaults: readonly InjectedFault[], atMs: Millis): boolean =>
+  injectedFaults.some(
+    ({ startedAtMs, repairedAtMs = Number.POSITIVE_INFINITY }) =>
+      startedAtMs <= atMs && atMs <= repairedAtMs + errorGracePeriodMs,
   )

@@ -13,20 +13,20 @@ import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
 import { type FaultInjector, FaultNotApplicable, maxWaitForFaultToTakeEffectMs } from './fault.ts'
 
 const starvedCpus = '0.05'
-const stepBytes = 2 << 20
-const limitsMax = 30
-const fineBytes = 256 << 10
-const finerMax = 8
+const coarseStepBytes = 2 << 20
+const coarseStepsMax = 30
+const fineStepBytes = 256 << 10
+const fineStepsMax = 8
 /** The number of API sessions to open in each batch while exhausting the agent's memory. */
-const sessionsEach = 100
-const wavesMax = 4
-const waveMs = 1_000
-const plentyBytes = 2 * 2 ** 30
+const sessionsPerBatch = 100
+const batchesMax = 4
+const batchPauseMs = 1_000
+const restoredMemoryLimitBytes = 2 * 2 ** 30
 /**
  * Treat an agent as out of file descriptors once it has at most this many left, because most processes keep a few in
  * reserve.
  */
-const spareFiles = 2
+const spareDescriptors = 2
 const connectionsMax = 20
 
 export const killAgent: FaultInjector = async ({ host }) => {
@@ -36,9 +36,9 @@ export const killAgent: FaultInjector = async ({ host }) => {
 }
 
 /** Restarts the agent with `docker restart`. Killing it instead would increase Docker's restart backoff each time. */
-export const restartAgent: FaultInjector = async ({ site, host }) => {
+export const restartAgent: FaultInjector = async ({ cluster, host }) => {
   const before = await runningAgentPid(host)
-  await site.docker.run('restart', '--time', '10', host.agent)
+  await cluster.docker.run('restart', '--time', '10', host.agentContainerName)
   return () => waitForRestart(host, before)
 }
 
@@ -46,15 +46,16 @@ export const killKernelMonitorProcess: FaultInjector = async ({ host }) => {
   const before = await host.monitorPid()
   if (before === 0) throw new FaultNotApplicable('its agent has no reader')
   process.kill(before, 'SIGKILL')
-  return () => newProcess('another process reads the kernel', () => host.monitorPid(), before)
+  return () =>
+    waitForNewProcess('another process reads the kernel', () => host.monitorPid(), before)
 }
 
-export const stopAgent: FaultInjector = async ({ site, host }) => {
+export const stopAgent: FaultInjector = async ({ cluster, host }) => {
   await runningAgentPid(host)
-  await site.docker.run('stop', '--time', '10', host.agent)
+  await cluster.docker.run('stop', '--time', '10', host.agentContainerName)
   const wasDown = (await host.agentPid()) === 0
   return async () => {
-    await site.docker.run('start', host.agent)
+    await cluster.docker.run('start', host.agentContainerName)
     return { what: 'its agent did not run', count: wasDown ? 1 : 0 }
   }
 }
@@ -72,13 +73,18 @@ export const freezeAgent: FaultInjector = async ({ host }) => {
   }
 }
 
-export const starveAgentOfCpu: FaultInjector = async ({ site, host }) => {
+export const starveAgentOfCpu: FaultInjector = async ({ cluster, host }) => {
   const pid = await runningAgentPid(host)
-  const before = await throttled(pid)
-  await site.docker.run('update', '--cpus', starvedCpus, host.agent)
+  const before = await readThrottleCount(pid)
+  await cluster.docker.run('update', '--cpus', starvedCpus, host.agentContainerName)
   return async () => {
-    const after = await throttled(pid)
-    await site.docker.run('update', '--cpus', String(availableParallelism()), host.agent)
+    const after = await readThrottleCount(pid)
+    await cluster.docker.run(
+      'update',
+      '--cpus',
+      String(availableParallelism()),
+      host.agentContainerName,
+    )
     return { what: 'periods in which it was throttled', count: after - before }
   }
 }
@@ -88,101 +94,114 @@ export const killAllAgents: FaultInjector = async ({ hosts }) => {
   for (const pid of before) process.kill(pid, 'SIGKILL')
   return async () => {
     const found = await Promise.all(hosts.map((host, at) => waitForRestart(host, before[at] ?? 0)))
-    return together('new processes of agents', found)
+    return combineEvidence('new processes of agents', found)
   }
 }
 
 /** Restarts the agents one at a time. Like an operator, waits for each to converge before restarting the next. */
-export const rollingRestart: FaultInjector = async ({ site, hosts }) => {
+export const rollingRestart: FaultInjector = async ({ cluster, hosts }) => {
   const found: EvidenceThatFaultTookEffect[] = []
   for (const host of hosts) {
     const before = await runningAgentPid(host)
-    await site.docker.run('restart', '--time', '10', host.agent)
+    await cluster.docker.run('restart', '--time', '10', host.agentContainerName)
     found.push(await waitForRestart(host, before))
-    await host.converged()
+    await host.waitForConvergence()
   }
-  return async () => together('new processes of agents', found)
+  return async () => combineEvidence('new processes of agents', found)
 }
 
-export const recreateAgent: FaultInjector = async ({ site, host }) => {
-  const before = await host.agentId()
-  await site.recreate(host)
-  const isNew = (await host.agentId()) !== before
+export const recreateAgent: FaultInjector = async ({ cluster, host }) => {
+  const before = await host.agentContainerId()
+  await cluster.recreateAgent(host)
+  const isNew = (await host.agentContainerId()) !== before
   return async () => ({ what: 'another container', count: isNew ? 1 : 0 })
 }
 
 /** Downgrades the agents to the earlier release, one at a time. The repair upgrades them again in the same way. */
-export const downgradeAgents: FaultInjector = async ({ site, hosts }) => {
-  const { earlierImage } = site
+export const downgradeAgents: FaultInjector = async ({ cluster, hosts }) => {
+  const { earlierImage } = cluster
   if (earlierImage === undefined) throw new FaultNotApplicable('no earlier version is known')
   let replaced = 0
   for (const host of hosts) {
-    await site.change(host, { image: earlierImage })
-    await host.converged()
-    const image = await site.docker.inspect(host.agent, '{{.Config.Image}}')
+    await cluster.change(host, { image: earlierImage })
+    await host.waitForConvergence()
+    const image = await cluster.docker.inspect(host.agentContainerName, '{{.Config.Image}}')
     if (image === earlierImage) replaced += 1
   }
   return async () => {
     for (const host of hosts) {
-      await site.change(host, {})
-      await host.converged()
+      await cluster.change(host, {})
+      await host.waitForConvergence()
     }
     return { what: 'agents of another version', count: replaced }
   }
 }
 
 /** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
-export const limitAgentMemory: FaultInjector = async ({ site, host }) => {
+export const limitAgentMemory: FaultInjector = async ({ cluster, host }) => {
   const pid = await runningAgentPid(host)
-  const group = await groupOf(pid, 'memory')
+  const group = await cgroupDirectoryOf(pid, 'memory')
   const limit = async (bytes: number): Promise<boolean> => {
-    const words = ['update', '--memory', `${bytes}`, '--memory-swap', `${bytes}`, host.agent]
-    return (await site.docker.attempt(words)).exitCode === 0
+    const words = [
+      'update',
+      '--memory',
+      `${bytes}`,
+      '--memory-swap',
+      `${bytes}`,
+      host.agentContainerName,
+    ]
+    return (await cluster.docker.runAllowingFailure(words)).exitCode === 0
   }
   // Reads how often the memory limit was hit. Returns infinity if the cgroup is gone, which means that the process has
   // exited.
-  const refused = async () =>
+  const readLimitHits = async () =>
     Number(await readFile(`${group}/memory.failcnt`, 'utf8').catch(() => Number.POSITIVE_INFINITY))
-  const before = await refused()
+  const before = await readLimitHits()
   const stat = await readFile(`${group}/memory.stat`, 'utf8')
-  let least = Number(/^total_rss (\d+)$/m.exec(stat)?.[1])
+  let limitBytes = Number(/^total_rss (\d+)$/m.exec(stat)?.[1])
   // Search for the lowest memory limit that Docker accepts, starting at the RSS. The RSS itself is too low, because a
   // varying amount of kernel memory also counts towards the limit.
-  for (let tries = 0; tries < limitsMax && !(await limit(least)); tries += 1) least += stepBytes
-  for (let tries = 0; tries < finerMax && (await limit(least - fineBytes)); tries += 1) {
-    least -= fineBytes
+  for (let tries = 0; tries < coarseStepsMax && !(await limit(limitBytes)); tries += 1)
+    limitBytes += coarseStepBytes
+  for (
+    let tries = 0;
+    tries < fineStepsMax && (await limit(limitBytes - fineStepBytes));
+    tries += 1
+  ) {
+    limitBytes -= fineStepBytes
   }
   const sessions: ClientHttp2Session[] = []
-  for (let wave = 0; wave < wavesMax && (await refused()) === before; wave += 1) {
-    sessions.push(...Array.from({ length: sessionsEach }, () => session(host)))
-    await sleep(waveMs)
+  for (let wave = 0; wave < batchesMax && (await readLimitHits()) === before; wave += 1) {
+    sessions.push(...Array.from({ length: sessionsPerBatch }, () => openAgentSession(host)))
+    await sleep(batchPauseMs)
   }
   return async () => {
     for (const each of sessions) each.destroy()
-    const count = (await refused()) - before
-    const isEnough = await limit(plentyBytes)
-    const isAnother = (await host.agentPid()) !== pid
-    if (isAnother || !isEnough) {
+    const count = (await readLimitHits()) - before
+    const isEnough = await limit(restoredMemoryLimitBytes)
+    const hasRestarted = (await host.agentPid()) !== pid
+    if (hasRestarted || !isEnough) {
       // Stop the container first, because Docker cannot change the memory limit while a restart is pending.
-      await site.docker.run('stop', '--time', '0', host.agent)
-      if (!(await limit(plentyBytes))) throw new Error(`${host.name} has too little memory still`)
-      await site.docker.run('start', host.agent)
+      await cluster.docker.run('stop', '--time', '0', host.agentContainerName)
+      if (!(await limit(restoredMemoryLimitBytes)))
+        throw new Error(`${host.name} has too little memory still`)
+      await cluster.docker.run('start', host.agentContainerName)
     }
-    return { what: 'pages that it did not get', count: isAnother ? 1 : count }
+    return { what: 'pages that it did not get', count: hasRestarted ? 1 : count }
   }
 }
 
 export const limitOpenFiles: FaultInjector = async ({ host }) => {
   const pid = await runningAgentPid(host)
   const open = descriptorCount(pid)
-  const before = await filesLimit(pid)
-  await limitFiles(pid, open)
-  const sockets = await connections(host)
+  const before = await readOpenFileLimit(pid)
+  await setOpenFileLimit(pid, open)
+  const sockets = await exhaustDescriptors(host)
   const left = open - descriptorCount(pid)
   return async () => {
     for (const socket of sockets) socket.destroy()
-    await limitFiles(pid, before).catch(() => undefined)
-    return { what: 'at its limit', count: left <= spareFiles ? 1 : 0 }
+    await setOpenFileLimit(pid, before).catch(() => undefined)
+    return { what: 'at its limit', count: left <= spareDescriptors ? 1 : 0 }
   }
 }
 
@@ -195,11 +214,11 @@ export async function runningAgentPid(host: ChaosHost): Promise<number> {
 
 export const waitForRestart = (
   host: ChaosHost,
-  before: number,
+  previousPid: number,
 ): Promise<EvidenceThatFaultTookEffect> =>
-  newProcess('another process of its agent', () => host.agentPid(), before)
+  waitForNewProcess('another process of its agent', () => host.agentPid(), previousPid)
 
-async function newProcess(
+async function waitForNewProcess(
   what: string,
   pid: () => Promise<number>,
   before: number,
@@ -217,13 +236,13 @@ async function isStopped(pid: number): Promise<boolean> {
 }
 
 /** Returns how often the process's cgroup was throttled for exceeding its CPU quota. */
-async function throttled(pid: number): Promise<number> {
-  const stat = await readFile(`${await groupOf(pid, 'cpu')}/cpu.stat`, 'utf8')
+async function readThrottleCount(pid: number): Promise<number> {
+  const stat = await readFile(`${await cgroupDirectoryOf(pid, 'cpu')}/cpu.stat`, 'utf8')
   return Number(/^nr_throttled (\d+)/m.exec(stat)?.[1] ?? 0)
 }
 
 /** The directory of the process's control group. */
-async function groupOf(pid: number, controller: string): Promise<string> {
+async function cgroupDirectoryOf(pid: number, controller: string): Promise<string> {
   const groups = await readFile(`/proc/${pid}/cgroup`, 'utf8')
   for (const line of groups.split('\n')) {
     const [, controllers = '', path = ''] = line.split(':')
@@ -232,12 +251,12 @@ async function groupOf(pid: number, controller: string): Promise<string> {
   throw new FaultNotApplicable(`no control group of the controller ${controller}`)
 }
 
-async function filesLimit(pid: number): Promise<number> {
+async function readOpenFileLimit(pid: number): Promise<number> {
   const limits = await readFile(`/proc/${pid}/limits`, 'utf8')
   return Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1])
 }
 
-async function limitFiles(pid: number, count: number): Promise<void> {
+async function setOpenFileLimit(pid: number, count: number): Promise<void> {
   await run(['prlimit', `--pid=${pid}`, `--nofile=${count}:`])
 }
 
@@ -245,20 +264,20 @@ async function limitFiles(pid: number, count: number): Promise<void> {
  * Opens an HTTP/2 session to the agent on a new connection. It bypasses the gRPC client, which shares one connection
  * per process.
  */
-function session({ socket }: ChaosHost): ClientHttp2Session {
+function openAgentSession({ socket }: ChaosHost): ClientHttp2Session {
   const opened = openSession('http://starling', { createConnection: () => connect(socket) })
   return opened.on('error', () => undefined)
 }
 
 /** Opens more connections than the agent has descriptors left. */
-async function connections(host: ChaosHost): Promise<readonly Socket[]> {
+async function exhaustDescriptors(host: ChaosHost): Promise<readonly Socket[]> {
   const sockets = Array.from({ length: connectionsMax }, () => connect(host.socket))
   for (const socket of sockets) socket.on('error', () => undefined)
   await sleep(1_000)
   return sockets
 }
 
-const together = (
+const combineEvidence = (
   what: string,
   found: readonly EvidenceThatFaultTookEffect[],
 ): EvidenceThatFaultTookEffect => ({

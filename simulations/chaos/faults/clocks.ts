@@ -6,20 +6,20 @@ import { grantAndReleaseLease } from './writes.ts'
 
 const hourMs = 3_600_000
 
-export const setClockAhead: FaultInjector = (victims) => jump(victims, '+1h')
-export const setClockBehind: FaultInjector = (victims) => jump(victims, '-1h')
+export const setClockAhead: FaultInjector = (victims) => shiftClock(victims, '+1h')
+export const setClockBehind: FaultInjector = (victims) => shiftClock(victims, '-1h')
 
 /** Shifts the agent's clock. Then restarts the agent, because it reads the wall clock only at startup. */
-async function jump(victims: FaultTargets, ahead: string) {
-  const { site, host } = victims
+async function shiftClock(victims: FaultTargets, offset: string) {
+  const { cluster, host } = victims
   await runningAgentPid(host)
-  await site.setClock(host, ahead)
+  await cluster.setClockOffset(host, offset)
   const restarted = await restartAgent(victims)
   return async () => {
     await restarted()
-    await host.converged()
+    await host.waitForConvergence()
     const since = await grantAndReleaseLease(host, 'clock').catch(() => '')
-    await site.setClock(host, '+0')
+    await cluster.setClockOffset(host, '+0')
     await (await restartAgent(victims))()
     const wrongMs = Math.abs(Date.parse(since) - Date.now())
     return { what: 'its lease is an hour off', count: wrongMs > hourMs / 2 ? 1 : 0 }

@@ -3,7 +3,7 @@
 import type { FaultInjector } from './fault.ts'
 
 /** Kills dockerd. The repair starts it again, and it reattaches to its containers. */
-export const crashDockerd: FaultInjector = async ({ site: { daemon } }) => {
+export const crashDockerd: FaultInjector = async ({ cluster: { daemon } }) => {
   const before = daemon.pid
   await daemon.stop('SIGKILL')
   return async () => {

@@ -9,45 +9,46 @@ import { runningAgentPid, waitForRestart } from './agents.ts'
 import { type FaultInjector, FaultNotApplicable } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
-const slowUs = 300_000
-const attachedWithinMs = 5_000
+const fsyncDelayUs = 300_000
+const attachTimeoutMs = 5_000
 
 export const slowDownDisk: FaultInjector = async (victims) =>
-  inject(victims, `delay_enter=${slowUs}`)
+  injectFsyncFault(victims, `delay_enter=${fsyncDelayUs}`)
 
-export const injectDiskErrors: FaultInjector = async (victims) => inject(victims, 'error=EIO')
+export const injectDiskErrors: FaultInjector = async (victims) =>
+  injectFsyncFault(victims, 'error=EIO')
 
 /** Kills the agent at one of its next four fsync calls, chosen at random. */
 export const killAgentDuringFsync: FaultInjector = async ({ fault, host }) => {
   const before = await runningAgentPid(host)
   const at = 1 + Math.floor(fault.share * 4)
-  const tracer = await traced(before, `signal=KILL:when=${at}`)
+  const tracer = await attachStrace(before, `signal=KILL:when=${at}`)
   const writing = startLeaseChurn(host)
   return async () => {
     await writing.stop()
     await tracer.stop()
-    if (tracer.injected === 0) return { what: 'no write came', count: 0 }
+    if (tracer.injectedCalls === 0) return { what: 'no write came', count: 0 }
     return waitForRestart(host, before)
   }
 }
 
-async function inject({ host }: Parameters<FaultInjector>[0], what: string) {
-  const tracer = await traced(await runningAgentPid(host), what)
+async function injectFsyncFault({ host }: Parameters<FaultInjector>[0], what: string) {
+  const tracer = await attachStrace(await runningAgentPid(host), what)
   const writing = startLeaseChurn(host)
   return async () => {
     await writing.stop()
     await tracer.stop()
-    return { what: 'writes that it was done to', count: tracer.injected }
+    return { what: 'writes that it was done to', count: tracer.injectedCalls }
   }
 }
 
 interface Tracer {
   /** The number of system calls into which strace has injected the fault. */
-  readonly injected: number
+  readonly injectedCalls: number
   stop(): Promise<void>
 }
 
-async function traced(pid: number, what: string): Promise<Tracer> {
+async function attachStrace(pid: number, injection: string): Promise<Tracer> {
   const calls = 'fsync,fdatasync'
   const words = [
     '-f',
@@ -57,7 +58,7 @@ async function traced(pid: number, what: string): Promise<Tracer> {
     '-e',
     `trace=${calls}`,
     '-e',
-    `inject=${calls}:${what}`,
+    `inject=${calls}:${injection}`,
   ]
   const child = spawn('strace', words, { stdio: ['ignore', 'ignore', 'pipe'] })
   let injected = 0
@@ -67,10 +68,10 @@ async function traced(pid: number, what: string): Promise<Tracer> {
   const isAttached = await poll(async () => {
     const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '')
     return /^TracerPid:\s+[1-9]/m.test(status)
-  }, attachedWithinMs)
+  }, attachTimeoutMs)
   if (!isAttached) throw new FaultNotApplicable('its agent cannot be traced')
   return {
-    get injected() {
+    get injectedCalls() {
       return injected
     },
     stop: () => stopProcess(child, 'SIGINT'),

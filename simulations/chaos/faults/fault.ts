@@ -6,7 +6,7 @@ import type { ScheduledFault } from '../plan/schedule.ts'
 import type { ChaosCluster } from '../site.ts'
 
 export interface FaultTargets {
-  readonly site: ChaosCluster
+  readonly cluster: ChaosCluster
   readonly fault: ScheduledFault
   readonly hosts: readonly ChaosHost[]
   /** The first of the affected hosts. */

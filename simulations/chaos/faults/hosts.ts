@@ -6,82 +6,84 @@ import { composeServiceOfAgent } from '../compose-file.ts'
 import type { ChaosCluster } from '../site.ts'
 import { type FaultInjector, throwAgentUnresponsive } from './fault.ts'
 
-const callMs = 10_000
+const callTimeoutMs = 10_000
 /** How long the other hosts may take to learn that a host has left. */
-const receivedMs = 10_000
+const leavePropagationMs = 10_000
 
 /** Simulates a power cut, which destroys the host's namespace and all its kernel state. */
-export const powerOff: FaultInjector = async ({ site, host }) => {
-  const isOff = await lostPower(site, host)
+export const powerOff: FaultInjector = async ({ cluster, host }) => {
+  const isOff = await cutPower(cluster, host)
   return async () => {
-    await getsPower(site, host)
+    await restorePower(cluster, host)
     return { what: 'nothing of it ran', count: isOff ? 1 : 0 }
   }
 }
 
 /** Replaces the host with a new machine that has the same address. */
-export const replaceHost: FaultInjector = async ({ site, host }) => {
-  const former = await nodeOf(host)
-  await lostPower(site, host)
-  await site.clearState(host)
+export const replaceHost: FaultInjector = async ({ cluster, host }) => {
+  const former = await waitForNodeId(host)
+  await cutPower(cluster, host)
+  await cluster.clearState(host)
   return async () => {
-    await getsPower(site, host)
-    return { what: 'another identity', count: (await nodeOf(host)) === former ? 0 : 1 }
+    await restorePower(cluster, host)
+    return { what: 'another identity', count: (await waitForNodeId(host)) === former ? 0 : 1 }
   }
 }
 
 /** Reinstalls the agent without its state. The network interface and the old bridge remain. */
-export const reinstallHost: FaultInjector = async ({ site, host }) => {
-  const former = await nodeOf(host)
+export const reinstallHost: FaultInjector = async ({ cluster, host }) => {
+  const former = await waitForNodeId(host)
   const service = composeServiceOfAgent(host.number)
-  await site.compose('rm', '--stop', '--force', service)
-  await site.clearState(host)
-  await site.compose('up', '--detach', '--no-build', '--no-deps', service)
+  await cluster.compose('rm', '--stop', '--force', service)
+  await cluster.clearState(host)
+  await cluster.compose('up', '--detach', '--no-build', '--no-deps', service)
   return async () => ({
     what: 'another identity',
-    count: (await nodeOf(host)) === former ? 0 : 1,
+    count: (await waitForNodeId(host)) === former ? 0 : 1,
   })
 }
 
 /** Drains the host and makes it leave the cluster. The repair makes it join as a new node. */
-export const leaveAndRejoinCluster: FaultInjector = async ({ site, host }) => {
-  const status = await host.ask('Status').catch(throwAgentUnresponsive)
+export const leaveAndRejoinCluster: FaultInjector = async ({ cluster, host }) => {
+  const status = await host.callApi('Status').catch(throwAgentUnresponsive)
   await host.detachContainers()
-  site.mesh.sendAll(host)
-  await host.ask('Leave', { force: true }, callMs)
+  cluster.mesh.updateTargets(host)
+  await host.callApi('Leave', { force: true }, callTimeoutMs)
   const prefixes = status.claims.map(({ prefix }) => prefix)
-  const received = await withoutRoutes(site, host, prefixes)
-  await poll(async () => (await host.agentPid()) === 0, receivedMs)
-  await site.clearState(host)
+  const received = await waitForRouteRemoval(cluster, host, prefixes)
+  await poll(async () => (await host.agentPid()) === 0, leavePropagationMs)
+  await cluster.clearState(host)
   return async () => {
-    await site.docker.run('start', host.agent)
-    const present = await nodeOf(host)
+    await cluster.docker.run('start', host.agentContainerName)
+    const present = await waitForNodeId(host)
     return { what: 'kernels without a route to it', count: present === status.node ? 0 : received }
   }
 }
 
-async function lostPower(site: ChaosCluster, host: ChaosHost): Promise<boolean> {
-  await site.detach(host)
-  await site.docker.run('kill', host.holder, host.agent).catch(() => '')
+async function cutPower(cluster: ChaosCluster, host: ChaosHost): Promise<boolean> {
+  await cluster.detach(host)
+  await cluster.docker.run('kill', host.pauseContainerName, host.agentContainerName).catch(() => '')
   return (await host.agentPid()) === 0
 }
 
-async function getsPower(site: ChaosCluster, host: ChaosHost): Promise<void> {
-  await site.docker.run('start', host.holder)
-  await site.attach(host)
-  await site.docker.run('start', host.agent)
+async function restorePower(cluster: ChaosCluster, host: ChaosHost): Promise<void> {
+  await cluster.docker.run('start', host.pauseContainerName)
+  await cluster.attach(host)
+  await cluster.docker.run('start', host.agentContainerName)
 }
 
-const nodeOf = async (host: ChaosHost): Promise<string> => (await host.converged()).node
+const waitForNodeId = async (host: ChaosHost): Promise<string> =>
+  (await host.waitForConvergence()).node
 
 /** Waits for the other hosts to remove their routes to `prefixes`, and returns how many have. */
-async function withoutRoutes(
-  site: ChaosCluster,
+async function waitForRouteRemoval(
+  cluster: ChaosCluster,
   host: ChaosHost,
   prefixes: readonly string[],
 ): Promise<number> {
-  const others = site.hosts.filter((other) => other !== host)
-  const hasReceived = (other: ChaosHost) => !prefixes.some((prefix) => site.hasRoute(other, prefix))
-  await poll(() => others.every(hasReceived), receivedMs)
-  return others.filter(hasReceived).length
+  const others = cluster.hosts.filter((other) => other !== host)
+  const hasRemovedRoutes = (other: ChaosHost) =>
+    !prefixes.some((prefix) => cluster.hasRoute(other, prefix))
+  await poll(() => others.every(hasRemovedRoutes), leavePropagationMs)
+  return others.filter(hasRemovedRoutes).length
 }

@@ -9,8 +9,8 @@ import { type FaultInjector, FaultNotApplicable, maxWaitForFaultToTakeEffectMs }
 
 const bridge = 'starling0'
 const foreignTable = 1_000
-const manyRoutes = 50_000
-const broad = (index: number): string => `10.${index >> 8}.${index & 255}`
+const foreignRouteCount = 50_000
+const networkOctets = (index: number): string => `10.${index >> 8}.${index & 255}`
 
 export const deleteRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
@@ -50,7 +50,7 @@ export const dropBridgeAddress: FaultInjector = async ({ host }) => {
  * Turns IP forwarding off until the fault is repaired. The agent cannot turn it back on, because /proc/sys is
  * read-only in its container.
  */
-export const disableIpForwarding: FaultInjector = switching('net.ipv4.ip_forward', 0)
+export const disableIpForwarding: FaultInjector = sysctlFault('net.ipv4.ip_forward', 0)
 
 export const deleteBridge: FaultInjector = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
@@ -62,9 +62,9 @@ export const deleteBridge: FaultInjector = async ({ host }) => {
 }
 
 /** Adds a /32 unreachable route for another host's container, which overrides starling's route to that subnet. */
-export const addMoreSpecificRoute: FaultInjector = async ({ site, host }) => {
-  const other = site.hosts[(host.number + 1) % site.hosts.length]
-  const address = other?.guest.address
+export const addMoreSpecificRoute: FaultInjector = async ({ cluster, host }) => {
+  const other = cluster.hosts[(host.number + 1) % cluster.hosts.length]
+  const address = other?.echoContainer.address
   if (address === undefined) throw new FaultNotApplicable('nothing is behind the other host')
   await host.ip(`route replace unreachable ${address}/32`)
   return async () => {
@@ -86,18 +86,18 @@ export const addForeignIpRule: FaultInjector = async ({ host, fault }) => {
   }
 }
 
-export const enableStrictRpFilter: FaultInjector = switching('net.ipv4.conf.all.rp_filter', 1)
+export const enableStrictRpFilter: FaultInjector = sysctlFault('net.ipv4.conf.all.rp_filter', 1)
 
 /**
  * Flushes the nftables ruleset. The returned function restores other programs' tables, because Docker's name
  * resolution depends on them. It does not restore starling's tables.
  */
-export const flushFirewall: FaultInjector = async ({ site, host }) => {
+export const flushFirewall: FaultInjector = async ({ cluster, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)
   const before = await nft('list', 'ruleset')
   await nft('flush', 'ruleset')
   return async () => {
-    const file = join(site.project.directory, `ruleset${host.number}`)
+    const file = join(cluster.project.directory, `ruleset${host.number}`)
     const tables = before
       .split(/^(?=table )/m)
       .filter((table) => !/^table \S+ starling/.test(table))
@@ -107,23 +107,23 @@ export const flushFirewall: FaultInjector = async ({ site, host }) => {
   }
 }
 
-export const addManyForeignRoutes: FaultInjector = async ({ site, host }) => {
+export const addManyForeignRoutes: FaultInjector = async ({ cluster, host }) => {
   const lines = (verb: string) =>
     Array.from(
-      { length: manyRoutes },
-      (_, index) => `route ${verb} unreachable ${broad(index)}.0/24 metric 4000\n`,
+      { length: foreignRouteCount },
+      (_, index) => `route ${verb} unreachable ${networkOctets(index)}.0/24 metric 4000\n`,
     ).join('')
-  const file = join(site.project.directory, `routes${host.number}`)
+  const file = join(cluster.project.directory, `routes${host.number}`)
   await writeFile(file, lines('add'))
   await host.ip(`-batch ${file}`)
   return async () => {
     await writeFile(file, lines('del'))
     await host.ip(`-batch ${file}`)
-    return { what: 'routes', count: manyRoutes }
+    return { what: 'routes', count: foreignRouteCount }
   }
 }
 
-function switching(sysctl: string, value: 0 | 1): FaultInjector {
+function sysctlFault(sysctl: string, value: 0 | 1): FaultInjector {
   return async ({ host }) => {
     const shown = await runInNamespace(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
     return async () => {

@@ -7,12 +7,15 @@ import { restartAgent } from './agents.ts'
 import { type FaultInjector, type FaultTargets, maxWaitForFaultToTakeEffectMs } from './fault.ts'
 
 /** The address of Docker's embedded DNS resolver, which is the same in every container. */
-const resolver = '127.0.0.11'
+const dockerResolverAddress = '127.0.0.11'
 /** An unused LAN address, to which the stale DNS record points. */
-const old = '192.168.77.250'
+const staleAddress = '192.168.77.250'
 
 export const breakNameResolution: FaultInjector = async (victims) => {
-  const counted = await counting(victims, `ip daddr ${resolver} udp dport 53 counter drop`)
+  const counted = await countOutgoingPackets(
+    victims,
+    `ip daddr ${dockerResolverAddress} udp dport 53 counter drop`,
+  )
   await restartAgent(victims)
   return async () => ({ what: 'questions that were not answered', count: await counted() })
 }
@@ -22,11 +25,11 @@ export const breakNameResolution: FaultInjector = async (victims) => {
  * at an unused address.
  */
 export const serveStaleDnsRecord: FaultInjector = async (victims) => {
-  const { site, host } = victims
-  const counted = await counting(victims, `ip daddr ${old} counter`)
-  const file = await site.docker.inspect(host.holder, '{{.HostsPath}}')
+  const { cluster, host } = victims
+  const counted = await countOutgoingPackets(victims, `ip daddr ${staleAddress} counter`)
+  const file = await cluster.docker.inspect(host.pauseContainerName, '{{.HostsPath}}')
   const before = await readFile(file, 'utf8')
-  await appendFile(file, `${old} host\n`)
+  await appendFile(file, `${staleAddress} host\n`)
   await restartAgent(victims)
   return async () => {
     await writeFile(file, before)
@@ -41,7 +44,7 @@ export const serveStaleDnsRecord: FaultInjector = async (victims) => {
  * The returned function waits for at least one packet, then removes the rule and returns the count. It waits because a
  * restarted agent may be slow to send on a busy machine.
  */
-async function counting(
+async function countOutgoingPackets(
   { fault, host }: FaultTargets,
   rule: string,
 ): Promise<() => Promise<number>> {

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { repeatInBackground } from '../../lab/poll.ts'
 import { type FaultInjector, FaultNotApplicable, throwAgentUnresponsive } from './fault.ts'
 
-const callMs = 5_000
+const callTimeoutMs = 5_000
 
 export const announcePrefixesRepeatedly: FaultInjector = async ({ host }) => {
   let count = 0
@@ -12,8 +12,8 @@ export const announcePrefixesRepeatedly: FaultInjector = async ({ host }) => {
     const prefix = `10.200.${turn & 255}.0/24`
     await host
       .withApi(async (api) => {
-        await api.call('Announce', { prefix }, callMs)
-        await api.call('Withdraw', { prefix }, callMs)
+        await api.call('Announce', { prefix }, callTimeoutMs)
+        await api.call('Withdraw', { prefix }, callTimeoutMs)
         count += 1
       })
       .catch(() => sleep(100))
@@ -22,12 +22,12 @@ export const announcePrefixesRepeatedly: FaultInjector = async ({ host }) => {
 }
 
 /** Asks another host's agent to evict this host's node. The agent must refuse, because the node is still running. */
-export const evictRunningNode: FaultInjector = async ({ site, host }) => {
-  const other = site.hosts[(host.number + 1) % site.hosts.length]
+export const evictRunningNode: FaultInjector = async ({ cluster, host }) => {
+  const other = cluster.hosts[(host.number + 1) % cluster.hosts.length]
   if (!other) throw new FaultNotApplicable('there is no other host')
-  const { node } = await host.ask('Status', {}, callMs).catch(throwAgentUnresponsive)
+  const { node } = await host.callApi('Status', {}, callTimeoutMs).catch(throwAgentUnresponsive)
   const isReached = await other
-    .ask('Peers', {}, callMs)
+    .callApi('Peers', {}, callTimeoutMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
   // This fault expects `other` to refuse to evict a live node. Skip it if the two hosts are disconnected, because
@@ -35,21 +35,21 @@ export const evictRunningNode: FaultInjector = async ({ site, host }) => {
   // alive.)
   if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
-    .ask('Evict', { node }, callMs)
+    .callApi('Evict', { node }, callTimeoutMs)
     .then(() => false)
     .catch(() => true)
   return async () => ({ what: 'refusals', count: isRefused ? 1 : 0 })
 }
 
 /** A non-default metric, which forces the agent to rewrite every route. */
-const otherMetric = 77
+const nonDefaultMetric = 77
 
-export const changeSettings: FaultInjector = async ({ site, host }) => {
-  await site.change(host, { environment: { STARLING_METRIC: `${otherMetric}` } })
-  await host.converged()
-  const changed = (await host.routes()).filter(({ metric }) => metric === otherMetric)
+export const changeSettings: FaultInjector = async ({ cluster, host }) => {
+  await cluster.change(host, { environment: { STARLING_METRIC: `${nonDefaultMetric}` } })
+  await host.waitForConvergence()
+  const changed = (await host.routes()).filter(({ metric }) => metric === nonDefaultMetric)
   return async () => {
-    await site.change(host, {})
+    await cluster.change(host, {})
     return { what: 'routes of another metric', count: changed.length }
   }
 }
@@ -60,12 +60,12 @@ export const changeSettings: FaultInjector = async ({ site, host }) => {
  */
 export const purgeRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
-  await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
+  await host.callApi('Purge', {}, callTimeoutMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
     // Make the agent reinstall the routes that `Purge` removed. The call is redundant if the agent has restarted in
     // the meantime, because it also installs its routes at startup.
-    await host.ask('Resync', {}, callMs)
+    await host.callApi('Resync', {}, callTimeoutMs)
     return { what: 'routes that were purged', count: count - left }
   }
 }

@@ -15,17 +15,17 @@ import { type FaultInjector, FaultNotApplicable } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
 /** An agent that starts with unusable stored state must exit or report the problem within this time. */
-const refusedMs = 10_000
+const storageFailureTimeoutMs = 10_000
 /**
  * How long the agent runs between the backup of its state and the restore. In this time it stores several newer
  * versions of its node record, which makes the backup stale.
  */
-const oldMs = 4_000
+const backupAgeMs = 4_000
 
 export const fillDisk: FaultInjector = async ({ host }) => {
   await runningAgentPid(host)
-  const filler = join(host.state, 'filler')
-  const { bavail, bsize } = await statfs(host.state)
+  const filler = join(host.stateDirectory, 'filler')
+  const { bavail, bsize } = await statfs(host.stateDirectory)
   await writeFile(filler, Buffer.alloc(bavail * bsize)).catch(() => undefined)
   const writing = startLeaseChurn(host)
   return async () => {
@@ -35,100 +35,104 @@ export const fillDisk: FaultInjector = async ({ host }) => {
   }
 }
 
-export const makeDiskReadOnly: FaultInjector = async ({ site, host }) => {
-  await stop(site, host)
-  await mounted(host, 'ro')
-  await site.docker.run('start', host.agent)
-  const hadTrouble = await refuses(site, host)
+export const makeDiskReadOnly: FaultInjector = async ({ cluster, host }) => {
+  await stopAgentContainer(cluster, host)
+  await remountStateDirectory(host, 'ro')
+  await cluster.docker.run('start', host.agentContainerName)
+  const hadTrouble = await waitForStorageFailure(cluster, host)
   return async () => {
-    await mounted(host, 'rw')
-    await again(site, host)
+    await remountStateDirectory(host, 'rw')
+    await restartAgentContainer(cluster, host)
     return { what: 'it could not write', count: hadTrouble ? 1 : 0 }
   }
 }
 
-export const corruptStateFiles: FaultInjector = async ({ site, fault, host }) => {
-  await stop(site, host)
-  const kept = `${host.state}-kept`
-  const [file, damage] = choiceOf(fault.share)
-  const victim = join(host.state, file)
-  await mkdir(kept)
-  await copyFile(victim, join(kept, file)).catch(() => {
+export const corruptStateFiles: FaultInjector = async ({ cluster, fault, host }) => {
+  await stopAgentContainer(cluster, host)
+  const backupDirectory = `${host.stateDirectory}-kept`
+  const [file, damage] = chooseCorruption(fault.share)
+  const victim = join(host.stateDirectory, file)
+  await mkdir(backupDirectory)
+  await copyFile(victim, join(backupDirectory, file)).catch(() => {
     throw new FaultNotApplicable(`there is no file ${file}`)
   })
-  const other = site.hosts[(host.number + 1) % site.hosts.length] as ChaosHost
-  await damage(victim, join(other.state, file))
-  await site.docker.run('start', host.agent)
-  const hadTrouble = await refuses(site, host)
+  const other = cluster.hosts[(host.number + 1) % cluster.hosts.length] as ChaosHost
+  await damage(victim, join(other.stateDirectory, file))
+  await cluster.docker.run('start', host.agentContainerName)
+  const hadTrouble = await waitForStorageFailure(cluster, host)
   return async () => {
-    await site.docker.run('stop', '--time', '10', host.agent)
-    await copyFile(join(kept, file), victim)
-    await rm(kept, { recursive: true })
-    await again(site, host)
+    await cluster.docker.run('stop', '--time', '10', host.agentContainerName)
+    await copyFile(join(backupDirectory, file), victim)
+    await rm(backupDirectory, { recursive: true })
+    await restartAgentContainer(cluster, host)
     return { what: `it said that its file ${file} is no good`, count: hadTrouble ? 1 : 0 }
   }
 }
 
-export const restoreOlderStateFiles: FaultInjector = async ({ site, host }) => {
-  const kept = `${host.state}-kept`
+export const restoreOlderStateFiles: FaultInjector = async ({ cluster, host }) => {
+  const backupDirectory = `${host.stateDirectory}-kept`
   const earlier = await incarnationOf(host)
-  await stop(site, host)
-  await cp(host.state, kept, { recursive: true })
-  await site.docker.run('start', host.agent)
+  await stopAgentContainer(cluster, host)
+  await cp(host.stateDirectory, backupDirectory, { recursive: true })
+  await cluster.docker.run('start', host.agentContainerName)
   const later = await incarnationOf(host)
-  await sleep(oldMs)
-  await site.docker.run('stop', '--time', '10', host.agent)
-  await site.clearState(host)
-  await cp(kept, host.state, { recursive: true })
-  await rm(kept, { recursive: true })
-  await site.docker.run('start', host.agent)
+  await sleep(backupAgeMs)
+  await cluster.docker.run('stop', '--time', '10', host.agentContainerName)
+  await cluster.clearState(host)
+  await cp(backupDirectory, host.stateDirectory, { recursive: true })
+  await rm(backupDirectory, { recursive: true })
+  await cluster.docker.run('start', host.agentContainerName)
   return async () => ({ what: 'incarnations that it forgot', count: later - earlier })
 }
 
-type Damage = (file: string, others: string) => Promise<void>
+type FileCorruption = (file: string, others: string) => Promise<void>
 
-const cutOff: Damage = async (file) => {
+const truncateToHalf: FileCorruption = async (file) => {
   const { length } = await readFile(file)
   await truncate(file, length >> 1)
 }
-const wrongBit: Damage = async (file) => {
+const flipOneBit: FileCorruption = async (file) => {
   const bytes = await readFile(file)
   const middle = bytes.length >> 1
   bytes[middle] = (bytes[middle] ?? 0) ^ 1
   await writeFile(file, bytes)
 }
-const anothers: Damage = (file, others) => copyFile(others, file)
+const copyFromOtherHost: FileCorruption = (file, others) => copyFile(others, file)
 
-function choiceOf(share: number): readonly [string, Damage] {
+function chooseCorruption(share: number): readonly [string, FileCorruption] {
   const choices = ['own', 'known'].flatMap((file) =>
-    [cutOff, wrongBit, anothers].map((damage) => [file, damage] as const),
+    [truncateToHalf, flipOneBit, copyFromOtherHost].map((damage) => [file, damage] as const),
   )
-  return choices[Math.floor(share * choices.length)] ?? ['own', cutOff]
+  return choices[Math.floor(share * choices.length)] ?? ['own', truncateToHalf]
 }
 
-async function stop(site: ChaosCluster, host: ChaosHost): Promise<void> {
+async function stopAgentContainer(cluster: ChaosCluster, host: ChaosHost): Promise<void> {
   await runningAgentPid(host)
-  await site.docker.run('stop', '--time', '10', host.agent)
+  await cluster.docker.run('stop', '--time', '10', host.agentContainerName)
 }
 
-async function again(site: ChaosCluster, host: ChaosHost): Promise<void> {
+async function restartAgentContainer(cluster: ChaosCluster, host: ChaosHost): Promise<void> {
   // Restart explicitly, to bypass Docker's growing backoff for a failing container.
-  await site.docker.run('restart', '--time', '10', host.agent)
+  await cluster.docker.run('restart', '--time', '10', host.agentContainerName)
 }
 
 /** Waits for the agent to exit with an error or report a storage problem. Resolves with undefined on timeout. */
-function refuses(site: ChaosCluster, host: ChaosHost): Promise<true | undefined> {
+function waitForStorageFailure(cluster: ChaosCluster, host: ChaosHost): Promise<true | undefined> {
   return poll(async () => {
     // Docker reports exit code 0 while the container is running, so any other value means that the agent failed.
-    if ((await site.docker.inspect(host.agent, '{{.State.ExitCode}}')) !== '0') return true
-    const status = await host.ask('Status').catch(() => undefined)
+    if ((await cluster.docker.inspect(host.agentContainerName, '{{.State.ExitCode}}')) !== '0')
+      return true
+    const status = await host.callApi('Status').catch(() => undefined)
     return status?.problems.some(({ code }) => /store|state|disk|lease/.test(code))
-  }, refusedMs)
+  }, storageFailureTimeoutMs)
 }
 
 const incarnationOf = async (host: ChaosHost): Promise<number> =>
-  (await host.converged()).incarnation
+  (await host.waitForConvergence()).incarnation
 
-async function mounted({ state }: ChaosHost, how: 'ro' | 'rw'): Promise<void> {
-  await run(['mount', '-o', `remount,${how}`, state])
+async function remountStateDirectory(
+  { stateDirectory }: ChaosHost,
+  how: 'ro' | 'rw',
+): Promise<void> {
+  await run(['mount', '-o', `remount,${how}`, stateDirectory])
 }

@@ -25,22 +25,22 @@ const attacks = [
   'socket-storm',
 ]
 /** The LAN addresses of a cloned agent and of an attacker, derived from the fault's id. */
-const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
+const cloneAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
 
-export const causeHostAddressConflict: FaultInjector = async ({ site, fault, host }) => {
-  const thief = await ForeignLanDevice.arrive(site, fault.id, [host.address])
+export const causeHostAddressConflict: FaultInjector = async ({ cluster, fault, host }) => {
+  const thief = await ForeignLanDevice.connect(cluster, fault.id, [host.address])
   return async () => {
-    const count = await thief.sent()
-    await thief.leave()
+    const count = await thief.sentFrameCount()
+    await thief.remove()
     return { what: 'frames of the other one', count }
   }
 }
 
-export const startHostileMember: FaultInjector = async ({ site, fault, hosts }) => {
+export const startHostileMember: FaultInjector = async ({ cluster, fault, hosts }) => {
   const address = attackerAddress(fault.id)
-  const attacker = await ForeignLanDevice.arrive(site, fault.id, [address])
-  const facts: AttackerConfig = {
+  const attacker = await ForeignLanDevice.connect(cluster, fault.id, [address])
+  const config: AttackerConfig = {
     attack: attacks[Math.floor(fault.share * attacks.length)] ?? '',
     cluster: 'starling',
     port,
@@ -50,7 +50,7 @@ export const startHostileMember: FaultInjector = async ({ site, fault, hosts }) 
     victims: hosts.map((each) => ({ name: each.name, address: each.address })),
   }
   const words = ['netns', 'exec', attacker.namespace, process.execPath, attackProgram]
-  const child = spawn('ip', [...words, JSON.stringify(facts)], {
+  const child = spawn('ip', [...words, JSON.stringify(config)], {
     stdio: ['pipe', 'pipe', 'ignore'],
   })
   let isDone = false
@@ -58,35 +58,35 @@ export const startHostileMember: FaultInjector = async ({ site, fault, hosts }) 
     if (line === linePrintedWhenAttackIsDone) isDone = true
   })
   return async () => {
-    const count = await attacker.sent()
+    const count = await attacker.sentFrameCount()
     await stopProcess(child, 'SIGKILL')
-    await attacker.leave()
-    return { what: `frames of ${facts.attack}${isDone ? '' : ', not done'}`, count }
+    await attacker.remove()
+    return { what: `frames of ${config.attack}${isDone ? '' : ', not done'}`, count }
   }
 }
 
 /** Starts a second agent, on a separate host, with a copy of this host's state and identity. */
-export const startAgentWithCopiedIdentity: FaultInjector = async ({ site, fault, host }) => {
-  const copy = join(site.project.directory, `copy${fault.id}`)
+export const startAgentWithCopiedIdentity: FaultInjector = async ({ cluster, fault, host }) => {
+  const copy = join(cluster.project.directory, `copy${fault.id}`)
   await mkdir(copy, { mode: 0o700 })
   // Skip the socket that locks the state directory, because Node cannot copy sockets.
   const isFile = (path: string) => !lstatSync(path).isSocket()
-  await cp(host.state, copy, { recursive: true, filter: isFile })
-  const twin = `${site.project.name}_twin${fault.id}`
-  const network = ['--network', `${site.project.name}_lan`, '--ip', twinAddress(fault.id)]
+  await cp(host.stateDirectory, copy, { recursive: true, filter: isFile })
+  const twin = `${cluster.project.name}_twin${fault.id}`
+  const network = ['--network', `${cluster.project.name}_lan`, '--ip', cloneAddress(fault.id)]
   const rights = ['--cap-drop', 'ALL', '--cap-add', 'NET_ADMIN', '--read-only']
-  const places = ['--tmpfs', '/run/starling', '--volume', `${copy}:/var/lib/starling`]
+  const mounts = ['--tmpfs', '/run/starling', '--volume', `${copy}:/var/lib/starling`]
   const settings = ['--env', 'STARLING_SEED=host', '--env', `STARLING_NAME=${host.name}`]
   const sysctl = ['--sysctl', 'net.ipv4.ip_forward=1']
-  const options = [...network, ...rights, ...places, ...settings, ...sysctl]
-  await site.docker.run('run', '--detach', '--name', twin, ...options, site.project.image)
+  const options = [...network, ...rights, ...mounts, ...settings, ...sysctl]
+  await cluster.docker.run('run', '--detach', '--name', twin, ...options, cluster.project.image)
   return async () => {
-    const log = async () => (await site.docker.attempt(['logs', twin])).stderr
+    const log = async () => (await cluster.docker.runAllowingFailure(['logs', twin])).stderr
     const gaveWay = await poll(
       async () => (await log()).includes('duplicate-identity'),
       maxWaitForFaultToTakeEffectMs,
     )
-    await site.docker.run('rm', '--force', twin)
+    await cluster.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })
     return { what: 'the twin gave way', count: gaveWay ? 1 : 0 }
   }

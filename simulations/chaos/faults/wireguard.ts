@@ -16,18 +16,18 @@ export const takeWireguardDown: FaultInjector = async ({ host }) => {
   return async () => ({ what: 'routes that were lost', count })
 }
 
-export const blockWireguard: FaultInjector = ({ site, fault, host }) =>
-  dropFrames(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
+export const blockWireguard: FaultInjector = ({ cluster, fault, host }) =>
+  dropFrames(cluster, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
 /** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
 export const replaceWireguardKey: FaultInjector = async (victims) => {
   const { host } = victims
-  const before = (await host.ask('Status').catch(throwAgentUnresponsive)).encryption?.publicKey
-  await rm(join(host.state, 'wireguard-secret'))
+  const before = (await host.callApi('Status').catch(throwAgentUnresponsive)).encryption?.publicKey
+  await rm(join(host.stateDirectory, 'wireguard-secret'))
   const restarted = await restartAgent(victims)
   return async () => {
     await restarted()
-    const { encryption } = await host.converged()
+    const { encryption } = await host.waitForConvergence()
     return { what: 'another key', count: encryption?.publicKey === before ? 0 : 1 }
   }
 }

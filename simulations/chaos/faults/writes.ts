@@ -3,8 +3,8 @@
 import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 
-const leaseMs = 250
-const leaseCallMs = 2_000
+const churnIntervalMs = 250
+const leaseCallTimeoutMs = 2_000
 
 /**
  * Repeatedly allocates and releases a lease, which forces disk writes. `stop` resolves with the number of failed
@@ -13,10 +13,10 @@ const leaseCallMs = 2_000
 export function startLeaseChurn(host: ChaosHost): { stop(): Promise<number> } {
   let refused = 0
   const stop = repeatInBackground(async (turn) => {
-    await grantAndReleaseLease(host, `write-${turn}`, leaseCallMs).catch(() => {
+    await grantAndReleaseLease(host, `write-${turn}`, leaseCallTimeoutMs).catch(() => {
       refused += 1
     })
-  }, leaseMs)
+  }, churnIntervalMs)
   return { stop: () => stop().then(() => refused) }
 }
 
@@ -24,9 +24,9 @@ export function startLeaseChurn(host: ChaosHost): { stop(): Promise<number> } {
 export async function grantAndReleaseLease(
   host: ChaosHost,
   id: string,
-  callMs?: number,
+  timeoutMs?: number,
 ): Promise<string> {
-  const { leases } = await host.ask('AllocateLease', { id }, callMs)
-  await host.ask('ReleaseLease', { id }, callMs)
+  const { leases } = await host.callApi('AllocateLease', { id }, timeoutMs)
+  await host.callApi('ReleaseLease', { id }, timeoutMs)
   return leases[0]?.since ?? ''
 }

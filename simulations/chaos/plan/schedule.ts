@@ -47,7 +47,7 @@ export interface ScheduleOptions {
   readonly scenario: ChaosScenario
 }
 
-const roundMs: readonly [Millis, Millis] = [5_000, 30_000]
+const roundDurationRangeMs: readonly [Millis, Millis] = [5_000, 30_000]
 /**
  * The time that the schedule reserves after each round, for recovery and for checking that routes then stay unchanged.
  */
@@ -64,7 +64,7 @@ export function randomSchedule({
   const rounds: FaultRound[] = []
   let id = 1
   for (let elapsedMs = 0; rounds.length === 0 || elapsedMs < durationMs; ) {
-    const round = drawRound(rounds.length + 1, { random: random.fork(), hosts, scenario, id })
+    const round = randomRound(rounds.length + 1, { random: random.fork(), hosts, scenario, id })
     rounds.push(round)
     id += round.faults.length
     elapsedMs += round.forMs + recoveryPeriodMs
@@ -81,13 +81,16 @@ export function randomSchedule({
   }
 }
 
-/** Returns the schedule with only the faults that `keeps` accepts. Drops any round that has no faults left. */
+/** Returns the schedule with only the faults that `shouldKeep` accepts. Drops any round that has no faults left. */
 export function filterSchedule(
   schedule: ChaosSchedule,
-  keeps: (fault: ScheduledFault, round: FaultRound) => boolean,
+  shouldKeep: (fault: ScheduledFault, round: FaultRound) => boolean,
 ): ChaosSchedule {
   const rounds = schedule.rounds
-    .map((round) => ({ ...round, faults: round.faults.filter((fault) => keeps(fault, round)) }))
+    .map((round) => ({
+      ...round,
+      faults: round.faults.filter((fault) => shouldKeep(fault, round)),
+    }))
     .filter(({ faults }) => faults.length > 0)
   return { ...schedule, rounds }
 }
@@ -120,77 +123,77 @@ export function formatSchedule(schedule: ChaosSchedule): string {
   ].join('\n')
 }
 
-function drawRound(
+function randomRound(
   number: number,
-  around: {
+  context: {
     readonly random: Random
     readonly hosts: number
     readonly scenario: ChaosScenario
     readonly id: number
   },
 ): FaultRound {
-  const { random, hosts, scenario } = around
-  const forMs = Math.round(random.between(...roundMs))
-  const count = 1 + random.below(scenario.faultsMax)
-  const taken = new Set<number>()
-  const touched = new Set<number>()
+  const { random, hosts, scenario } = context
+  const forMs = Math.round(random.between(...roundDurationRangeMs))
+  const count = 1 + random.below(scenario.faultsPerRoundMax)
+  const reservedHosts = new Set<number>()
+  const affectedHosts = new Set<number>()
   const drawn: Omit<ScheduledFault, 'id'>[] = []
   for (let index = 0; index < count; index += 1) {
     const [name] = random.sample(scenario.faults, 1)
     if (name === undefined) break
-    const fault = drawFault(name, { random, hosts, forMs, taken, touched })
+    const fault = randomFault(name, { random, hosts, forMs, reservedHosts, affectedHosts })
     if (fault) drawn.push(fault)
   }
   const faults = drawn
     .sort((a, b) => a.atMs - b.atMs)
-    .map((fault, index) => ({ ...fault, id: around.id + index }))
+    .map((fault, index) => ({ ...fault, id: context.id + index }))
   return { number, forMs, faults }
 }
 
 /** Picks a fault's timing and target hosts at random. Returns undefined if no host is available for it. */
-function drawFault(
+function randomFault(
   name: FaultName,
-  around: {
+  context: {
     readonly random: Random
     readonly hosts: number
     readonly forMs: Millis
     /** The hosts that cannot take another fault in this round. */
-    readonly taken: Set<number>
+    readonly reservedHosts: Set<number>
     /**
      * The hosts that already have a single-host or two-host fault in this round. They must not also get a fault that
      * destroys their containers' network.
      */
-    readonly touched: Set<number>
+    readonly affectedHosts: Set<number>
   },
 ): Omit<ScheduledFault, 'id'> | undefined {
-  const { random, taken, touched } = around
+  const { random, reservedHosts, affectedHosts } = context
   const kind = faultDefinitionOf(name)
-  const [least, greatest] = kind.lastsMs
-  const mostMs = Math.min(greatest, around.forMs)
+  const [least, greatest] = kind.durationRangeMs
+  const mostMs = Math.min(greatest, context.forMs)
   const forMs = Math.round(random.between(Math.min(least, mostMs), mostMs))
-  const atMs = Math.round(random.between(0, Math.max(1, around.forMs - forMs)))
+  const atMs = Math.round(random.between(0, Math.max(1, context.forMs - forMs)))
   const share = random.next()
-  const numbers = random.shuffled(Array.from({ length: around.hosts }, (_, index) => index))
+  const numbers = random.shuffled(Array.from({ length: context.hosts }, (_, index) => index))
   const free = numbers.filter(
-    (host) => !taken.has(host) && !(kind.takesContainer && touched.has(host)),
+    (host) => !reservedHosts.has(host) && !(kind.breaksContainerNetwork && affectedHosts.has(host)),
   )
-  const hosts = hitBy(kind.hits, free, around.hosts, share)
+  const hosts = pickTargetHosts(kind.targetScope, free, context.hosts, share)
   if (hosts.length === 0) return undefined
   for (const host of hosts) {
-    if (kind.isAlone) taken.add(host)
-    else if (kind.hits === 'one' || kind.hits === 'pair') touched.add(host)
+    if (kind.isExclusive) reservedHosts.add(host)
+    else if (kind.targetScope === 'one' || kind.targetScope === 'pair') affectedHosts.add(host)
   }
   return { name, atMs, forMs, hosts, share }
 }
 
 /** Picks a fault's target hosts from `free`. Returns an empty list if there are too few. */
-function hitBy(
-  hits: FaultTargetScope,
+function pickTargetHosts(
+  scope: FaultTargetScope,
   free: readonly number[],
   hosts: number,
   share: number,
 ): readonly number[] {
-  switch (hits) {
+  switch (scope) {
     case 'one':
       return free.slice(0, 1)
     case 'pair':
@@ -213,7 +216,7 @@ export const allScheduledFaults = ({ rounds }: ChaosSchedule): readonly Schedule
   rounds.flatMap(({ faults }) => faults)
 
 export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
-  `#${id} ${name} of ${hosts.join(' ')}: ${faultDefinitionOf(name).what}`
+  `#${id} ${name} of ${hosts.join(' ')}: ${faultDefinitionOf(name).description}`
 
 /**
  * Returns the steps to try when minimising a failing schedule. The first steps each drop a whole round, and the rest

@@ -49,7 +49,12 @@ export const canSeeHostProcesses = async (): Promise<boolean> =>
 export const runAsRootAdvice = 'run it as root: sudo starling doctor'
 
 /** The package to install for each program, as named in Debian and most other distributions. */
-const packages = { ip: 'iproute2', nft: 'nftables', iptables: 'iptables', ip6tables: 'iptables' }
+const packageByProgram = {
+  ip: 'iproute2',
+  nft: 'nftables',
+  iptables: 'iptables',
+  ip6tables: 'iptables',
+}
 
 export function readProgramOutput(
   program: string,
@@ -59,20 +64,20 @@ export function readProgramOutput(
     execFile(
       program,
       args,
-      { env: environmentForChildPrograms, timeout: 10_000, maxBuffer: bytesMax },
-      (error, out, complaint) =>
-        resolve(error ? failure(program, error, complaint) : knownFact(out)),
+      { env: environmentForChildPrograms, timeout: 10_000, maxBuffer: outputBytesMax },
+      (error, out, stderr) =>
+        resolve(error ? explainProgramFailure(program, error, stderr) : knownFact(out)),
     )
   })
 }
 
-function failure(program: string, error: Error, complaint: string): HostFact<never> {
+function explainProgramFailure(program: string, error: Error, stderr: string): HostFact<never> {
   if (errorCodeOf(error) === 'ENOENT') {
     const [name = program] = program.split('-')
-    const brings = packages[name as keyof typeof packages] ?? name
-    return unknownFact(`the program ${program} is not there`, `apt-get install ${brings}`)
+    const packageName = packageByProgram[name as keyof typeof packageByProgram] ?? name
+    return unknownFact(`the program ${program} is not there`, `apt-get install ${packageName}`)
   }
-  const [first = ''] = complaint.trim().split('\n')
+  const [first = ''] = stderr.trim().split('\n')
   return unknownFact(`${program} fails: ${first || error.message}`, runAsRootAdvice)
 }
 
@@ -80,4 +85,4 @@ function failure(program: string, error: Error, complaint: string): HostFact<nev
  * The limit on a program's output. It is large because a firewall listing takes megabytes on a host with thousands of
  * services.
  */
-const bytesMax = 64 * 1_048_576
+const outputBytesMax = 64 * 1_048_576

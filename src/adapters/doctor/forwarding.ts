@@ -28,7 +28,7 @@ export interface ForwardingChain {
   readonly hook: NftBaseChainInfo['hook']
   readonly policy: 'accept' | 'drop'
   /** All chains in the same table. */
-  readonly others: NftBaseChain['others']
+  readonly tableChains: NftBaseChain['tableChains']
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
 
@@ -41,13 +41,13 @@ export interface ContainerPoolsAndInterfaces {
 /** Evaluates sample container packets against the nftables chains that iptables does not manage. */
 export async function evaluateForwardChains(
   iptables: HostFact<readonly IptablesVariant[]>,
-  passage: ContainerPoolsAndInterfaces,
+  network: ContainerPoolsAndInterfaces,
   ownTables: readonly NftTableDefinition[],
 ): Promise<HostFact<readonly ForwardingChain[]>> {
   try {
-    const shown = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
-    const packets = passage.pools.flatMap((pool) => makeSamplePacketsForPool(pool, passage))
-    const chains = await readNftBaseChains([4, 6], shown, ownTables)
+    const iptablesTables = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
+    const packets = network.pools.flatMap((pool) => makeSamplePacketsForPool(pool, network))
+    const chains = await readNftBaseChains([4, 6], iptablesTables, ownTables)
     return knownFact(
       chains.map((chain) => {
         const { family, table, name, hook } = chain.base
@@ -55,12 +55,22 @@ export async function evaluateForwardChains(
           direction,
           ...evaluateNftChain(chain, packet),
         }))
-        return { family, table, name, hook, policy: chain.policy, others: chain.others, verdicts }
+        return {
+          family,
+          table,
+          name,
+          hook,
+          policy: chain.policy,
+          tableChains: chain.tableChains,
+          verdicts,
+        }
       }),
     )
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
-    const fix = thrown.isAbsent ? 'apt-get install nftables' : adviceIfNftCrashed(thrown.message)
+    const fix = thrown.isProgramMissing
+      ? 'apt-get install nftables'
+      : adviceIfNftCrashed(thrown.message)
     return unknownFact(thrown.message, fix ?? runAsRootAdvice)
   }
 }
@@ -72,28 +82,28 @@ export async function evaluateForwardChains(
 export async function findUnrestrictedForwarding(
   ownTables: readonly NftTableDefinition[],
 ): Promise<Family[]> {
-  const unlimited: Family[] = []
+  const unrestricted: Family[] = []
   for (const family of familiesWhereAgentEnabledForwarding()) {
-    const from = address(family, outsideAddresses[family])
-    const to = address(family, outsideAddresses[family] + 1n)
+    const from = address(family, sampleAddresses[family])
+    const to = address(family, sampleAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
     // Skip this address family if its firewall rules cannot be read. Other `doctor` checks report that failure.
-    const chains = await readBaseChains(family, ownTables, list, isOnForwardingPath).catch(
+    const chains = await readBaseChains(family, ownTables, listRules, isOnForwardingPath).catch(
       () => undefined,
     )
-    if (chains && evaluateChains(chains, packet).verdict === 'pass') unlimited.push(family)
+    if (chains && evaluateChains(chains, packet).verdict === 'pass') unrestricted.push(family)
   }
-  return unlimited
+  return unrestricted
 }
 
 /** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
-const list: RulesetReader = async (words) =>
+const listRules: RulesetReader = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)
 
 /** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
-const outsideAddresses = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
+const sampleAddresses = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function makeSamplePacketsForPool(
   { family, first, last }: Prefix,
@@ -115,7 +125,7 @@ export function makeSamplePacketsForPool(
 export async function readIptables(): Promise<HostFact<readonly IptablesVariant[]>> {
   try {
     const all = await Promise.all(([4, 6] as const).map((family) => readIptablesVariants(family)))
-    const unread = all.find((each) => each.unread !== undefined)?.unread
+    const unread = all.find((each) => each.readError !== undefined)?.readError
     const found = all.flatMap((each) => each.found)
     if (unread === undefined && found.length > 0) return knownFact(found)
     return unknownFact(unread ?? 'the program iptables is not there', installIptables)

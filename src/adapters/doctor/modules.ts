@@ -8,7 +8,7 @@ import { gunzip } from 'node:zlib'
 import { canSeeHostProcesses, tryReadText } from './fact.ts'
 
 /** Maps each module to its kernel config option. */
-const options = {
+const configOptionByModule = {
   bridge: 'BRIDGE',
   veth: 'VETH',
   vxlan: 'VXLAN',
@@ -27,7 +27,7 @@ const options = {
   xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
 } as const
 
-export type KernelModule = keyof typeof options
+export type KernelModule = keyof typeof configOptionByModule
 
 /**
  * A module's availability. `replaced` means that an upgrade removed the running kernel's module files, and `unknown`
@@ -73,10 +73,10 @@ export async function readKernelModules(): Promise<KernelModules> {
 }
 
 export const availabilityByModule = (
-  presence: (module: KernelModule) => ModuleAvailability,
+  availabilityOf: (module: KernelModule) => ModuleAvailability,
 ): KernelModules['modules'] =>
   Object.fromEntries(
-    Object.keys(options).map((name) => [name, presence(name as KernelModule)]),
+    Object.keys(configOptionByModule).map((name) => [name, availabilityOf(name as KernelModule)]),
   ) as KernelModules['modules']
 
 export function moduleAvailabilityOf(
@@ -84,7 +84,7 @@ export function moduleAvailabilityOf(
   files: KernelModuleFiles,
 ): ModuleAvailability {
   const { config, loaded = '', installed, builtIn } = files
-  const value = config && (config.get(options[module]) ?? 'n')
+  const value = config && (config.get(configOptionByModule[module]) ?? 'n')
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'

@@ -28,11 +28,14 @@ export async function readRoutes(): Promise<RoutesOnHost> {
   const [v4, v6] = await Promise.all([show('-4'), show('-6')])
   return v4.isKnown && v6.isKnown
     ? { routes: [...parseIpRoutes(v4.value, 4), ...parseIpRoutes(v6.value, 6)], isWhole: true }
-    : { routes: [...(await ofProc4()), ...(await ofProc6())], isWhole: false }
+    : {
+        routes: [...(await readIpv4RoutesFromProc()), ...(await readIpv6RoutesFromProc())],
+        isWhole: false,
+      }
 }
 
 /** Types of routes for the host's own addresses, broadcast and multicast. */
-const local: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
+const localRouteTypes: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
 
 export function parseIpRoutes(text: string, family: 4 | 6): RouteOnHost[] {
   // Rename a tunnel's `dst` key before parsing. iproute2 6.1 prints the tunnel's remote endpoint as a second `dst`,
@@ -50,8 +53,9 @@ export function parseIpRoutes(text: string, family: 4 | 6): RouteOnHost[] {
   return shown.flatMap((route) => {
     // Skip local, broadcast, anycast and multicast routes. With `-N`, some versions of `ip` print those types as the
     // numbers 2 to 5.
-    if (local.has(route.type ?? '') || ['2', '3', '4', '5'].includes(route.type ?? '')) return []
-    const destination = destinationOf(route.dst ?? '', family)
+    if (localRouteTypes.has(route.type ?? '') || ['2', '3', '4', '5'].includes(route.type ?? ''))
+      return []
+    const destination = parseDestination(route.dst ?? '', family)
     if (!destination) return []
     const hop = route.nexthops?.[0] ?? route
     return [
@@ -66,27 +70,27 @@ export function parseIpRoutes(text: string, family: 4 | 6): RouteOnHost[] {
   })
 }
 
-function destinationOf(text: string, family: 4 | 6): Prefix | undefined {
+function parseDestination(text: string, family: 4 | 6): Prefix | undefined {
   if (text === 'default') return prefix(family, 0n, 0)
   const single = parseAddress(text)
   return single ? singleAddressPrefix(single) : parsePrefix(text)
 }
 
-const up = 0x1
-const viaGateway = 0x2
-const refuses = 0x200
+const upFlag = 0x1
+const gatewayFlag = 0x2
+const rejectFlag = 0x200
 
-async function ofProc4(): Promise<RouteOnHost[]> {
-  return (await rows('/proc/net/route')).slice(1).flatMap((fields) => {
+async function readIpv4RoutesFromProc(): Promise<RouteOnHost[]> {
+  return (await readRows('/proc/net/route')).slice(1).flatMap((fields) => {
     const [link = '', destination = '', , flagText = '', , , metric, mask = ''] = fields
     const flags = Number.parseInt(flagText, 16)
-    if (!(flags & up)) return []
-    const length = [...littleEndian(mask).toString(2)].filter((bit) => bit === '1').length
+    if (!(flags & upFlag)) return []
+    const length = [...parseLittleEndianHex(mask).toString(2)].filter((bit) => bit === '1').length
     return [
       {
-        prefix: prefix(4, littleEndian(destination), length),
-        link: flags & refuses ? '' : link,
-        isOnLink: !(flags & viaGateway),
+        prefix: prefix(4, parseLittleEndianHex(destination), length),
+        link: flags & rejectFlag ? '' : link,
+        isOnLink: !(flags & gatewayFlag),
         protocol: undefined,
         metric: Number(metric),
       },
@@ -94,18 +98,18 @@ async function ofProc4(): Promise<RouteOnHost[]> {
   })
 }
 
-async function ofProc6(): Promise<RouteOnHost[]> {
-  return (await rows('/proc/net/ipv6_route')).flatMap((fields) => {
+async function readIpv6RoutesFromProc(): Promise<RouteOnHost[]> {
+  return (await readRows('/proc/net/ipv6_route')).flatMap((fields) => {
     const [first = '', length = '', , , , metric = '', , , flagText = '', link = ''] = fields
     const flags = Number.parseInt(flagText, 16)
     // Skip routes that are down. Also skip routes via `lo` that do not reject packets: they are for the host's own
     // addresses.
-    if (!(flags & up) || (link === 'lo' && !(flags & refuses))) return []
+    if (!(flags & upFlag) || (link === 'lo' && !(flags & rejectFlag))) return []
     return [
       {
         prefix: prefix(6, BigInt(`0x${first}`), Number.parseInt(length, 16)),
-        link: flags & refuses ? '' : link,
-        isOnLink: !(flags & viaGateway),
+        link: flags & rejectFlag ? '' : link,
+        isOnLink: !(flags & gatewayFlag),
         protocol: undefined,
         metric: Number.parseInt(metric, 16),
       },
@@ -113,11 +117,11 @@ async function ofProc6(): Promise<RouteOnHost[]> {
   })
 }
 
-async function rows(path: string): Promise<string[][]> {
+async function readRows(path: string): Promise<string[][]> {
   const lines = (await tryReadText(path))?.split('\n').filter((line) => line !== '') ?? []
   return lines.map((line) => line.trim().split(/\s+/))
 }
 
 /** The kernel prints IPv4 addresses in the host's byte order. All supported architectures are little-endian. */
-const littleEndian = (hex: string): bigint =>
+const parseLittleEndianHex = (hex: string): bigint =>
   BigInt(`0x${(hex.match(/../g) ?? []).reverse().join('') || '0'}`)

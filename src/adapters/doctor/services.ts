@@ -36,10 +36,10 @@ export interface DockerFacts {
 }
 
 export async function readNetworkdFacts(bridge: string): Promise<HostFact<NetworkdFacts>> {
-  const running = await runs('/run/systemd/netif/state', 'systemd-networkd')
+  const running = await checkIsRunning('/run/systemd/netif/state', 'systemd-networkd')
   if (!running.isKnown) return running
   const places = ['/etc/systemd', '/run/systemd', '/usr/local/lib/systemd', '/usr/lib/systemd']
-  const texts = await configurations('networkd.conf', places)
+  const texts = await readConfigFiles('networkd.conf', places)
   const values = texts.flatMap((text) =>
     [...text.matchAll(/^\s*ManageForeignRoutes\s*=\s*(\S+)\s*$/gim)].map(([, value = '']) => value),
   )
@@ -56,10 +56,10 @@ async function networkFileOf(link: string): Promise<string> {
 }
 
 export async function readNetworkManagerFacts(): Promise<HostFact<NetworkManagerFacts>> {
-  const running = await runs('/run/NetworkManager', 'NetworkManager')
+  const running = await checkIsRunning('/run/NetworkManager', 'NetworkManager')
   if (!running.isKnown) return running
   const places = ['/etc/NetworkManager', '/run/NetworkManager', '/usr/lib/NetworkManager']
-  const texts = await configurations('NetworkManager.conf', places, 'conf.d')
+  const texts = await readConfigFiles('NetworkManager.conf', places, 'conf.d')
   const unmanaged = texts.flatMap((text) =>
     [...text.matchAll(/^\s*unmanaged-devices\s*[+]?=\s*(.+)$/gim)].flatMap(([, list = '']) =>
       [...list.matchAll(/interface-name:=?([^;,\s]+)/g)].map(([, name = '']) => name),
@@ -76,13 +76,13 @@ export async function readDockerFacts(
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
     // Inside a container, the host's daemon.json may exist without being visible, so report the settings as unknown.
-    if (isThere && !(await canSeeHostProcesses())) return elsewhere("Docker's settings")
+    if (isThere && !(await canSeeHostProcesses())) return unknownInContainer("Docker's settings")
     return knownFact({ isThere, pools: undefined })
   }
   const parsed = parseJson(text.value || '{}')
-  if ('faultAt' in parsed) {
+  if ('errorPosition' in parsed) {
     return unknownFact(
-      `/etc/docker/daemon.json is not JSON: ${parsed.faultAt}`,
+      `/etc/docker/daemon.json is not JSON: ${parsed.errorPosition}`,
       'correct it: dockerd does not start with it',
     )
   }
@@ -93,35 +93,37 @@ export async function readDockerFacts(
 }
 
 /**
- * Checks whether the program `name` is running. `trace` is the path of a file that the program creates when it runs.
+ * Checks whether the program `name` is running. `runtimePath` is the path of a file that the program creates when it runs.
  */
-async function runs(trace: string, name: string): Promise<HostFact<boolean>> {
-  if (existsSync(trace)) return knownFact(true)
-  return (await canSeeHostProcesses()) ? knownFact(false) : elsewhere(`whether ${name} runs`)
+async function checkIsRunning(runtimePath: string, name: string): Promise<HostFact<boolean>> {
+  if (existsSync(runtimePath)) return knownFact(true)
+  return (await canSeeHostProcesses())
+    ? knownFact(false)
+    : unknownInContainer(`whether ${name} runs`)
 }
 
-const elsewhere = (what: string): HostFact<never> =>
+const unknownInContainer = (what: string): HostFact<never> =>
   unknownFact(`this container cannot see ${what}`, 'run starling doctor on the host itself')
 
 /** Reads a configuration file and the files in its drop-in directories. Later ones take precedence. */
-async function configurations(
+async function readConfigFiles(
   file: string,
-  places: readonly string[],
+  directories: readonly string[],
   dropIns = `${file}.d`,
 ): Promise<string[]> {
   // If several directories have a file with the same name, the first directory wins. This applies both to drop-ins and
   // to `file` itself.
   const named = new Map<string, string>()
-  for (const place of places) {
+  for (const place of directories) {
     for (const name of await readdir(`${place}/${dropIns}`).catch(() => [])) {
       if (name.endsWith('.conf') && !named.has(name)) named.set(name, `${place}/${dropIns}/${name}`)
     }
   }
-  const later = [...named.values()].sort((a, b) => (basename(a) < basename(b) ? -1 : 1))
+  const dropInPaths = [...named.values()].sort((a, b) => (basename(a) < basename(b) ? -1 : 1))
   const texts: string[] = []
-  for (const path of [...places.map((place) => `${place}/${file}`), ...later]) {
+  for (const path of [...directories.map((place) => `${place}/${file}`), ...dropInPaths]) {
     const text = await tryReadText(path)
-    const isSecondMain = !later.includes(path) && texts.length > 0
+    const isSecondMain = !dropInPaths.includes(path) && texts.length > 0
     if (text !== undefined && !isSecondMain) texts.push(text)
   }
   return texts

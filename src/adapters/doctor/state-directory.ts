@@ -17,9 +17,9 @@ export interface StateDirectorySpace {
 }
 
 export async function readStateDirectorySpace(
-  wanted: string,
+  directory: string,
 ): Promise<HostFact<StateDirectorySpace>> {
-  for (let path = wanted; ; path = dirname(path)) {
+  for (let path = directory; ; path = dirname(path)) {
     try {
       const { bavail, bsize, files, ffree } = await statfs(path)
       const freeFiles = files === 0 ? undefined : ffree
@@ -44,7 +44,7 @@ export const fsyncTimeoutMs = 5_000
  */
 export async function measureFsync(directory: string): Promise<FsyncResult> {
   const path = join(directory, `.doctor-${process.pid}-${Date.now()}`)
-  const child = spawn(process.execPath, ['-e', program, path], {
+  const child = spawn(process.execPath, ['-e', fsyncScript, path], {
     stdio: ['ignore', 'pipe', 'ignore'],
     signal: AbortSignal.timeout(fsyncTimeoutMs),
     killSignal: 'SIGKILL',
@@ -60,7 +60,7 @@ export async function measureFsync(directory: string): Promise<FsyncResult> {
   }
 }
 
-const program = `
+const fsyncScript = `
 const { openSync, writeSync, fsyncSync, closeSync, unlinkSync } = require('node:fs')
 const path = process.argv[1]
 let file

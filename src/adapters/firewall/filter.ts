@@ -24,16 +24,16 @@ export const mayOtherRulesDropForwardedPackets = (
   ours: AgentIptablesChain,
 ): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
-  rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
+  rulesIn(filter, 'FORWARD').some((rule) => !isJumpTo(ours, rule))
 
 export const hasJumpToAgentChain = (filter: Filter, ours: AgentIptablesChain): boolean =>
-  jumpsIn(filter, ours).length > 0
+  findJumpsToOurChain(filter, ours).length > 0
 
 /**
  * True if the rule jumps to our chain. The rule's comment is not compared, because it is lost when nft saves and
  * restores the rules.
  */
-const leadsTo = ({ chain }: AgentIptablesChain, rule: string): boolean =>
+const isJumpTo = ({ chain }: AgentIptablesChain, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /**
@@ -49,26 +49,29 @@ export function scriptToAddAcceptRules(
   const hasDockersPolicy = hasDockerChains(filter) || hasPassThroughChain(filter)
   const accepts = rulesAcceptingBridgeTraffic(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
-  const places = parentsIn(filter, ours).map((parent) => {
-    const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
-    const first = firstPlaceAmong(others, parent === 'FORWARD' ? precedesInForward : isForeignRule)
+  const places = chooseParentChains(filter, ours).map((parent) => {
+    const others = rulesIn(filter, parent).filter((rule) => !isJumpTo(ours, rule))
+    const first = earliestJumpIndex(
+      others,
+      parent === 'FORWARD' ? mustPrecedeOurJump : isForeignRule,
+    )
     return {
       parent,
       first,
-      last: lastPlaceAmong(others),
+      last: latestJumpIndex(others),
       found: rulesIn(filter, parent).indexOf(jump),
     }
   })
-  const isRight =
+  const isUpToDate =
     rulesIn(filter, chain).join('\n') === accepts.join('\n') &&
-    jumpsIn(filter, ours).length === places.length &&
+    findJumpsToOurChain(filter, ours).length === places.length &&
     places.every(({ first, found, last }) => first <= found && found <= last)
-  if (isRight) return ''
-  return lines([
+  if (isUpToDate) return ''
+  return formatRestoreScript([
     // With `--noflush` this line creates or empties the chain.
     `:${chain} - [0:0]`,
     ...accepts.map((rule) => `-A ${chain} ${rule}`),
-    ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
+    ...findJumpsToOurChain(filter, ours).map((each) => `-D ${each}`),
     ...places.map(({ parent, first }) => `-I ${parent} ${first + 1} ${jump}`),
   ])
 }
@@ -77,8 +80,8 @@ export function scriptToAddAcceptRules(
 export function scriptToRemoveAcceptRules(filter: Filter, ours: AgentIptablesChain): string {
   const { chain } = ours
   if (!filter.chains.has(chain) && !hasJumpToAgentChain(filter, ours)) return ''
-  return lines([
-    ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
+  return formatRestoreScript([
+    ...findJumpsToOurChain(filter, ours).map((each) => `-D ${each}`),
     ...(filter.chains.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : []),
   ])
 }
@@ -87,24 +90,24 @@ export function scriptToRemoveAcceptRules(filter: Filter, ours: AgentIptablesCha
  * Chooses the chains that should jump to our chain. The first choice is DOCKER-USER, which Docker provides for this
  * purpose. With kube-proxy, FORWARD is used instead, because our rules must not run before kube-proxy's.
  */
-function parentsIn(filter: Filter, ours: AgentIptablesChain): string[] {
+function chooseParentChains(filter: Filter, ours: AgentIptablesChain): string[] {
   const forward = rulesIn(filter, 'FORWARD')
-  const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
-  if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
-  const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
+  const usesDockerUser = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
+  if (!usesDockerUser || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
+  const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !isJumpTo(ours, rule))
   // A RETURN or goto rule in DOCKER-USER lets packets leave that chain before they reach our jump. If there is one, as
   // in common ufw setups, also jump to our chain from FORWARD.
-  const isLeftEarly = user
-    .slice(0, lastPlaceAmong(user))
+  const hasEarlyReturn = user
+    .slice(0, latestJumpIndex(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))
-  return isLeftEarly ? ['DOCKER-USER', 'FORWARD'] : ['DOCKER-USER']
+  return hasEarlyReturn ? ['DOCKER-USER', 'FORWARD'] : ['DOCKER-USER']
 }
 
 /**
  * True for a FORWARD rule that must run before our rule. That applies to the jump to DOCKER-USER and to kube-proxy's
  * rules, since both may reject packets on purpose.
  */
-const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
+const mustPrecedeOurJump = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
 
 /**
  * True for any rule except a jump to a starling agent's chain.
@@ -118,21 +121,24 @@ const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rul
  * Returns the earliest index among `others` at which our jump rule may go: just after the last rule for which
  * `precedes` is true. Rules after an unconditional verdict never run, so they are ignored.
  */
-const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
-  others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
+const earliestJumpIndex = (
+  others: readonly string[],
+  precedes: (rule: string) => boolean,
+): number => others.slice(0, latestJumpIndex(others)).findLastIndex(precedes) + 1
 
 /** Returns the last position at which our rule still takes effect, which is before the first unconditional verdict. */
-function lastPlaceAmong(others: readonly string[]): number {
+function latestJumpIndex(others: readonly string[]): number {
   const end = others.findIndex((rule) => /^-j (RETURN|ACCEPT|DROP|REJECT\b.*)$/.test(rule))
   return end < 0 ? others.length : end
 }
 
 /** Returns all rules that jump to our chain, each prefixed with the name of the chain that contains it. */
-const jumpsIn = ({ rules }: Filter, ours: AgentIptablesChain): string[] =>
+const findJumpsToOurChain = ({ rules }: Filter, ours: AgentIptablesChain): string[] =>
   [...rules].flatMap(([parent, all]) =>
-    all.filter((rule) => leadsTo(ours, rule)).map((rule) => `${parent} ${rule}`),
+    all.filter((rule) => isJumpTo(ours, rule)).map((rule) => `${parent} ${rule}`),
   )
 
 const rulesIn = ({ rules }: Filter, chain: string): readonly string[] => rules.get(chain) ?? []
 
-const lines = (body: readonly string[]): string => ['*filter', ...body, 'COMMIT', ''].join('\n')
+const formatRestoreScript = (body: readonly string[]): string =>
+  ['*filter', ...body, 'COMMIT', ''].join('\n')

@@ -53,7 +53,7 @@ export interface FirewallOptions {
   readonly write?: FirewallCommandRunner
 }
 
-const spareMs = 500
+const prespawnDelayMs = 500
 
 type Outcome = TableWriteOutcome | 'removed'
 
@@ -69,65 +69,73 @@ export function createFirewall({
   let listener: NftListener | undefined
   let isStopped = false
   const catchUp = async (): Promise<boolean> => {
-    if (!isStopped) listener ??= listen?.({ committed, missed: (n) => keptTables.missed(n) })
+    if (!isStopped)
+      listener ??= listen?.({
+        onCommit: handleCommit,
+        onMissed: (n) => managedTables.handleMissedCommits(n),
+      })
     return (await listener?.catchUp()) ?? false
   }
   const rules = new HostFirewallRulesCache(clock, ownTables, () => changed())
-  const keptTables = new ManagedNftTables({
+  const managedTables = new ManagedNftTables({
     clock,
     write,
     catchUp,
-    changed: () => changed(),
-    missed() {
+    onRepairNeeded: () => changed(),
+    onMissedTransaction() {
       rules.markDirty()
       changed()
     },
   })
   // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
-  const opening = new AcceptRuleInstaller(name, ownTables, (...args) =>
+  const acceptRules = new AcceptRuleInstaller(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
-  const transit = new ForwardPolicyInstaller({
+  const forwardPolicy = new ForwardPolicyInstaller({
     name,
     write: dryWrite,
     expectsDocker: isDockerEnabledAtBoot(),
   })
   /** The names of the firewall resources (tables and accept rules) that this process may have written. */
-  const kept = new Set<string>()
+  const writtenResources = new Set<string>()
   let listing: Promise<FirewallLeftovers> | undefined
   let isSurveying = false
   let tables: LastWrittenNftTables = {}
-  const committed = (changes: readonly NftChange[]): void => {
+  const handleCommit = (changes: readonly NftChange[]): void => {
     // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
-    const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
-    const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
+    const others = managedTables
+      .handleCommit(changes)
+      .filter(({ objectKind }) => objectKind !== 'elements')
+    const isSurveyed = isSurveying && others.some((change) => rules.isAffectedBy(change))
     if (isSurveyed) rules.markDirty()
     // A change to one of starling's own tables must also trigger `changed`. If someone restores a saved rule set, it
     // may bring back the table of a feature that is now disabled.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
-    if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
+    if (isSurveyed || others.some((change) => isOurs(change) || acceptRules.isAffectedBy(change)))
+      changed()
   }
   const stopListening = async (): Promise<void> => {
     const stopping = listener?.stop()
     listener = undefined
     await stopping
   }
-  let cancelSpare = (): void => {}
+  let cancelPrespawn = (): void => {}
   /**
    * Starts an nft process in advance, to speed up the next write to a table marked `isUrgent`. The start is postponed
-   * by `spareMs`, because forking now would delay the work that follows the current write.
+   * by `prespawnDelayMs`, because forking now would delay the work that follows the current write.
    */
-  const prepareSpare = (): void => {
+  const schedulePrespawn = (): void => {
     const isWanted =
-      !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && kept.has(name))
-    cancelSpare()
-    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, prespawnNft)
+      !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && writtenResources.has(name))
+    cancelPrespawn()
+    if (isWanted) cancelPrespawn = clock.schedule(clock.now() + prespawnDelayMs, prespawnNft)
     else stopPrespawnedNft()
   }
   const stopIfIdle = async (): Promise<void> => {
-    if (kept.size === 0 && !isSurveying && !transit.hasChain) await stopListening()
+    if (writtenResources.size === 0 && !isSurveying && !forwardPolicy.hasChain)
+      await stopListening()
   }
-  const inspect = async (
+  const runSurvey = async (
     surveyRequest: FirewallSurveyRequest | undefined,
   ): Promise<ResourceReconcileResult> => {
     isSurveying = surveyRequest !== undefined
@@ -139,9 +147,11 @@ export function createFirewall({
     await rules.refresh({ isWatched: await catchUp() })
     return { findings: await surveyHostFirewall(rules, surveyRequest) }
   }
-  const keepTransit = async (desired: DesiredForwardPolicy): Promise<ResourceReconcileResult> => {
-    await transit.keep(desired)
-    if (transit.hasChain) await catchUp()
+  const reconcileForwardPolicy = async (
+    desired: DesiredForwardPolicy,
+  ): Promise<ResourceReconcileResult> => {
+    await forwardPolicy.reconcile(desired)
+    if (forwardPolicy.hasChain) await catchUp()
     return {}
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
@@ -149,11 +159,13 @@ export function createFirewall({
     listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
       listing = undefined
     })
-    const remains = await listing
-    const isThere = kept.has(resource) || (table ? remains.hasTable(table) : remains.hasOpening)
-    if (table) keptTables.forget(kernelTableNames(name, table))
-    if (isThere) await (table ? removeTable(name, table, write) : opening.remove())
-    kept.delete(resource)
+    const leftovers = await listing
+    const isThere =
+      writtenResources.has(resource) ||
+      (table ? leftovers.hasTable(table) : leftovers.mayHaveAcceptRules)
+    if (table) managedTables.forget(kernelTableNames(name, table))
+    if (isThere) await (table ? removeTable(name, table, write) : acceptRules.remove())
+    writtenResources.delete(resource)
     await stopIfIdle()
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
@@ -161,26 +173,26 @@ export function createFirewall({
     request: Exclude<FirewallRequest, { resource: 'survey' | 'transit' }>,
   ): Promise<Outcome> => {
     if (!request.desired) return remove(request)
-    kept.add(request.resource)
+    writtenResources.add(request.resource)
     if (request.table) {
-      const contents = checked(request.table.contents(request.desired))
-      return keptTables.keep(kernelTableNames(name, request.table), contents, request)
+      const contents = validateBridgeName(request.table.contents(request.desired))
+      return managedTables.reconcile(kernelTableNames(name, request.table), contents, request)
     }
     await catchUp()
-    return opening.keep(checked(request.desired))
+    return acceptRules.reconcile(validateBridgeName(request.desired))
   }
   return {
     async reconcile(request) {
       try {
-        if (!request.table && request.resource === 'survey') return await inspect(request.desired)
+        if (!request.table && request.resource === 'survey') return await runSurvey(request.desired)
         if (!request.table && request.resource === 'transit')
-          return await keepTransit(request.desired)
-        const outcome = await apply(request).finally(prepareSpare)
+          return await reconcileForwardPolicy(request.desired)
+        const outcome = await apply(request).finally(schedulePrespawn)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
         if (outcome === 'removed') return { wasRemoved: true }
         return { restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {
-        const isProgramMissing = thrown instanceof ProgramError && thrown.isAbsent
+        const isProgramMissing = thrown instanceof ProgramError && thrown.isProgramMissing
         const contents = () =>
           request.desired ? request.table?.contents(request.desired) : undefined
         return {
@@ -193,17 +205,17 @@ export function createFirewall({
     watch(callback) {
       changed = callback
     },
-    tables: () => tables,
+    lastWrittenTables: () => tables,
     stop() {
       isStopped = true
-      prepareSpare()
-      keptTables.stop()
+      schedulePrespawn()
+      managedTables.stop()
       return stopListening()
     },
   }
 }
 
-function checked<T extends { readonly bridge?: string }>(wanted: T): T {
+function validateBridgeName<T extends { readonly bridge?: string }>(wanted: T): T {
   if (isInterfaceNameUsableInRules(wanted.bridge ?? '')) return wanted
   throw new ProgramError(`no rule can name the bridge ${JSON.stringify(wanted.bridge)}`)
 }

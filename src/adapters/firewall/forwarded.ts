@@ -22,36 +22,36 @@ import { type BaseChain, evaluateChains, isOnForwardingPath, netfilterHooks } fr
 export const maxRulesetDumpLength = 1_000_000
 
 /** The reads of the firewall rules that are in progress, one per family. Concurrent callers share a read. */
-const listings = new Map<Family, Promise<readonly BaseChain[]>>()
+const pendingReads = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /**
  * Evaluates a forwarded packet against the host's firewall.
  *
- * If `--open-forward` is off, pass the container bridge's name as `unopened`. The result then also says whether
+ * If `--open-forward` is off, pass the container bridge's name as `bridgeToOpen`. The result then also says whether
  * turning the flag on would let the packet through. If the flag is on, pass an empty string.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,
-  unopened: string,
+  bridgeToOpen: string,
   ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
   const chains =
-    listings.get(family) ?? readBaseChains(family, ownTables, listing, isOnForwardingPath)
-  listings.set(family, chains)
+    pendingReads.get(family) ?? readBaseChains(family, ownTables, readRuleset, isOnForwardingPath)
+  pendingReads.set(family, chains)
   try {
     const { isOpenable, ...evaluated } = evaluateChains(await chains, packet)
-    const isOfBridge = unopened !== '' && [iif, oif].includes(unopened)
+    const isOfBridge = bridgeToOpen !== '' && [iif, oif].includes(bridgeToOpen)
     return { ...evaluated, isOpenable: isOpenable === true && isOfBridge }
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
     return { verdict: 'unknown', by: thrown.message }
   } finally {
-    listings.delete(family)
+    pendingReads.delete(family)
   }
 }
 
-export type RulesetReader = (words: readonly [string, ...string[]]) => Promise<string>
+export type RulesetReader = (commandLine: readonly [string, ...string[]]) => Promise<string>
 
 /**
  * Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError on failure.
@@ -62,10 +62,10 @@ export async function readBaseChains(
   read: RulesetReader,
   isWanted: typeof isOnForwardingPath = () => true,
 ): Promise<readonly BaseChain[]> {
-  const { found, unread } = await readIptablesVariants(family, { read })
-  if (unread !== undefined) throw new ProgramError(unread, true)
+  const { found, readError } = await readIptablesVariants(family, { read })
+  if (readError !== undefined) throw new ProgramError(readError, true)
   const chains = [
-    ...found.flatMap(({ saved }) => parseIptablesChains(saved, isWanted)),
+    ...found.flatMap(({ saveOutput }) => parseIptablesChains(saveOutput, isWanted)),
     ...(await readNftBaseChains([family], tablesManagedByIptables(found), ownTables, {
       read,
       isWanted,
@@ -80,20 +80,22 @@ export async function readBaseChains(
  */
 export async function readNftBaseChains(
   families: readonly Family[],
-  shown: IptablesTableNames,
+  iptablesTables: IptablesTableNames,
   ownTables: readonly NftTableDefinition[],
-  { read = listing, isWanted = isOnForwardingPath } = {},
+  { read = readRuleset, isWanted = isOnForwardingPath } = {},
 ): Promise<NftBaseChain[]> {
   const listed = await read(['nft', '--json', 'list', 'chains'])
-  const bases = families.flatMap((family) => parseBaseChains(listed, family, shown, isWanted))
+  const bases = families.flatMap((family) =>
+    parseBaseChains(listed, family, iptablesTables, isWanted),
+  )
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
     if (isStarlingTable(table, ownTables)) continue
     const rules = await read(['nft', '--json', 'list', 'table', family, table])
-    chains.push(...parseNftTable(rules, shown, isWanted).bases)
+    chains.push(...parseNftTable(rules, iptablesTables, isWanted).baseChains)
   }
   return chains
 }
 
-const listing: RulesetReader = (words) => runProgram(words, '', maxRulesetDumpLength)
+const readRuleset: RulesetReader = (words) => runProgram(words, '', maxRulesetDumpLength)

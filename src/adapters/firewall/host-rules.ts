@@ -11,35 +11,35 @@ import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
 
 /** The minimum interval for polling rules that send no change notifications, such as those of legacy iptables. */
-const pollMs = 15_000
+const pollIntervalMs = 15_000
 /**
  * The minimum pause before the rules are listed again. It grows with the size of the last listing: 95 s for a megabyte.
  */
-const pauseMsFor = (characters: number): number => (characters - 50_000) / 10
+const relistPauseMs = (characters: number): number => (characters - 50_000) / 10
 
 export class HostFirewallRulesCache {
   readonly #clock: Clock
   readonly #ownTables: readonly NftTableDefinition[]
-  readonly #changed: () => void
+  readonly #onChange: () => void
   /** The cached output or error of each rule-listing command, keyed by its command line. */
   readonly #listings = new Map<string, string | ProgramError>()
   readonly #chains = new Map<Family, readonly BaseChain[] | undefined>()
-  #legacy = ''
+  #legacyTableNames = ''
   #isDirty = true
   #polledAt = 0
 
-  /** `changed` is called when polling finds a rule change for which there was no notification. */
-  constructor(clock: Clock, ownTables: readonly NftTableDefinition[], changed: () => void) {
+  /** `onChange` is called when polling finds a rule change for which there was no notification. */
+  constructor(clock: Clock, ownTables: readonly NftTableDefinition[], onChange: () => void) {
     this.#ownTables = ownTables
     this.#clock = clock
-    this.#changed = changed
+    this.#onChange = onChange
   }
 
   /**
    * True if the cached firewall rules are up to date, and any future change to them will be noticed without polling.
    */
   get isCurrent(): boolean {
-    return !this.#isDirty && !this.#legacy.includes('filter')
+    return !this.#isDirty && !this.#legacyTableNames.includes('filter')
   }
 
   markDirty(): void {
@@ -47,11 +47,11 @@ export class HostFirewallRulesCache {
   }
 
   /** True if an nftables change may affect how the cached rules treat a packet. */
-  concerns({ table, of }: NftChange): boolean {
+  isAffectedBy({ table, objectKind }: NftChange): boolean {
     const [, name] = /^(?:ip6?|inet) (.*)/.exec(table) ?? []
     if (name === undefined || isStarlingTable(name, this.#ownTables)) return false
     const isRead = this.#listings.has(`nft --json list table ${table}`)
-    return name !== 'nat' || isRead || of === 'base chain'
+    return name !== 'nat' || isRead || objectKind === 'base chain'
   }
 
   /**
@@ -60,19 +60,19 @@ export class HostFirewallRulesCache {
    */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
-    const legacy = (
+    const legacyTableNames = (
       await Promise.all([readLegacyIptablesTableNames(4), readLegacyIptablesTableNames(6)])
     ).join(';')
-    let hasChanged = !this.#isDirty && legacy !== this.#legacy
-    this.#legacy = legacy
+    let hasChanged = !this.#isDirty && legacyTableNames !== this.#legacyTableNames
+    this.#legacyTableNames = legacyTableNames
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
-    const isRested = now >= this.#polledAt + pauseMsFor(characters)
-    if (isRested && !this.#isDirty && now >= this.#polledAt + pollMs) {
+    const isPauseOver = now >= this.#polledAt + relistPauseMs(characters)
+    if (isPauseOver && !this.#isDirty && now >= this.#polledAt + pollIntervalMs) {
       hasChanged ||= await this.#poll(isWatched, now)
     }
     this.#isDirty ||= hasChanged
-    if (hasChanged) this.#changed()
-    if (!this.#isDirty || !isRested) return
+    if (hasChanged) this.#onChange()
+    if (!this.#isDirty || !isPauseOver) return
     this.#isDirty = false
     this.#polledAt = now
     this.#listings.clear()
@@ -85,7 +85,9 @@ export class HostFirewallRulesCache {
    */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
-      const chains = await readBaseChains(family, this.#ownTables, this.#read).catch(asValue)
+      const chains = await readBaseChains(family, this.#ownTables, this.#readCached).catch(
+        catchProgramError,
+      )
       this.#chains.set(family, chains instanceof ProgramError ? undefined : chains)
     }
     return this.#chains.get(family)
@@ -99,38 +101,38 @@ export class HostFirewallRulesCache {
     for (const [command, before] of this.#listings) {
       const isSettled =
         typeof before === 'string'
-          ? command.includes('nft') && !hasFlags(before)
-          : before.isAbsent || isTooLong(before)
+          ? command.includes('nft') && !hasTableFlags(before)
+          : before.isProgramMissing || isTooLong(before)
       if (isWatched && isSettled) continue
       this.#polledAt = now
-      if (normalizeListing(await list(command)) !== normalizeListing(before)) return true
+      if (normalizeListing(await runListCommand(command)) !== normalizeListing(before)) return true
     }
     return false
   }
 
-  readonly #read: RulesetReader = async (words) => {
+  readonly #readCached: RulesetReader = async (words) => {
     const command = words.join(' ')
-    const listing = this.#listings.get(command) ?? (await list(command))
+    const listing = this.#listings.get(command) ?? (await runListCommand(command))
     this.#listings.set(command, listing)
     if (typeof listing === 'string') return listing
     // Treat a missing nft as an empty rule set. Many Docker hosts have only iptables.
-    if (listing.isAbsent && words[0] === 'nft') return '{}'
+    if (listing.isProgramMissing && words[0] === 'nft') return '{}'
     throw listing
   }
 }
 
-function list(command: string): Promise<string | ProgramError> {
+function runListCommand(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
-  return runProgram([program, ...args], '', maxRulesetDumpLength).catch(asValue)
+  return runProgram([program, ...args], '', maxRulesetDumpLength).catch(catchProgramError)
 }
 
 /**
  * True if any table in nft's JSON listing has flags. The caller must then poll for changes, because the flag may be
  * `owner`. The kernel deletes an `owner` table without a notification when its program exits.
  */
-const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
+const hasTableFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 
-function asValue(thrown: unknown): ProgramError {
+function catchProgramError(thrown: unknown): ProgramError {
   if (thrown instanceof ProgramError) return thrown
   throw thrown
 }

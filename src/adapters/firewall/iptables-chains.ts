@@ -48,14 +48,18 @@ export const isIptablesChain = (chain: {
       chain.priority === priority,
   )
 
-export const parseIptablesChains = (saved: string, isWanted = isOnForwardingPath): BaseChain[] =>
+export const parseIptablesChains = (
+  saveOutput: string,
+  isWanted = isOnForwardingPath,
+): BaseChain[] =>
   builtInChains.flatMap(([table, chain, hook]): BaseChain[] => {
     if (!isWanted({ hook })) return []
-    const { chains, rules } = parseIptablesTable(saved, table)
-    const rulesOf = (name: string) => (rules.get(name) ?? []).map((rule) => ruleOf(name, rule))
+    const { chains, rules } = parseIptablesTable(saveOutput, table)
+    const rulesOf = (name: string) =>
+      (rules.get(name) ?? []).map((rule) => createLazyRule(name, rule))
     const given = chains.get(chain)
     if (given === undefined) return []
-    const others = new Map<string, FirewallChain>(
+    const tableChains = new Map<string, FirewallChain>(
       [...chains.keys()].map((name) => [name, { name, rules: rulesOf(name) }]),
     )
     return [
@@ -65,16 +69,16 @@ export const parseIptablesChains = (saved: string, isWanted = isOnForwardingPath
         isOpenable: table === 'filter',
         policy: given === 'DROP' ? 'drop' : 'accept',
         rules: rulesOf(chain),
-        others,
+        tableChains,
       },
     ]
   })
 
 /** Creates a rule that is parsed lazily, because evaluation never reaches most rules of a large firewall. */
-function ruleOf(chain: string, text: string): FirewallRule {
-  let parsed: Parsed | undefined
+function createLazyRule(chain: string, text: string): FirewallRule {
+  let parsed: ParsedRule | undefined
   const read = () => {
-    parsed ??= parse(chain, text)
+    parsed ??= parseRule(chain, text)
     return parsed
   }
   return {
@@ -89,44 +93,44 @@ function ruleOf(chain: string, text: string): FirewallRule {
 
 type Condition = (packet: FirewallFlow) => boolean | undefined
 
-interface Parsed {
+interface ParsedRule {
   readonly conditions: readonly Condition[]
   readonly action: RuleAction
 }
 
-const unknown: Condition = () => undefined
-const never: Condition = () => false
+const unknownCondition: Condition = () => undefined
+const neverMatches: Condition = () => false
 
-function parse(chain: string, text: string): Parsed {
+function parseRule(chain: string, text: string): ParsedRule {
   const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
   // Treat a rule that requires kube-proxy's mark as never matching. Only Kubernetes Service traffic has that mark, and
   // we evaluate direct traffic between containers.
   const needsKubeMark = chain.startsWith('KUBE-') && text.includes('-m mark --mark ')
-  const conditions: Condition[] = needsKubeMark ? [never] : []
+  const conditions: Condition[] = needsKubeMark ? [neverMatches] : []
   let action: RuleAction = { type: 'pass-on' }
-  let isNot = false
+  let isNegated = false
   for (let at = 0; at < words.length; at += 1) {
     const word = words[at] ?? ''
     const value = words[at + 1] ?? ''
     if (word === '!') {
-      isNot = true
+      isNegated = true
       continue
     }
-    const condition = conditionOf(word, words.slice(at + 1))
+    const condition = parseCondition(word, words.slice(at + 1))
     if (word === '-j' || word === '-g') {
-      action = actionOf(word, value)
+      action = parseAction(word, value)
       // The remaining words are options of the target.
       break
     }
-    if (condition !== undefined) conditions.push(isNot ? negated(condition) : condition)
-    if (valued.has(word)) at += word === '--tcp-flags' ? 2 : 1
-    isNot = false
+    if (condition !== undefined) conditions.push(isNegated ? negated(condition) : condition)
+    if (optionsWithValue.has(word)) at += word === '--tcp-flags' ? 2 : 1
+    isNegated = false
   }
   return { conditions, action }
 }
 
 /** The supported iptables options that take a value. Each is either evaluated or safe to ignore. */
-const valued: ReadonlySet<string> = new Set([
+const optionsWithValue: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
   ...['--dport', '--dports', '--src-type', '--dst-type', '--tcp-flags'],
 ])
@@ -135,13 +139,13 @@ const valued: ReadonlySet<string> = new Set([
  * Converts an iptables option into a test on a packet. Returns undefined if the option does not restrict which packets
  * match.
  */
-function conditionOf(word: string, rest: readonly string[]): Condition | undefined {
+function parseCondition(option: string, rest: readonly string[]): Condition | undefined {
   const [value = '', second = ''] = rest
-  switch (word) {
+  switch (option) {
     case '-i':
-      return ({ iif }) => isNamed(iif, value)
+      return ({ iif }) => matchesInterfaceName(iif, value)
     case '-o':
-      return ({ oif }) => isNamed(oif, value)
+      return ({ oif }) => matchesInterfaceName(oif, value)
     case '-s':
       return ({ from }) => matchesRuleAddress(value, from)
     case '-d':
@@ -153,18 +157,18 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       return ({ protocol = 'tcp' }) => value === protocol || value === 'all'
     case '--dport':
     case '--dports':
-      return ({ port }) => (port === undefined ? undefined : isListed(port, value))
+      return ({ port }) => (port === undefined ? undefined : isPortInRanges(port, value))
     case '--src-type':
     case '--dst-type':
       // With `--limit-iface-in` or `--limit-iface-out`, the address type depends on the interface, so the result is
       // unknown.
-      if (rest.some((each) => each.startsWith('--limit-iface'))) return unknown
+      if (rest.some((each) => each.startsWith('--limit-iface'))) return unknownCondition
       return (flow) =>
         threeValuedOr(
           value
             .toLowerCase()
             .split(',')
-            .map((type) => matchesAddrtype(flow, word === '--src-type' ? 'from' : 'to', type)),
+            .map((type) => matchesAddrtype(flow, option === '--src-type' ? 'from' : 'to', type)),
         )
     case '--tcp-flags':
       // In `--tcp-flags MASK SET`, `value` is MASK and `second` is SET. Match them against a connection's first
@@ -173,17 +177,17 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
         isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':
       // `-m rt` matches an IPv6 routing header, which the packets that we evaluate never have.
-      if (value === 'rt') return never
-      return known.has(value) ? undefined : unknown
+      if (value === 'rt') return neverMatches
+      return supportedMatchModules.has(value) ? undefined : unknownCondition
     case '--comment':
       return undefined
     default:
-      return unknown
+      return unknownCondition
   }
 }
 
 /** The iptables match modules (`-m NAME`) whose options this parser supports. */
-const known: ReadonlySet<string> = new Set([
+const supportedMatchModules: ReadonlySet<string> = new Set([
   'addrtype',
   'comment',
   'conntrack',
@@ -200,22 +204,22 @@ const negated =
     return is === undefined ? undefined : !is
   }
 
-function isNamed(name: string | undefined, wanted: string): boolean | undefined {
+function matchesInterfaceName(name: string | undefined, wanted: string): boolean | undefined {
   if (name === undefined) return undefined
   return wanted.endsWith('+') ? name.startsWith(wanted.slice(0, -1)) : name === wanted
 }
 
-const isListed = (port: number, ranges: string): boolean =>
+const isPortInRanges = (port: number, ranges: string): boolean =>
   ranges.split(',').some((range) => {
     const [first = 0, last = first] = range.split(':').map(Number)
     return first <= port && port <= last
   })
 
 /** Non-terminating targets: evaluation continues with the next rule. */
-const passing: ReadonlySet<string> = new Set([
+const nonTerminatingTargets: ReadonlySet<string> = new Set([
   ...['LOG', 'NFLOG', 'MARK', 'CONNMARK', 'TCPMSS', 'TOS', 'DSCP', 'CT', 'NOTRACK', 'CLASSIFY'],
 ])
-const ends: ReadonlyMap<string, RuleAction> = new Map([
+const terminatingTargets: ReadonlyMap<string, RuleAction> = new Map([
   ['ACCEPT', { type: 'accept' }],
   ['DROP', { type: 'drop' }],
   ['REJECT', { type: 'drop' }],
@@ -223,8 +227,8 @@ const ends: ReadonlyMap<string, RuleAction> = new Map([
   ['NFQUEUE', { type: 'unknown' }],
 ])
 
-function actionOf(word: string, target: string): RuleAction {
+function parseAction(word: string, target: string): RuleAction {
   if (word === '-g') return { type: 'goto', chain: target }
-  if (passing.has(target)) return { type: 'pass-on' }
-  return ends.get(target) ?? { type: 'jump', chain: target }
+  if (nonTerminatingTargets.has(target)) return { type: 'pass-on' }
+  return terminatingTargets.get(target) ?? { type: 'jump', chain: target }
 }

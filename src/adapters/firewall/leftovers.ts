@@ -12,7 +12,7 @@ import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/t
 
 export interface FirewallLeftovers {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
-  readonly hasOpening: boolean
+  readonly mayHaveAcceptRules: boolean
   readonly hasAny: boolean
   /** True if any table left over from an earlier run filters traffic between the ports of the container bridge. */
   readonly filtersBridge: boolean
@@ -32,15 +32,15 @@ export async function findFirewallLeftovers(
   // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that
   // it does, because an earlier run may have added it through iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
-  const hasOpening = isInNftables || (await isInLegacy())
+  const mayHaveAcceptRules = isInNftables || (await isLegacyFilterLoaded())
   const hasTable = (table: NftTableDefinition): boolean =>
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  const hasTransit =
+  const hasForwardPolicy =
     lines?.has(`chain ${passThroughChainName(name)} {`) || didAgentSetIpv6DropPolicy()
-  const hasAny = hasOpening || hasTransit || tables.length > 0
-  return { hasOpening, hasTable, filtersBridge, hasAny }
+  const hasAny = mayHaveAcceptRules || hasForwardPolicy || tables.length > 0
+  return { mayHaveAcceptRules, hasTable, filtersBridge, hasAny }
 }
 
 /** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
@@ -57,7 +57,7 @@ export async function removeOwnFirewallRules(
  * True if a legacy iptables `filter` table is loaded, and so might contain our rules. Does not read the rules, which
  * would be expensive. False positives are rare, because few hosts have legacy tables.
  */
-async function isInLegacy(): Promise<boolean> {
+async function isLegacyFilterLoaded(): Promise<boolean> {
   const tables = await Promise.all([
     readLegacyIptablesTableNames(4),
     readLegacyIptablesTableNames(6),

@@ -20,21 +20,21 @@ export interface ManagedNftTablesDeps {
    */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
-  changed(): void
+  onRepairNeeded(): void
   /** Called when another program has committed a transaction whose contents are unknown. */
-  missed(): void
+  onMissedTransaction(): void
 }
 
 interface Entry {
   readonly names: readonly string[]
   readonly table: ManagedNftTable
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
-  isExpecting: boolean
+  isAwaitingOwnCommit: boolean
   /**
    * The nftables sets changed by the first transaction that the kernel reported during our write. We assume that this
    * transaction was our write.
    */
-  presumedOwn: readonly string[]
+  presumedOwnSets: readonly string[]
   /**
    * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
    * a quiet period.
@@ -46,7 +46,12 @@ interface Entry {
  * Limits the rate of repairs. Otherwise another program, such as a second agent, could keep the host busy by undoing
  * every repair.
  */
-const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 4 } as const
+const repairRateLimit = {
+  burst: 3,
+  quietPeriodMs: 10_000,
+  delayMsMin: 1_000,
+  delayFactor: 4,
+} as const
 
 export class ManagedNftTables {
   readonly #deps: ManagedNftTablesDeps
@@ -56,8 +61,8 @@ export class ManagedNftTables {
    * The number of nftables transactions whose notifications were lost, minus those known to be our own. Any of the
    * rest may be another program's change to our tables.
    */
-  #unexplained = 0
-  readonly #rests = new Set<() => void>()
+  #unexplainedCommits = 0
+  readonly #delayCancellers = new Set<() => void>()
 
   constructor(deps: ManagedNftTablesDeps) {
     this.#deps = deps
@@ -67,24 +72,27 @@ export class ManagedNftTables {
    * Updates an nftables table to match `contents`. `isResync` forces a full rewrite. On failure, rejects with a
    * ProgramError or a TableMissingError.
    */
-  async keep(
+  async reconcile(
     names: readonly string[],
     contents: NftTableContents,
     { isResync = false } = {},
   ): Promise<TableWriteOutcome> {
     const { clock, catchUp } = this.#deps
     const isWatched = await catchUp()
-    const entry = this.#entryOf(names)
+    const entry = this.#ensureEntry(names)
     const { table, repairs } = entry
     const isRepair = isWatched && table.needsRepair
-    const count = clock.now() < repairs.endedAt + pacing.calmMs ? repairs.count : 0
-    if (isRepair && count >= pacing.repairsFree) {
-      const restMs = Math.max(pacing.restMsMin, pacing.restPerWork * repairs.tookMs)
-      await this.#restUntil(repairs.endedAt + restMs)
+    const count = clock.now() < repairs.endedAt + repairRateLimit.quietPeriodMs ? repairs.count : 0
+    if (isRepair && count >= repairRateLimit.burst) {
+      const delayMs = Math.max(
+        repairRateLimit.delayMsMin,
+        repairRateLimit.delayFactor * repairs.tookMs,
+      )
+      await this.#sleepUntil(repairs.endedAt + delayMs)
     }
     if (isResync || !isWatched) table.markInDoubt()
     const startedAt = clock.now()
-    const outcome = await table.keep(contents)
+    const outcome = await table.reconcile(contents)
     const endedAt = clock.now()
     if (isRepair) entry.repairs = { count: count + 1, endedAt, tookMs: endedAt - startedAt }
     return outcome
@@ -98,7 +106,7 @@ export class ManagedNftTables {
    * Handles the kernel's report of a committed nftables transaction. Returns the changes to tables that this class
    * does not manage.
    */
-  committed(changes: readonly NftChange[]): readonly NftChange[] {
+  handleCommit(changes: readonly NftChange[]): readonly NftChange[] {
     let rest = changes
     for (const entry of this.#entries.values()) {
       const { own, others = [] } = Object.groupBy(rest, ({ table }) =>
@@ -107,37 +115,37 @@ export class ManagedNftTables {
       if (!own) continue
       rest = others
       const sets = own.map(({ set }) => set)
-      if (entry.isExpecting) {
-        entry.isExpecting = false
-        entry.presumedOwn = sets
+      if (entry.isAwaitingOwnCommit) {
+        entry.isAwaitingOwnCommit = false
+        entry.presumedOwnSets = sets
         continue
       }
       // We expected no transaction, so another program has changed the table. Mark the affected nftables sets as
-      // altered. Also mark the sets of the transaction that we took for our own (`presumedOwn`). If both transactions
+      // altered. Also mark the sets of the transaction that we took for our own (`presumedOwnSets`). If both transactions
       // arrived during our write, we may have mixed them up.
-      entry.table.markAltered([...sets, ...entry.presumedOwn])
-      this.#deps.changed()
+      entry.table.markAltered([...sets, ...entry.presumedOwnSets])
+      this.#deps.onRepairNeeded()
     }
     this.#checkMissed()
     return rest
   }
 
-  missed(transactions: number): void {
-    this.#unexplained += transactions
+  handleMissedCommits(transactions: number): void {
+    this.#unexplainedCommits += transactions
     this.#checkMissed()
   }
 
   /** Cancels the table repairs that the rate limit has delayed. */
   stop(): void {
-    for (const end of this.#rests) end()
+    for (const end of this.#delayCancellers) end()
   }
 
-  #entryOf(names: readonly string[]): Entry {
+  #ensureEntry(names: readonly string[]): Entry {
     const entry: Entry = this.#entries.get(names[0]) ?? {
       names,
       table: new ManagedNftTable(names, (...words) => this.#write(entry, words)),
-      isExpecting: false,
-      presumedOwn: [],
+      isAwaitingOwnCommit: false,
+      presumedOwnSets: [],
       repairs: { count: 0, endedAt: 0, tookMs: 0 },
     }
     this.#entries.set(names[0], entry)
@@ -146,39 +154,43 @@ export class ManagedNftTables {
 
   async #write(entry: Entry, words: Parameters<FirewallCommandRunner>): Promise<void> {
     const { write, catchUp } = this.#deps
-    entry.isExpecting = true
+    entry.isAwaitingOwnCommit = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
     // If our write succeeded but its notification never arrived (perhaps the socket overflowed), one of the missed
-    // transactions was our own. Subtract it from `#unexplained`, the count of missed transactions that may be another
+    // transactions was our own. Subtract it from `#unexplainedCommits`, the count of missed transactions that may be another
     // program's.
-    if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
-      this.#unexplained -= 1
+    if (outcome.status === 'fulfilled' && entry.isAwaitingOwnCommit && this.#unexplainedCommits > 0)
+      this.#unexplainedCommits -= 1
     // During our write, the kernel reported a transaction that we assumed was ours. But the write failed, so another
     // program may have changed the table. Mark its contents as unknown.
-    if (outcome.status === 'rejected' && !entry.isExpecting) entry.table.markInDoubt()
-    entry.isExpecting = false
-    entry.presumedOwn = []
+    if (outcome.status === 'rejected' && !entry.isAwaitingOwnCommit) entry.table.markInDoubt()
+    entry.isAwaitingOwnCommit = false
+    entry.presumedOwnSets = []
     this.#checkMissed()
     if (outcome.status === 'rejected') throw outcome.reason
   }
 
   #checkMissed(): void {
     const entries = [...this.#entries.values()]
-    if (this.#unexplained <= entries.filter(({ isExpecting }) => isExpecting).length) return
-    this.#unexplained = 0
+    if (
+      this.#unexplainedCommits <=
+      entries.filter(({ isAwaitingOwnCommit }) => isAwaitingOwnCommit).length
+    )
+      return
+    this.#unexplainedCommits = 0
     for (const { table } of entries) table.markInDoubt()
-    this.#deps.missed()
+    this.#deps.onMissedTransaction()
   }
 
-  #restUntil(at: number): Promise<void> {
+  #sleepUntil(at: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const cancel = this.#deps.clock.schedule(at, resolve)
     const end = (): void => {
       cancel()
       reject(new ProgramError('the agent is stopping'))
     }
-    this.#rests.add(end)
-    return promise.finally(() => this.#rests.delete(end))
+    this.#delayCancellers.add(end)
+    return promise.finally(() => this.#delayCancellers.delete(end))
   }
 }

@@ -12,34 +12,34 @@ import { tryRunProgram } from './program.ts'
 
 interface Probe {
   /** Matches the text of nftables rules that need the kernel module being probed. */
-  readonly use: RegExp
+  readonly rulePattern: RegExp
   readonly family?: 'bridge'
   /**
    * The body of an nftables chain that tests for the kernel module. It needs only that module and the module's
    * dependencies.
    */
-  readonly chain: string
+  readonly chainBody: string
 }
 
 const probes = {
-  nft_chain_nat: { use: /^type nat /m, chain: 'type nat hook postrouting priority 0' },
-  nft_ct: { use: /\b(ct |notrack)/, chain: 'ct state new' },
-  nft_masq: { use: /\bmasquerade$/m, chain: 'masquerade' },
-  nft_nat: { use: /\b[sd]nat ip/, chain: 'snat ip to 192.0.2.1' },
-  nft_fib_inet: { use: /\bfib /, chain: 'fib saddr type local' },
-  nft_numgen: { use: /\bnumgen /, chain: 'numgen random mod 2 == 0' },
-  nft_reject_inet: { use: /\breject\b/, chain: 'reject' },
+  nft_chain_nat: { rulePattern: /^type nat /m, chainBody: 'type nat hook postrouting priority 0' },
+  nft_ct: { rulePattern: /\b(ct |notrack)/, chainBody: 'ct state new' },
+  nft_masq: { rulePattern: /\bmasquerade$/m, chainBody: 'masquerade' },
+  nft_nat: { rulePattern: /\b[sd]nat ip/, chainBody: 'snat ip to 192.0.2.1' },
+  nft_fib_inet: { rulePattern: /\bfib /, chainBody: 'fib saddr type local' },
+  nft_numgen: { rulePattern: /\bnumgen /, chainBody: 'numgen random mod 2 == 0' },
+  nft_reject_inet: { rulePattern: /\breject\b/, chainBody: 'reject' },
   // This module can be missing only before Linux 5.17. Later kernels build counters into nf_tables.
-  nft_counter: { use: /\bcounter\b/, chain: 'counter' },
+  nft_counter: { rulePattern: /\bcounter\b/, chainBody: 'counter' },
   nft_meta_bridge: {
-    use: /^frames$/m,
+    rulePattern: /^frames$/m,
     family: 'bridge',
-    chain: 'type filter hook forward priority 0; meta mark 1',
+    chainBody: 'type filter hook forward priority 0; meta mark 1',
   },
 } satisfies Record<string, Probe>
 
 /** Matches the errors that nft and iptables print when the kernel lacks a feature. */
-const unknownToKernel =
+const missingFeaturePattern =
   /No such file or directory|not supported|(initialization failed|generation id): Invalid argument/
 
 /**
@@ -50,21 +50,21 @@ export async function explainMissingModules(
   error: string,
   contents: () => NftTableContents | undefined,
 ): Promise<string> {
-  if (!unknownToKernel.test(error)) return error
+  if (!missingFeaturePattern.test(error)) return error
   const table = contents()
-  const modules = await missingModules(error, table ? textOf(table) : '')
+  const modules = await findMissingModules(error, table ? formatRules(table) : '')
   return modules.length > 0 ? formatMissingModules({ release: release(), modules }) : error
 }
 
-async function missingModules(error: string, rules: string): Promise<string[]> {
+async function findMissingModules(error: string, rules: string): Promise<string[]> {
   // Name both nft_compat and the iptables extension's own module, because iptables prints the same error whichever is
   // missing.
   const extension = /Extension (\w+) revision/.exec(error)?.[1]
   if (extension) return [`nft_compat or xt_${extension}`]
-  if (await isRefused({ chain: '' })) return ['nf_tables']
+  if (await isRejectedByKernel({ chainBody: '' })) return ['nf_tables']
   const missing: string[] = []
   for (const [module, probe] of Object.entries(probes))
-    if (probe.use.test(rules) && (await isRefused(probe))) missing.push(module)
+    if (probe.rulePattern.test(rules) && (await isRejectedByKernel(probe))) missing.push(module)
   const isSuspect = missing.some((module) => module === 'nft_ct' || module === 'nft_chain_nat')
   return isSuspect && (await lacksConntrack()) ? ['nf_conntrack', ...missing] : missing
 }
@@ -77,18 +77,21 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
  * could be the missing one.
  */
 async function lacksConntrack(): Promise<boolean> {
-  await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))
+  await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRejectedByKernel))
   return !existsSync('/proc/sys/net/netfilter/nf_conntrack_max')
 }
 
 /** Tests a chain with `nft --check`, which sends it to the kernel without committing it. */
-async function isRefused({ family, chain }: Omit<Probe, 'use'>): Promise<boolean> {
-  const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chain && `${chain};`} }; }`
+async function isRejectedByKernel({
+  family,
+  chainBody,
+}: Omit<Probe, 'rulePattern'>): Promise<boolean> {
+  const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chainBody && `${chainBody};`} }; }`
   const outcome = await tryRunProgram(['nft', '--check', script]).catch(() => undefined)
-  return outcome?.exitCode !== 0 && unknownToKernel.test(outcome?.stderr ?? '')
+  return outcome?.exitCode !== 0 && missingFeaturePattern.test(outcome?.stderr ?? '')
 }
 
-function textOf(contents: NftTableContents): string {
+function formatRules(contents: NftTableContents): string {
   const lines = flattenTableParts(contents).chains.flatMap(({ base = '', rules }) => [
     base,
     ...rules,

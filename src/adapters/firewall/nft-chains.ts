@@ -38,22 +38,22 @@ export type IptablesTableNames = ReadonlySet<string>
  * left out.
  */
 export const parseBaseChains = (
-  listed: string,
+  listing: string,
   family: Family,
-  shown: IptablesTableNames,
+  iptablesTables: IptablesTableNames,
   isWanted = isOnForwardingPath,
 ): NftBaseChainInfo[] =>
-  objectsIn(listed).flatMap(({ chain }) => {
-    const base = chain && baseOf(chain, shown)
-    return base && isWanted(base) && families[family].has(base.family) ? [base] : []
+  parseListing(listing).flatMap(({ chain }) => {
+    const base = chain && parseBaseChainInfo(chain, iptablesTables)
+    return base && isWanted(base) && nftFamilies[family].has(base.family) ? [base] : []
   })
 
 /** Returns the tables that contain a chain called `name`, given the output of `nft --json list chains`. */
 export const tablesWithChain = (
-  listed: string,
+  listing: string,
   name: string,
 ): Pick<NftBaseChainInfo, 'family' | 'table'>[] =>
-  objectsIn(listed).flatMap(({ chain }) =>
+  parseListing(listing).flatMap(({ chain }) =>
     chain?.name === name ? [{ family: `${chain.family}`, table: `${chain.table}` }] : [],
   )
 
@@ -67,36 +67,36 @@ export interface NftBaseChain extends BaseChain {
 
 export interface NftTable {
   readonly chains: ReadonlyMap<string, readonly NftRule[]>
-  readonly bases: readonly NftBaseChain[]
+  readonly baseChains: readonly NftBaseChain[]
 }
 
 export function parseNftTable(
-  listed: string,
-  shown: IptablesTableNames,
+  listing: string,
+  iptablesTables: IptablesTableNames,
   isWanted = isOnForwardingPath,
 ): NftTable {
-  const objects = objectsIn(listed)
+  const objects = parseListing(listing)
   const rules = new Map<string, NftRule[]>()
   for (const { chain, rule } of objects) {
     if (chain) rules.set(String(chain.name), [])
-    if (rule) rules.get(String(rule.chain))?.push(...branchesOf(rule).map(ruleOf))
+    if (rule) rules.get(String(rule.chain))?.push(...expandVerdictMap(rule).map(parseRule))
   }
-  const others = new Map<string, FirewallChain>(
+  const tableChains = new Map<string, FirewallChain>(
     [...rules].map(([name, of]) => [name, { name, rules: of }]),
   )
   // We cannot add accept rules to a table with the `owner` flag, because only the program that created it may change
   // it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
-  const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
-    const base = chain && baseOf(chain, shown)
+  const baseChains = objects.flatMap(({ chain }): NftBaseChain[] => {
+    const base = chain && parseBaseChainInfo(chain, iptablesTables)
     if (!base || !isWanted(base)) return []
     const name = `${base.name} (nft, table ${base.family} ${base.table})`
     const policy = chain.policy === 'drop' ? 'drop' : 'accept'
     const isOpenable = base.hook === 'forward' && !isOwned
     const own = rules.get(base.name) ?? []
-    return [{ base, name, hook: base.hook, isOpenable, policy, rules: own, others }]
+    return [{ base, name, hook: base.hook, isOpenable, policy, rules: own, tableChains }]
   })
-  return { chains: rules, bases }
+  return { chains: rules, baseChains }
 }
 
 /** Evaluates a packet against a single base chain. A chain of the other address family lets it pass. */
@@ -104,36 +104,39 @@ export const evaluateNftChain = (
   { base, ...chain }: NftBaseChain,
   packet: FirewallFlow,
 ): FirewallVerdict =>
-  families[packet.family].has(base.family)
+  nftFamilies[packet.family].has(base.family)
     ? evaluateChains([chain], packet)
     : { verdict: 'pass', by: 'it is asked of the other family' }
 
-const families = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } as const
+const nftFamilies = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } as const
 
 type Fields = Readonly<Record<string, unknown>>
-type Listed = Readonly<Partial<Record<'table' | 'chain' | 'rule', Fields>>>
+type ListedObject = Readonly<Partial<Record<'table' | 'chain' | 'rule', Fields>>>
 
-function objectsIn(listed: string): readonly Listed[] {
+function parseListing(listed: string): readonly ListedObject[] {
   try {
-    return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
+    return (JSON.parse(listed) as { nftables?: readonly ListedObject[] }).nftables ?? []
   } catch {
     // Parsing can fail with nft 1.0, for example, which prints invalid JSON for a table that has flags.
     throw new ProgramError('nft did not print JSON')
   }
 }
 
-function baseOf(chain: Fields, shown: IptablesTableNames): NftBaseChainInfo | undefined {
+function parseBaseChainInfo(
+  chain: Fields,
+  iptablesTables: IptablesTableNames,
+): NftBaseChainInfo | undefined {
   const hook = netfilterHooks.find((each) => each === chain.hook)
   if (chain.type === 'nat' || !hook) return undefined
   const family = `${chain.family}`
   const table = `${chain.table}`
   const name = `${chain.name}`
   const base = { family, table, name, hook, priority: Number(chain.prio) }
-  return shown.has(`${family} ${table}`) && isIptablesChain(base) ? undefined : base
+  return iptablesTables.has(`${family} ${table}`) && isIptablesChain(base) ? undefined : base
 }
 
 /** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */
-function branchesOf(rule: Fields): Fields[] {
+function expandVerdictMap(rule: Fields): Fields[] {
   const statements = Array.isArray(rule.expr) ? (rule.expr as readonly Fields[]) : []
   const { key: left, data } = (statements.at(-1)?.vmap ?? {}) as { key?: Fields; data?: Fields }
   if (!left?.ct || !Array.isArray(data?.set)) return [rule]
@@ -143,42 +146,51 @@ function branchesOf(rule: Fields): Fields[] {
   }))
 }
 
-function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
+function parseRule({ expr, family, table, chain, handle }: Fields): NftRule {
   const statements = Array.isArray(expr) ? (expr as readonly Fields[]) : []
   const last = statements.at(-1) ?? {}
   return {
     handle: Number(handle),
-    text: `nft ${family} ${table} ${chain}: ${statements.map(textOf).filter(Boolean).join(' ')}`,
-    matches: (packet) => threeValuedAnd(statements.map((each) => conditionOf(each, packet))),
-    action: actionOf(last),
+    text: `nft ${family} ${table} ${chain}: ${statements.map(formatStatement).filter(Boolean).join(' ')}`,
+    matches: (packet) => threeValuedAnd(statements.map((each) => matchesStatement(each, packet))),
+    action: parseAction(last),
     // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
     readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
   }
 }
 
-const silent: ReadonlySet<string> = new Set(['counter', 'log', 'mangle', 'limit', 'notrack'])
-const verdicts: ReadonlySet<string> = new Set([
+const nonTerminatingStatements: ReadonlySet<string> = new Set([
+  'counter',
+  'log',
+  'mangle',
+  'limit',
+  'notrack',
+])
+const verdictStatements: ReadonlySet<string> = new Set([
   ...['accept', 'drop', 'return', 'reject', 'jump', 'goto'],
 ])
 
-function actionOf(statement: Fields): RuleAction {
+function parseAction(statement: Fields): RuleAction {
   const [name = ''] = Object.keys(statement)
   const target = (statement[name] as Fields | null)?.target
   if (name === 'jump' || name === 'goto') return { type: name, chain: String(target) }
   if (name === 'reject') return { type: 'drop' }
   if (name === 'accept' || name === 'drop' || name === 'return') return { type: name }
-  return name === 'match' || silent.has(name) ? { type: 'pass-on' } : { type: 'unknown' }
+  return name === 'match' || nonTerminatingStatements.has(name)
+    ? { type: 'pass-on' }
+    : { type: 'unknown' }
 }
 
 /** Whether a packet satisfies a statement. Returns undefined for rate limits and unsupported conditions. */
-function conditionOf(statement: Fields, packet: FirewallFlow): boolean | undefined {
+function matchesStatement(statement: Fields, packet: FirewallFlow): boolean | undefined {
   const [name = ''] = Object.keys(statement)
   if (name === 'limit') return undefined
-  if (name !== 'match') return verdicts.has(name) || silent.has(name) ? true : undefined
+  if (name !== 'match')
+    return verdictStatements.has(name) || nonTerminatingStatements.has(name) ? true : undefined
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
   // A match on a header that the packet lacks always fails, even with `!=`.
   if (lacksHeader(packet, (left.payload as Fields | undefined)?.protocol)) return false
-  const is = isOneOf(left, right, packet)
+  const is = matchesAnyValue(left, right, packet)
   if (is === undefined) return undefined
   return op === '!=' ? !is : op === '==' || op === 'in' ? is : undefined
 }
@@ -186,13 +198,13 @@ function conditionOf(statement: Fields, packet: FirewallFlow): boolean | undefin
 const lacksHeader = ({ family, protocol = 'tcp' }: FirewallFlow, header: unknown): boolean =>
   header === (family === 4 ? 'ip6' : 'ip') || (header !== protocol && transports.has(header))
 
-function isOneOf(left: Fields, right: unknown, packet: FirewallFlow): boolean | undefined {
+function matchesAnyValue(left: Fields, right: unknown, packet: FirewallFlow): boolean | undefined {
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const { fib } = left
   return threeValuedOr(
     values.map((value) =>
-      fib ? isOfType(fib as Fields, value, packet) : isOne(left, value, packet),
+      fib ? matchesFibType(fib as Fields, value, packet) : matchesValue(left, value, packet),
     ),
   )
 }
@@ -201,7 +213,7 @@ function isOneOf(left: Fields, right: unknown, packet: FirewallFlow): boolean | 
  * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined if the match has additional flags, because
  * the result then depends on an interface or a packet mark.
  */
-function isOfType(
+function matchesFibType(
   { result, flags }: Fields,
   value: unknown,
   packet: FirewallFlow,
@@ -211,17 +223,17 @@ function isOfType(
   return matchesAddrtype(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
-function isOne(
+function matchesValue(
   { meta, payload, ct }: Fields,
   value: unknown,
   packet: FirewallFlow,
 ): boolean | undefined {
   const { key } = (meta ?? ct ?? {}) as Fields
-  if (meta && (key === 'iifname' || key === 'iif')) return isNamed(packet.iif, value)
-  if (meta && (key === 'oifname' || key === 'oif')) return isNamed(packet.oif, value)
-  if (meta && key === 'l4proto') return isProtocol(value, packet)
+  if (meta && (key === 'iifname' || key === 'iif')) return matchesInterfaceName(packet.iif, value)
+  if (meta && (key === 'oifname' || key === 'oif')) return matchesInterfaceName(packet.oif, value)
+  if (meta && key === 'l4proto') return matchesProtocol(value, packet)
   if (meta && (key === 'nfproto' || key === 'protocol')) {
-    return isLiteral(value) ? value === familyWords[packet.family][key] : undefined
+    return isLiteral(value) ? value === familyKeywords[packet.family][key] : undefined
   }
   // `ct status snat` and `ct status dnat` never match, because traffic between the cluster's containers does not go
   // through NAT.
@@ -229,35 +241,35 @@ function isOne(
   if (ct && key === 'state') {
     return isLiteral(value) ? value === conntrackStateOf(packet) : undefined
   }
-  return isInHeader((payload ?? {}) as Fields, value, packet)
+  return matchesHeaderField((payload ?? {}) as Fields, value, packet)
 }
 
-function isInHeader(
+function matchesHeaderField(
   { protocol, field }: Fields,
   value: unknown,
   packet: FirewallFlow,
 ): boolean | undefined {
   if (protocol === (packet.protocol ?? 'tcp') || protocol === 'th') {
-    return field === 'dport' ? isPort(value, packet) : undefined
+    return field === 'dport' ? matchesPort(value, packet) : undefined
   }
   if (protocol !== 'ip' && protocol !== 'ip6') return undefined
-  if (field === 'protocol' || field === 'nexthdr') return isProtocol(value, packet)
-  if (field === 'saddr') return isInside(value, packet.from)
-  return field === 'daddr' ? isInside(value, packet.to) : undefined
+  if (field === 'protocol' || field === 'nexthdr') return matchesProtocol(value, packet)
+  if (field === 'saddr') return matchesAddress(value, packet.from)
+  return field === 'daddr' ? matchesAddress(value, packet.to) : undefined
 }
 
-const familyWords = {
+const familyKeywords = {
   4: { nfproto: 'ipv4', protocol: 'ip' },
   6: { nfproto: 'ipv6', protocol: 'ip6' },
 } as const
 
-function isProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
+function matchesProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
   // nft prints the IP protocol as a number if the host has no name for that protocol.
   if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
   return isLiteral(value) ? value === protocol : undefined
 }
 
-function isPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
+function matchesPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
   const [first, last] = (value as { range?: unknown[] } | null)?.range ?? [value, value]
   if (port === undefined || typeof first !== 'number' || typeof last !== 'number') return undefined
   return first <= port && port <= last
@@ -269,18 +281,18 @@ const isLiteral = (value: unknown): value is string =>
 
 const transports: ReadonlySet<unknown> = new Set(['tcp', 'udp', 'icmp', 'icmpv6', 'sctp', 'arp'])
 
-function isNamed(name: string | undefined, value: unknown): boolean | undefined {
+function matchesInterfaceName(name: string | undefined, value: unknown): boolean | undefined {
   if (name === undefined || !isLiteral(value)) return undefined
   return value.endsWith('*') ? name.startsWith(value.slice(0, -1)) : name === value
 }
 
-function isInside(value: unknown, address: FirewallFlow['from']): boolean | undefined {
+function matchesAddress(value: unknown, address: FirewallFlow['from']): boolean | undefined {
   const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
   return matchesRuleAddress(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }
 
 /** Formats a statement in abbreviated nft syntax, which is enough for a reader to find the rule. */
-function textOf(statement: Fields): string {
+function formatStatement(statement: Fields): string {
   const [name = ''] = Object.keys(statement)
   if (name === 'counter') return ''
   if (name !== 'match') {
@@ -290,14 +302,14 @@ function textOf(statement: Fields): string {
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
   const of = (left.meta ?? left.payload ?? left.ct ?? {}) as Fields
   const what = [of.protocol, of.field ?? of.key].filter(Boolean).join(' ')
-  return `${what}${op === '!=' ? ' !=' : ''} ${valueText(right)}`
+  return `${what}${op === '!=' ? ' !=' : ''} ${formatValue(right)}`
 }
 
 /** Formats values such as `172.16.0.0/12` and `{ established, related }`. */
-function valueText(value: unknown): string {
+function formatValue(value: unknown): string {
   const { prefix, set } = (value ?? {}) as { prefix?: Fields; set?: unknown }
   if (prefix) return `${prefix.addr}/${prefix.len}`
   const many = set ?? value
-  if (Array.isArray(many)) return `{ ${many.map(valueText).join(', ')} }`
+  if (Array.isArray(many)) return `{ ${many.map(formatValue).join(', ')} }`
   return typeof many === 'string' ? many : JSON.stringify(many)
 }

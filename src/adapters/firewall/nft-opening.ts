@@ -28,11 +28,11 @@ export const nameOfAcceptChain = (name: string): string => `${name}-opening`
  * We never add accept rules to these iptables tables. A drop in one of them is deliberate, whereas a drop in `filter`
  * may just be the default policy.
  */
-const untouched = ['ip', 'ip6'].flatMap((family) =>
+const excludedTables = ['ip', 'ip6'].flatMap((family) =>
   ['mangle', 'security'].map((table) => `${family} ${table}`),
 )
 
-interface Wanted {
+interface DesiredAcceptRules {
   readonly rules: readonly string[]
   /**
    * The nftables tables that iptables manages, such as `ip filter`. This installer leaves their built-in chains alone.
@@ -43,15 +43,15 @@ interface Wanted {
 
 export class NftAcceptRuleInstaller {
   readonly #name: string
-  readonly #ours: string
+  readonly #acceptChain: string
   readonly #ownTables: readonly NftTableDefinition[]
   readonly #write: FirewallCommandRunner
   /**
    * For each nftables table, the chains that had a jump to starling's chain of accept rules when the table was last
    * checked.
    */
-  readonly #opened = new Map<string, readonly string[]>()
-  #watched: ReadonlySet<string> = new Set()
+  readonly #jumpingChainsByTable = new Map<string, readonly string[]>()
+  #watchedTables: ReadonlySet<string> = new Set()
 
   constructor(
     name: string,
@@ -60,38 +60,41 @@ export class NftAcceptRuleInstaller {
   ) {
     this.#ownTables = ownTables
     this.#name = name
-    this.#ours = nameOfAcceptChain(name)
+    this.#acceptChain = nameOfAcceptChain(name)
     this.#write = write
   }
 
   /**
    * Adds our accept chain to every table that needs it. If some table fails, the rest are still processed before the
-   * call rejects with a ProgramError. `shown` lists the tables that iptables manages.
+   * call rejects with a ProgramError. `iptablesTables` lists the tables that iptables manages.
    */
-  async keep(
-    opening: RulesToAcceptForwardedTraffic,
-    shown: IptablesTableNames,
+  async reconcile(
+    desired: RulesToAcceptForwardedTraffic,
+    iptablesTables: IptablesTableNames,
   ): Promise<TableWriteOutcome> {
-    const { families } = opening
-    const known = new Set([...shown, ...untouched])
-    const listed = await chainsListed()
+    const { families } = desired
+    const known = new Set([...iptablesTables, ...excludedTables])
+    const listed = await listChains()
     const bases = families.flatMap((family) => parseBaseChains(listed, family, known))
     // Skip kube-proxy's table: its drops are all intended, and listing it can take megabytes.
     const forwarding = bases.filter(
       ({ hook, table }) =>
         hook === 'forward' && table !== 'kube-proxy' && !isStarlingTable(table, this.#ownTables),
     )
-    this.#watched = placesOf(forwarding)
+    this.#watchedTables = qualifiedTableNames(forwarding)
     const wanted = {
-      rules: rulesOf(opening),
+      rules: acceptRuleMatches(desired),
       known,
-      packets: families.flatMap((each) => packetsOf(opening, each)),
+      packets: families.flatMap((each) => makeSamplePackets(desired, each)),
     }
-    const kept = new Set<TableWriteOutcome>()
+    const outcomes = new Set<TableWriteOutcome>()
     let failure: ProgramError | undefined
-    for (const place of placesOf([...forwarding, ...tablesWithChain(listed, this.#ours)])) {
+    for (const place of qualifiedTableNames([
+      ...forwarding,
+      ...tablesWithChain(listed, this.#acceptChain),
+    ])) {
       try {
-        kept.add(await this.#keepTable(place, wanted))
+        outcomes.add(await this.#reconcileTable(place, wanted))
       } catch (thrown) {
         if (!(thrown instanceof ProgramError)) throw thrown
         // Remember the error and continue with the other tables. A write can fail if, for example, the table has the
@@ -101,92 +104,99 @@ export class NftAcceptRuleInstaller {
       }
     }
     if (failure) throw failure
-    return (['restored', 'written'] as const).find((each) => kept.has(each)) ?? 'as it was'
+    return (['restored', 'written'] as const).find((each) => outcomes.has(each)) ?? 'as it was'
   }
 
-  async #keepTable(place: string, { rules, known, packets }: Wanted): Promise<TableWriteOutcome> {
-    const ours = this.#ours
-    const table = parseNftTable(await tableListed(place), known)
-    const closed = closedIn(table, ours, packets)
-    const before = this.#opened.get(place) ?? []
-    if (isRight(table, ours, { closed, packets, rules })) {
-      this.#opened.set(place, closed)
+  async #reconcileTable(
+    tableName: string,
+    { rules, known, packets }: DesiredAcceptRules,
+  ): Promise<TableWriteOutcome> {
+    const ours = this.#acceptChain
+    const table = parseNftTable(await listTable(tableName), known)
+    const closed = findDroppingChains(table, ours, packets)
+    const before = this.#jumpingChainsByTable.get(tableName) ?? []
+    if (isUpToDate(table, ours, { closed, packets, rules })) {
+      this.#jumpingChainsByTable.set(tableName, closed)
       return 'as it was'
     }
     const from = jumpsTo(ours, table).map(({ chain }) => chain)
     const changes = [
       // Add the chain first, so that the removal below succeeds even if the chain did not exist.
-      `add chain ${place} ${ours}`,
-      ...removalOf(ours, place, table),
-      ...(closed.length > 0 ? openingOf(ours, place, { closed, rules }) : []),
+      `add chain ${tableName} ${ours}`,
+      ...commandsToRemoveChain(ours, tableName, table),
+      ...(closed.length > 0 ? commandsToAddChain(ours, tableName, { closed, rules }) : []),
     ]
     await this.#write(['nft', '-f', '-'], changes.join('\n'))
-    this.#opened.set(place, closed)
-    const wasTaken = closed.some((chain) => before.includes(chain) && !from.includes(chain))
-    return wasTaken ? 'restored' : 'written'
+    this.#jumpingChainsByTable.set(tableName, closed)
+    const wasJumpRemoved = closed.some((chain) => before.includes(chain) && !from.includes(chain))
+    return wasJumpRemoved ? 'restored' : 'written'
   }
 
   /** True if a change affects a table that may drop forwarded packets. */
-  concerns({ table, of }: NftChange): boolean {
-    return of === 'base chain' || this.#watched.has(table)
+  isAffectedBy({ table, objectKind }: NftChange): boolean {
+    return objectKind === 'base chain' || this.#watchedTables.has(table)
   }
 
   /**
    * Removes the chains that we added through nft. Rejects with a ProgramError on failure.
    *
-   * Also removes a chain that we added through iptables, if iptables can no longer read its table. `shown` lists the
+   * Also removes a chain that we added through iptables, if iptables can no longer read its table. `iptablesTables` lists the
    * tables that iptables can read.
    */
-  async remove(shown: IptablesTableNames): Promise<void> {
-    this.#opened.clear()
-    const listed = await chainsListed()
+  async remove(iptablesTables: IptablesTableNames): Promise<void> {
+    this.#jumpingChainsByTable.clear()
+    const listed = await listChains()
     const byIptables = iptablesChainOfAgent(this.#name).chain
-    const remains = [
-      ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
-        (place) => [place, this.#ours] as const,
+    const leftovers = [
+      ...[...qualifiedTableNames(tablesWithChain(listed, this.#acceptChain))].map(
+        (place) => [place, this.#acceptChain] as const,
       ),
-      ...[...placesOf(tablesWithChain(listed, byIptables))]
-        .filter((place) => !shown.has(place))
+      ...[...qualifiedTableNames(tablesWithChain(listed, byIptables))]
+        .filter((place) => !iptablesTables.has(place))
         .map((place) => [place, byIptables] as const),
     ]
-    for (const [place, ours] of remains) {
-      const table = parseNftTable(await tableListed(place), new Set())
-      await this.#write(['nft', '-f', '-'], removalOf(ours, place, table).join('\n'))
+    for (const [place, ours] of leftovers) {
+      const table = parseNftTable(await listTable(place), new Set())
+      await this.#write(['nft', '-f', '-'], commandsToRemoveChain(ours, place, table).join('\n'))
     }
   }
 }
 
-const removalOf = (ours: string, place: string, table: NftTable): string[] => [
+const commandsToRemoveChain = (ours: string, tableName: string, table: NftTable): string[] => [
   ...jumpsTo(ours, table).map(
-    ({ chain, handle }) => `delete rule ${place} ${chain} handle ${handle}`,
+    ({ chain, handle }) => `delete rule ${tableName} ${chain} handle ${handle}`,
   ),
-  `flush chain ${place} ${ours}`,
-  `delete chain ${place} ${ours}`,
+  `flush chain ${tableName} ${ours}`,
+  `delete chain ${tableName} ${ours}`,
 ]
 
-const rulesOf = ({ bridge, relay }: RulesToAcceptForwardedTraffic): string[] => [
+const acceptRuleMatches = ({ bridge, relay }: RulesToAcceptForwardedTraffic): string[] => [
   `iifname "${bridge}"`,
   `oifname "${bridge}"`,
   ...(relay ? [`iifname "${relay}" oifname "${relay}"`] : []),
 ]
 
-const openingOf = (
+const commandsToAddChain = (
   ours: string,
-  place: string,
+  tableName: string,
   { closed, rules }: Record<'closed' | 'rules', readonly string[]>,
 ): string[] => [
-  `add chain ${place} ${ours}`,
-  ...rules.map((rule) => `add rule ${place} ${ours} ${rule} accept`),
-  ...closed.map((chain) => `insert rule ${place} ${chain} jump ${ours}`),
+  `add chain ${tableName} ${ours}`,
+  ...rules.map((rule) => `add rule ${tableName} ${ours} ${rule} accept`),
+  ...closed.map((chain) => `insert rule ${tableName} ${chain} jump ${ours}`),
 ]
 
 /** Returns the names of the forward chains that would drop the packets if they did not jump to our accept chain. */
-const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[]): string[] =>
-  bases
+const findDroppingChains = (
+  { baseChains }: NftTable,
+  ours: string,
+  packets: readonly Packet[],
+): string[] =>
+  baseChains
     .filter(({ hook }) => hook === 'forward')
     .filter((chain) => {
-      const rules = chain.rules.filter(({ action }) => !leadsTo(ours, action))
-      return isClosed({ ...chain, rules }, packets)
+      const rules = chain.rules.filter(({ action }) => !isJumpTo(ours, action))
+      return dropsAnyPacket({ ...chain, rules }, packets)
     })
     .map(({ base }) => base.name)
 
@@ -194,16 +204,20 @@ const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[])
  * Whether a chain drops any of the packets. If the verdict depends on a rule that we cannot evaluate, assume that the
  * chain's default policy applies.
  */
-const isClosed = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
+const dropsAnyPacket = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
   packets.some((packet) => {
     const { verdict } = evaluateNftChain(chain, packet)
     return verdict === 'drop' || (verdict === 'unknown' && chain.policy === 'drop')
   })
 
-function isRight(
+function isUpToDate(
   table: NftTable,
   ours: string,
-  { closed, packets, rules }: Omit<Wanted, 'known'> & { readonly closed: readonly string[] },
+  {
+    closed,
+    packets,
+    rules,
+  }: Omit<DesiredAcceptRules, 'known'> & { readonly closed: readonly string[] },
 ): boolean {
   const from = jumpsTo(ours, table).map(({ chain }) => chain)
   if (closed.length === 0) return from.length === 0 && !table.chains.has(ours)
@@ -211,40 +225,46 @@ function isRight(
     table.chains.get(ours)?.length === rules.length &&
     from.length === closed.length &&
     closed.every((name) => from.includes(name)) &&
-    table.bases.every((chain) => !closed.includes(chain.base.name) || !isClosed(chain, packets))
+    table.baseChains.every(
+      (chain) => !closed.includes(chain.base.name) || !dropsAnyPacket(chain, packets),
+    )
   )
 }
 
 const jumpsTo = (ours: string, { chains }: NftTable) =>
   [...chains].flatMap(([chain, rules]) =>
-    rules.filter(({ action }) => leadsTo(ours, action)).map(({ handle }) => ({ chain, handle })),
+    rules.filter(({ action }) => isJumpTo(ours, action)).map(({ handle }) => ({ chain, handle })),
   )
 
-const leadsTo = (ours: string, action: { readonly type: string; readonly chain?: string }) =>
+const isJumpTo = (ours: string, action: { readonly type: string; readonly chain?: string }) =>
   action.chain === ours
 
 /** Returns each nftables table's family and name, such as `inet filter`, without duplicates. */
-const placesOf = (tables: readonly { readonly family: string; readonly table: string }[]) =>
-  new Set(tables.map(({ family, table }) => `${family} ${table}`))
+const qualifiedTableNames = (
+  tables: readonly { readonly family: string; readonly table: string }[],
+) => new Set(tables.map(({ family, table }) => `${family} ${table}`))
 
 /**
  * Lists all chains as JSON, or returns an empty listing if nft fails. The failure is not reported here, because our
  * iptables calls would hit the same error, and it is reported there.
  */
-async function chainsListed(): Promise<string> {
+async function listChains(): Promise<string> {
   const { exitCode, stdout } = await tryRunProgram(['nft', '--json', 'list', 'chains'])
   return exitCode === 0 ? stdout : '{}'
 }
 
-const tableListed = (place: string): Promise<string> =>
-  runProgram(['nft', '--json', 'list', 'table', ...place.split(' ')])
+const listTable = (tableName: string): Promise<string> =>
+  runProgram(['nft', '--json', 'list', 'table', ...tableName.split(' ')])
 
 /**
  * Returns sample packets for evaluating firewall rules: one from a container, one to a container and, if `relay` is
  * set, one that this host relays for other hosts.
  */
-function packetsOf({ bridge, relay }: RulesToAcceptForwardedTraffic, family: Family): Packet[] {
-  const [from, to] = examples[family].map((text) => parseAddress(text))
+function makeSamplePackets(
+  { bridge, relay }: RulesToAcceptForwardedTraffic,
+  family: Family,
+): Packet[] {
+  const [from, to] = sampleAddresses[family].map((text) => parseAddress(text))
   if (!from || !to) return []
   return [
     { family, from, to, iif: bridge, oif: '', isReply: false },
@@ -257,4 +277,7 @@ function packetsOf({ bridge, relay }: RulesToAcceptForwardedTraffic, family: Fam
  * The source and destination of the sample packets. These addresses are reserved for documentation, so rules for real
  * addresses do not match them.
  */
-const examples = { 4: ['192.0.2.1', '198.51.100.1'], 6: ['2001:db8::1', '2001:db8:1::1'] } as const
+const sampleAddresses = {
+  4: ['192.0.2.1', '198.51.100.1'],
+  6: ['2001:db8::1', '2001:db8:1::1'],
+} as const

@@ -17,7 +17,7 @@ export interface ProgramResult {
   readonly stderr: string
 }
 
-type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
+type Execute = (commandLine: CommandLine, input: string) => Promise<ProgramResult>
 
 export const segfaultExitCode = 139
 
@@ -25,8 +25,8 @@ export const segfaultExitCode = 139
  * The nft binary in use. starling's container image ships two binaries. The default, `nft`, is deliberately old, so
  * that the host's own nft can read our sets whatever its version. `nft-newer` is the fallback if `nft` crashes.
  */
-let program: 'nft' | 'nft-newer' = 'nft'
-let isNewer: boolean | undefined
+let nftBinary: 'nft' | 'nft-newer' = 'nft'
+let isDefaultNftNewer: boolean | undefined
 
 /**
  * Runs nft. If an old version crashes, retries with `nft-newer`, a second binary in starling's container image.
@@ -37,10 +37,11 @@ export async function runNftWithFallback(
   args: readonly string[],
   input: string,
 ): Promise<ProgramResult> {
-  const used = program
-  const declaresSets = declaration.test(input)
-  if (declaresSets && used === 'nft') isNewer ??= await isNewerNft(execute, used)
-  const script = declaresSets && (used !== 'nft' || isNewer) ? withTypeof(input) : input
+  const used = nftBinary
+  const declaresSets = setTypePattern.test(input)
+  if (declaresSets && used === 'nft') isDefaultNftNewer ??= await isNewerNft(execute, used)
+  const script =
+    declaresSets && (used !== 'nft' || isDefaultNftNewer) ? convertToTypeof(input) : input
   let outcome = await execute([used, ...args], script)
   // Old nft versions open /dev/stdin by name, which fails because Node gives its children a socket as stdin. Retry
   // through `cat`, so that stdin is a pipe.
@@ -48,12 +49,12 @@ export async function runNftWithFallback(
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
   if (outcome.exitCode !== segfaultExitCode || (await isNewerNft(execute, used))) return outcome
   // An old nft has crashed. Forget the cached result of its version check, because the operator may now upgrade nft.
-  isNewer = undefined
+  isDefaultNftNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrashMessage.cause }
   // Use `nft-newer` for all later calls too. Each crash of the older nft leaves a line in the kernel log, and possibly
   // a core dump.
-  program = 'nft-newer'
+  nftBinary = 'nft-newer'
   return runNftWithFallback(execute, args, input)
 }
 
@@ -63,13 +64,13 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
   return (major - 1 || minor - 1 || patch - 2) >= 0
 }
 
-const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
+const setTypePattern = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
 /**
  * The word replacements that convert an nftables set declaration to its `typeof` form: for example, `type ipv4_addr`
  * becomes `typeof ip saddr`. nft 1.0.6 can read all sets in this form, and nft 0.9.8 all except verdict maps.
  */
-const expressions: ReadonlyMap<string, string> = new Map([
+const typeofReplacements: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],
   ['ipv4_addr', 'ip saddr'],
   ['ipv6_addr', 'ip6 saddr'],
@@ -79,7 +80,7 @@ const expressions: ReadonlyMap<string, string> = new Map([
   ['nf_proto', 'meta nfproto'],
 ])
 
-const withTypeof = (script: string): string =>
-  script.replace(new RegExp(declaration, 'g'), (types) =>
-    types.replace(/\w+/g, (word) => expressions.get(word) ?? word),
+const convertToTypeof = (script: string): string =>
+  script.replace(new RegExp(setTypePattern, 'g'), (types) =>
+    types.replace(/\w+/g, (word) => typeofReplacements.get(word) ?? word),
   )

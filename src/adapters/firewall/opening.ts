@@ -30,52 +30,54 @@ import {
 import type { TableWriteOutcome } from './table.ts'
 
 export class AcceptRuleInstaller {
-  readonly #ours: AgentIptablesChain
+  readonly #agentChain: AgentIptablesChain
   readonly #write: FirewallCommandRunner
-  readonly #inNftables: NftAcceptRuleInstaller
+  readonly #nftInstaller: NftAcceptRuleInstaller
   /**
    * The iptables variants (legacy or nft) that are known to contain starling's rule for accepting forwarded traffic.
    */
-  readonly #installedIn = new Set<string>()
+  readonly #variantsWithRule = new Set<string>()
 
   constructor(
     name: string,
     ownTables: readonly NftTableDefinition[],
     write: FirewallCommandRunner = runProgram,
   ) {
-    this.#ours = iptablesChainOfAgent(name)
+    this.#agentChain = iptablesChainOfAgent(name)
     this.#write = write
-    this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
+    this.#nftInstaller = new NftAcceptRuleInstaller(name, ownTables, write)
   }
 
   /**
    * Installs rules that accept starling's forwarded traffic, wherever the host's firewall might otherwise drop it.
    * Rejects with a ProgramError on failure.
    */
-  async keep(opening: RulesToAcceptForwardedTraffic): Promise<TableWriteOutcome> {
-    const { families } = opening
-    const flavours = (await Promise.all(families.map(filtersOf))).flat()
-    let kept: TableWriteOutcome = 'as it was'
-    for (const { family, program, saved } of flavours) {
-      const pools = opening.pools?.filter((pool) => pool.family === family)
-      const filter = parseIptablesTable(saved, 'filter')
-      const isNeeded = mayOtherRulesDropForwardedPackets(filter, this.#ours)
+  async reconcile(desired: RulesToAcceptForwardedTraffic): Promise<TableWriteOutcome> {
+    const { families } = desired
+    const variants = (await Promise.all(families.map(readFilterVariants))).flat()
+    let outcome: TableWriteOutcome = 'as it was'
+    for (const { family, program, saveOutput } of variants) {
+      const pools = desired.pools?.filter((pool) => pool.family === family)
+      const filter = parseIptablesTable(saveOutput, 'filter')
+      const isNeeded = mayOtherRulesDropForwardedPackets(filter, this.#agentChain)
       const input = isNeeded
-        ? scriptToAddAcceptRules(filter, this.#ours, { ...opening, ...(pools && { pools }) })
-        : scriptToRemoveAcceptRules(filter, this.#ours)
-      if (input !== '') await this.#restore(program, input)
-      const wasTaken =
-        isNeeded && this.#installedIn.has(program) && !hasJumpToAgentChain(filter, this.#ours)
-      if (wasTaken) kept = 'restored'
-      else if (input !== '' && kept === 'as it was') kept = 'written'
-      if (isNeeded) this.#installedIn.add(program)
-      else this.#installedIn.delete(program)
+        ? scriptToAddAcceptRules(filter, this.#agentChain, { ...desired, ...(pools && { pools }) })
+        : scriptToRemoveAcceptRules(filter, this.#agentChain)
+      if (input !== '') await this.#runIptablesRestore(program, input)
+      const wasJumpRemoved =
+        isNeeded &&
+        this.#variantsWithRule.has(program) &&
+        !hasJumpToAgentChain(filter, this.#agentChain)
+      if (wasJumpRemoved) outcome = 'restored'
+      else if (input !== '' && outcome === 'as it was') outcome = 'written'
+      if (isNeeded) this.#variantsWithRule.add(program)
+      else this.#variantsWithRule.delete(program)
     }
-    const seen = tablesManagedByIptables(flavours)
-    const inNftables = await this.#inNftables.keep(opening, seen).catch(ignoreMissingProgram)
-    if (flavours.length === 0 && inNftables === undefined)
+    const seen = tablesManagedByIptables(variants)
+    const inNftables = await this.#nftInstaller.reconcile(desired, seen).catch(ignoreMissingProgram)
+    if (variants.length === 0 && inNftables === undefined)
       throw new ProgramError('the program iptables is not there', true)
-    return kept === 'restored' ? kept : (inNftables ?? kept)
+    return outcome === 'restored' ? outcome : (inNftables ?? outcome)
   }
 
   /**
@@ -83,25 +85,28 @@ export class AcceptRuleInstaller {
    * a ProgramError.
    */
   async remove(): Promise<void> {
-    this.#installedIn.clear()
-    const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()
-    for (const { program, saved } of flavours) {
-      const input = scriptToRemoveAcceptRules(parseIptablesTable(saved, 'filter'), this.#ours)
-      if (input !== '') await this.#restore(program, input)
+    this.#variantsWithRule.clear()
+    const variants = (await Promise.all(([4, 6] as const).map(readFilterVariants))).flat()
+    for (const { program, saveOutput } of variants) {
+      const input = scriptToRemoveAcceptRules(
+        parseIptablesTable(saveOutput, 'filter'),
+        this.#agentChain,
+      )
+      if (input !== '') await this.#runIptablesRestore(program, input)
     }
-    await this.#inNftables.remove(tablesManagedByIptables(flavours)).catch(ignoreMissingProgram)
+    await this.#nftInstaller.remove(tablesManagedByIptables(variants)).catch(ignoreMissingProgram)
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */
-  concerns(change: NftChange): boolean {
-    return /^ip6? filter$/.test(change.table) || this.#inNftables.concerns(change)
+  isAffectedBy(change: NftChange): boolean {
+    return /^ip6? filter$/.test(change.table) || this.#nftInstaller.isAffectedBy(change)
   }
 
-  #restore(program: string, input: string): Promise<unknown> {
+  #runIptablesRestore(program: string, input: string): Promise<unknown> {
     return this.#write([`${program}-restore`, '--noflush', '-w', '5'], input)
   }
 }
 
 /** Returns the `filter` table of each iptables variant (legacy or nft) in use. */
-const filtersOf = async (family: 4 | 6): Promise<readonly IptablesVariant[]> =>
+const readFilterVariants = async (family: 4 | 6): Promise<readonly IptablesVariant[]> =>
   (await readIptablesVariants(family, { table: 'filter' })).found

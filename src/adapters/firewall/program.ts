@@ -9,12 +9,12 @@ import {
 } from './nft.ts'
 
 export class ProgramError extends Error {
-  readonly isAbsent: boolean
+  readonly isProgramMissing: boolean
 
-  constructor(message: string, isAbsent = false) {
+  constructor(message: string, isProgramMissing = false) {
     super(message)
     this.name = 'ProgramError'
-    this.isAbsent = isAbsent
+    this.isProgramMissing = isProgramMissing
   }
 }
 
@@ -26,23 +26,28 @@ export class ProgramExitError extends ProgramError {}
  * times out or prints too much.
  */
 export async function tryRunProgram(
-  words: CommandLine,
+  commandLine: CommandLine,
   input = '',
-  charactersMax = Number.POSITIVE_INFINITY,
+  outputLengthMax = Number.POSITIVE_INFINITY,
 ): Promise<ProgramResult> {
-  const [program, ...args] = words
-  const limited = (all: CommandLine, text: string) => execute(all, text, charactersMax)
+  const [program, ...args] = commandLine
+  const limited = (all: CommandLine, text: string) => execute(all, text, outputLengthMax)
   const outcome = await (program === 'nft'
     ? runNftWithFallback(limited, args, input)
-    : limited(words, input))
+    : limited(commandLine, input))
   if (outcome.exitCode !== segfaultExitCode) return outcome
   throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)
 }
 
-function execute(words: CommandLine, input: string, charactersMax: number): Promise<ProgramResult> {
-  const [program, ...args] = words
+function execute(
+  commandLine: CommandLine,
+  input: string,
+  outputLengthMax: number,
+): Promise<ProgramResult> {
+  const [program, ...args] = commandLine
   return new Promise((resolve, reject) => {
-    const child = takeSpare(words) ?? spawn(program, args, { env: environmentForChildPrograms })
+    const child =
+      takePrespawnedNft(commandLine) ?? spawn(program, args, { env: environmentForChildPrograms })
     const timeout = setTimeout(() => {
       child.kill('SIGKILL')
       reject(
@@ -53,21 +58,21 @@ function execute(words: CommandLine, input: string, charactersMax: number): Prom
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (text: string) => {
         output[name] += text
-        if (output[name].length <= charactersMax) return
+        if (output[name].length <= outputLengthMax) return
         child.kill('SIGKILL')
-        reject(new ProgramError(`${words.join(' ')} prints more than is read`))
+        reject(new ProgramError(`${commandLine.join(' ')} prints more than is read`))
       })
     }
     child.on('error', (error: NodeJS.ErrnoException) => {
       const isAbsent = error.code === 'ENOENT'
-      reject(new ProgramError(`the program ${program} ${failureText(error)}`, isAbsent))
+      reject(new ProgramError(`the program ${program} ${describeSpawnError(error)}`, isAbsent))
     })
-    child.on('close', (exitCode, ending) => {
+    child.on('close', (exitCode, signal) => {
       clearTimeout(timeout)
       if (exitCode !== null) return resolve({ exitCode, ...output })
-      if (ending === 'SIGSEGV')
+      if (signal === 'SIGSEGV')
         return resolve({ exitCode: segfaultExitCode, stdout: '', stderr: '' })
-      reject(new ProgramError(`the program ${program} was ended by ${ending}`))
+      reject(new ProgramError(`the program ${program} was ended by ${signal}`))
     })
     // Ignore EPIPE: the program may exit without reading all of its input.
     child.stdin.on('error', () => {})
@@ -75,27 +80,27 @@ function execute(words: CommandLine, input: string, charactersMax: number): Prom
   })
 }
 
-const scriptReader = ['nft', '-f', '-'] as const
-let spare: ChildProcessWithoutNullStreams | undefined
+const nftStdinCommand = ['nft', '-f', '-'] as const
+let prespawnedNft: ChildProcessWithoutNullStreams | undefined
 
 /** Pre-spawns an nft process for the next script, because forking the agent is the slowest part of a small change. */
 export function prespawnNft(): void {
-  const [program, ...args] = scriptReader
-  if (spare) return
+  const [program, ...args] = nftStdinCommand
+  if (prespawnedNft) return
   const child = spawn(program, args, { env: environmentForChildPrograms })
   const drop = (): void => {
-    if (spare === child) spare = undefined
+    if (prespawnedNft === child) prespawnedNft = undefined
   }
-  spare = child.on('error', drop).on('exit', drop)
+  prespawnedNft = child.on('error', drop).on('exit', drop)
 }
 
 export function stopPrespawnedNft(): void {
-  takeSpare(scriptReader)?.kill('SIGKILL')
+  takePrespawnedNft(nftStdinCommand)?.kill('SIGKILL')
 }
 
-function takeSpare(words: CommandLine): typeof spare {
-  const taken = words.join() === scriptReader.join() ? spare : undefined
-  if (taken) spare = undefined
+function takePrespawnedNft(commandLine: CommandLine): typeof prespawnedNft {
+  const taken = commandLine.join() === nftStdinCommand.join() ? prespawnedNft : undefined
+  if (taken) prespawnedNft = undefined
   return taken
 }
 
@@ -106,13 +111,13 @@ export type FirewallCommandRunner = (words: CommandLine, input?: string) => Prom
  * message.
  */
 export async function runProgram(
-  words: CommandLine,
+  commandLine: CommandLine,
   input = '',
-  charactersMax?: number,
+  outputLengthMax?: number,
 ): Promise<string> {
-  const outcome = await tryRunProgram(words, input, charactersMax)
+  const outcome = await tryRunProgram(commandLine, input, outputLengthMax)
   if (outcome.exitCode === 0) return outcome.stdout
-  const message = `${words.join(' ')}: ${firstErrorLine(outcome)}`
+  const message = `${commandLine.join(' ')}: ${firstErrorLine(outcome)}`
   // An exit code above 128 is how a shell reports that the program was killed by a signal.
   throw outcome.exitCode > 128 ? new ProgramError(message) : new ProgramExitError(message)
 }
@@ -130,7 +135,7 @@ export const environmentForChildPrograms: NodeJS.ProcessEnv = {
 export const firstErrorLine = ({ exitCode, stdout, stderr }: ProgramResult): string =>
   (stderr.trim() || stdout.trim()).split('\n')[0] || `exit code ${exitCode}`
 
-function failureText(error: NodeJS.ErrnoException): string {
+function describeSpawnError(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOENT') return 'is not there'
   return `cannot be run (${error.message})`
 }
@@ -139,6 +144,6 @@ const programTimeoutMs = 10_000
 
 /** A `catch` handler that turns "program not installed" into undefined and rethrows any other error. */
 export function ignoreMissingProgram(thrown: unknown): undefined {
-  if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
+  if (thrown instanceof ProgramError && thrown.isProgramMissing) return undefined
   throw thrown
 }

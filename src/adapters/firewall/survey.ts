@@ -64,7 +64,7 @@ export function findRuleBlockingInbound(
     iif: bridge,
     port,
     isReply: false,
-    way: 'to this host',
+    destinationKind: 'to this host',
   } as const
   const drop = (['udp', 'tcp'] as const)
     .map((protocol) => evaluateChains(arriving, { ...flow, protocol }))
@@ -94,8 +94,8 @@ export function findRuleBlockingForwarding(
     // Ignore the accept rules that container runtimes add, so that they are not mistaken for the operator's deliberate
     // allow-list. Docker accepts packets to each published port, and the CNI `firewall` plugin accepts packets from
     // each local container.
-    const chain = without(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
-    const bare = without(chain, 'CNI-FORWARD', / -j ACCEPT$/)
+    const chain = omitRules(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
+    const bare = omitRules(chain, 'CNI-FORWARD', / -j ACCEPT$/)
     const arriving = verdictOf(bare, back)
     const drop = [verdictOf(chain, out), arriving].find((each) => each?.verdict === 'drop')
     if (drop && arriving && verdictOf(bare, out)) {
@@ -105,11 +105,11 @@ export function findRuleBlockingForwarding(
   return undefined
 }
 
-function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
-  const chain = base.others.get(name)
+function omitRules(base: BaseChain, name: string, omitted: RegExp): BaseChain {
+  const chain = base.tableChains.get(name)
   if (!chain) return base
   const rules = chain.rules.filter(({ text }) => !omitted.test(text))
-  return { ...base, others: new Map(base.others).set(name, { ...chain, rules }) }
+  return { ...base, tableChains: new Map(base.tableChains).set(name, { ...chain, rules }) }
 }
 
 /** True if the host's firewall accepts the tunnel's UDP packets only while they go through connection tracking. */
@@ -126,7 +126,7 @@ export function isConntrackNeededForTunnel(
     protocol: 'udp',
     port,
     isReply: false,
-    way: 'any',
+    destinationKind: 'any',
   }
   return chains.some(
     (chain) =>
@@ -145,7 +145,7 @@ function dependsOnTracking(base: BaseChain, flow: FirewallFlow): boolean {
       if (isMet !== matches({ ...flow, isUntracked: true })) return true
       if (isMet === false) continue
       if (action.type === 'unknown' || (isMet === undefined && readsConntrack)) return true
-      if ('chain' in action) reached.add(base.others.get(action.chain))
+      if ('chain' in action) reached.add(base.tableChains.get(action.chain))
       else if (isMet && action.type !== 'pass-on') break
     }
   }

@@ -11,7 +11,7 @@ type TableSet = NftTableObjects['sets'][number]
 
 /** Returns a script that deletes and recreates a table. It works whether or not the table exists. */
 export const scriptToReplaceTable = (table: string, contents: NftTableObjects): string =>
-  `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
+  `table ${table}\ndelete table ${table}\n${formatTableDeclaration(table, contents)}`
 
 /**
  * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
@@ -45,7 +45,7 @@ export function scriptToRewriteTableInPlace(
     ...commands('flush', sets, [...same]),
     ...commands('delete', sets, contents.sets),
     ...commands('delete', chains, contents.chains),
-    declaration(table, { ...contents, sets: unwritten }),
+    formatTableDeclaration(table, { ...contents, sets: unwritten }),
   ].join('')
 }
 
@@ -80,7 +80,7 @@ export function scriptToApplyTableDiff(
     const old = setsLeft.get(set.name)
     setsLeft.delete(set.name)
     if (!old) declared.push(`add ${kindOf(set)} ${table} ${set.name} { ${set.type}; }`)
-    elements.push(...changedElements(table, old?.elements ?? [], set))
+    elements.push(...commandsToUpdateElements(table, old?.elements ?? [], set))
   }
   const written = after.chains.flatMap(({ name: chain, base, rules }) => {
     const old = chainsLeft.get(chain)
@@ -108,7 +108,7 @@ export function scriptToApplyTableDiff(
 
 const kindOf = ({ type }: TableSet): string => (type.includes(' : ') ? 'map' : 'set')
 
-function declaration(table: string, { sets, chains }: NftTableObjects): string {
+function formatTableDeclaration(table: string, { sets, chains }: NftTableObjects): string {
   return [
     `table ${table} {`,
     ...sets.map(
@@ -126,7 +126,11 @@ function declaration(table: string, { sets, chains }: NftTableObjects): string {
   ].join('\n')
 }
 
-function changedElements(table: string, before: readonly string[], set: TableSet): string[] {
+function commandsToUpdateElements(
+  table: string,
+  before: readonly string[],
+  set: TableSet,
+): string[] {
   const { added, removed } = diffByIdentity(before, set.elements)
   const gone = removed.map((each) => each.split(' : ')[0])
   const name = `${table} ${set.name}`

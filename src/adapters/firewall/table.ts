@@ -42,10 +42,10 @@ export class ManagedNftTable {
   readonly #names: readonly string[]
   readonly #write: FirewallCommandRunner
   /** What we last wrote to each table in `#names`. Another program may have changed the tables since. */
-  #written: readonly NftTableObjects[] | undefined
+  #lastWritten: readonly NftTableObjects[] | undefined
   #isInDoubt = false
   /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
-  #altered: Set<string> | undefined
+  #alteredSets: Set<string> | undefined
 
   constructor(names: readonly string[], write: FirewallCommandRunner = runProgram) {
     this.#names = names
@@ -54,10 +54,10 @@ export class ManagedNftTable {
 
   /**
    * True if the table may differ from what we last wrote, because of another program or a failed write. The next call
-   * of `keep` then rewrites the table.
+   * of `reconcile` then rewrites the table.
    */
   get needsRepair(): boolean {
-    return (this.#isInDoubt || this.#altered !== undefined) && this.#written !== undefined
+    return (this.#isInDoubt || this.#alteredSets !== undefined) && this.#lastWritten !== undefined
   }
 
   /** Called when another program may have changed anything in the table. */
@@ -70,26 +70,27 @@ export class ManagedNftTable {
    * sets are known to be intact.
    */
   markAltered(sets: readonly string[]): void {
-    this.#altered = new Set([...(this.#altered ?? []), ...sets])
+    this.#alteredSets = new Set([...(this.#alteredSets ?? []), ...sets])
   }
 
   /** Brings the table to `contents`. Rejects with a ProgramError or a TableMissingError. */
-  async keep(contents: NftTableContents): Promise<TableWriteOutcome> {
+  async reconcile(contents: NftTableContents): Promise<TableWriteOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
-    const before = this.#written
+    const before = this.#lastWritten
     if (before && !this.needsRepair) {
-      const changes = this.#script(wanted, (name, after, at) =>
+      const changes = this.#buildScript(wanted, (name, after, at) =>
         scriptToApplyTableDiff(name, ...flattenTablesForDiff(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
-      if (!readsManyIntervals(changes, before)) {
-        if (await this.#commit(changes, wanted).then(() => true, unlessRefused)) return 'written'
+      if (!isFullRewriteFaster(changes, before)) {
+        if (await this.#commit(changes, wanted).then(() => true, ignoreRejectedScript))
+          return 'written'
         // nft rejected the incremental update, so rewrite the whole table. This can happen with old nft versions,
         // which cannot delete an interval and add an overlapping one in the same transaction.
         this.#isInDoubt = true
       }
     }
-    const altered = this.#altered
+    const altered = this.#alteredSets
     // List the nftables sets that no other program has changed, so that the rewrite can skip them. Refilling a set of
     // 100,000 elements takes seconds.
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
@@ -98,10 +99,10 @@ export class ManagedNftTable {
     // Reset the "needs repair" state before the write. Another program may change the tables during the write, and a
     // reset afterwards would forget that change.
     this.#isInDoubt = false
-    this.#altered = undefined
-    await this.#writeWhole(wanted, intact ?? [], contents.marker).catch((thrown) => {
+    this.#alteredSets = undefined
+    await this.#rewriteTables(wanted, intact ?? [], contents.marker).catch((thrown) => {
       this.#isInDoubt = true
-      this.#altered ??= altered
+      this.#alteredSets ??= altered
       throw thrown
     })
     return before && altered ? 'restored' : 'written'
@@ -111,15 +112,17 @@ export class ManagedNftTable {
    * Rewrites the tables in full. For each table, `intact` lists the nftables sets that nobody has changed since our
    * last write. The rewrite may skip refilling those sets.
    */
-  async #writeWhole(
+  async #rewriteTables(
     wanted: readonly NftTableObjects[],
     intact: readonly NftTableObjects['sets'][],
     marker: RegExp,
   ): Promise<void> {
     const listings = await Promise.all(this.#names.map(listObjects))
     const whole = wanted.map(flattenTableParts)
-    const counts = await Promise.all(whole.map((objects, at) => this.#countsIn(objects, at)))
-    const refill = this.#script(whole, (name, objects, at) => {
+    const counts = await Promise.all(
+      whole.map((objects, at) => this.#listSetsWithCounters(objects, at)),
+    )
+    const refill = this.#buildScript(whole, (name, objects, at) => {
       const listing = listings[at]
       if (listing === undefined) return scriptToReplaceTable(name, objects)
       return scriptToRewriteTableInPlace(
@@ -131,8 +134,8 @@ export class ManagedNftTable {
     })
     await this.#commit(refill, wanted)
       .catch((thrown) => {
-        unlessRefused(thrown)
-        const replace = this.#script(whole, scriptToReplaceTable)
+        ignoreRejectedScript(thrown)
+        const replace = this.#buildScript(whole, scriptToReplaceTable)
         if (replace === refill) throw thrown
         // The in-place rewrite failed, so delete and recreate the table. Another program or an earlier run may have
         // declared a set or chain incompatibly.
@@ -152,8 +155,8 @@ export class ManagedNftTable {
    * table. The result is empty until this process has written the table once. Restarting the agent therefore resets
    * the counters.
    */
-  async #countsIn({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
-    if (!this.#written) return new Map()
+  async #listSetsWithCounters({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
+    if (!this.#lastWritten) return new Map()
     const table = this.#names[at]?.split(' ') ?? []
     const listings = sets
       .filter(({ type, elements }) => type.endsWith('; counter') && elements.length > 0)
@@ -166,10 +169,10 @@ export class ManagedNftTable {
 
   async #commit(script: string, wanted: readonly NftTableObjects[]): Promise<void> {
     await this.#write(['nft', '-f', '-'], script)
-    this.#written = wanted
+    this.#lastWritten = wanted
   }
 
-  #script(
+  #buildScript(
     wanted: readonly NftTableObjects[],
     commands: (name: string, objects: NftTableObjects, at: number) => string,
   ): string {
@@ -183,16 +186,16 @@ const intervalsMax = 10_000
  * True if rewriting the whole table would be faster than running `script`, an incremental update. Before nft 1.0.6
  * adds or deletes a set element, it reads all interval sets. That takes 60 ms for 10,000 intervals.
  */
-const readsManyIntervals = (script: string, tables: readonly NftTableObjects[]): boolean =>
-  /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax
+const isFullRewriteFaster = (script: string, tables: readonly NftTableObjects[]): boolean =>
+  /^\w+ element /m.test(script) && countAllIntervals(tables) > intervalsMax
 
-const intervalsInAll = (all: readonly NftTableObjects[]): number =>
-  all.reduce((sum, objects) => sum + intervalsIn(objects), 0)
+const countAllIntervals = (all: readonly NftTableObjects[]): number =>
+  all.reduce((sum, objects) => sum + countIntervals(objects), 0)
 
-const intervalsIn = memoized(({ sets, parts = [] }: NftTableObjects): number =>
+const countIntervals = memoized(({ sets, parts = [] }: NftTableObjects): number =>
   sets.reduce(
     (sum, { type, elements }) => sum + (type.includes('interval') ? elements.length : 0),
-    intervalsInAll(parts),
+    countAllIntervals(parts),
   ),
 )
 
@@ -200,7 +203,7 @@ const intervalsIn = memoized(({ sets, parts = [] }: NftTableObjects): number =>
  * A `catch` handler for an nft script. Returns false if nft rejected the script, so that the caller can try a full
  * rewrite. Rethrows if nft was killed or timed out.
  */
-function unlessRefused(thrown: unknown): false {
+function ignoreRejectedScript(thrown: unknown): false {
   if (thrown instanceof ProgramExitError) return false
   throw thrown
 }

@@ -31,7 +31,7 @@ export interface FirewallFlow {
    * The packets' destination. If absent, they are transit traffic, which this host forwards between two other
    * machines.
    */
-  readonly way?: 'to this host' | 'any'
+  readonly destinationKind?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp'
   /** The destination port. */
@@ -69,7 +69,7 @@ export interface BaseChain extends FirewallChain {
   /** True if `--open-forward` can override this chain's drops. */
   readonly isOpenable: boolean
   readonly policy: 'accept' | 'drop'
-  readonly others: ReadonlyMap<string, FirewallChain>
+  readonly tableChains: ReadonlyMap<string, FirewallChain>
 }
 
 interface Outcome {
@@ -86,7 +86,9 @@ export function evaluateChains(
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
     const usual = evaluateIgnoringUnknownRules(chain, packet)
-    const exception = endsOf(chain, packet, undefined).find(({ type }) => type !== usual.type)
+    const exception = finalOutcomesOf(chain, packet, undefined).find(
+      ({ type }) => type !== usual.type,
+    )
     if (exception) uncertain ??= { verdict: 'unknown', by: `it depends on ${exception.by}` }
     else if (usual.type === 'drop')
       return { verdict: 'drop', by: usual.by, isOpenable: chain.isOpenable }
@@ -97,27 +99,30 @@ export function evaluateChains(
 
 /** Evaluates a chain, skipping the rules whose match or action is unknown. */
 export const evaluateIgnoringUnknownRules = (chain: BaseChain, packet: FirewallFlow): Outcome =>
-  endsOf(chain, packet, false)[0] ?? policyOf(chain)
+  finalOutcomesOf(chain, packet, false)[0] ?? policyOutcomeOf(chain)
 
-const endsOf = (
+const finalOutcomesOf = (
   chain: BaseChain,
   packet: FirewallFlow,
   assumed: Evaluation['assumed'],
 ): Outcome[] =>
-  outcomesOf(chain, { others: chain.others, packet, assumed, known: new Map() }).map((outcome) =>
-    outcome.type === 'return' ? policyOf(chain) : outcome,
-  )
+  possibleOutcomesOf(chain, {
+    tableChains: chain.tableChains,
+    packet,
+    assumed,
+    outcomeCache: new Map(),
+  }).map((outcome) => (outcome.type === 'return' ? policyOutcomeOf(chain) : outcome))
 
-const policyOf = ({ name, policy }: BaseChain): Outcome => ({
+const policyOutcomeOf = ({ name, policy }: BaseChain): Outcome => ({
   type: policy,
   by: `policy ${policy} of ${name}`,
 })
 
 /** The maximum depth of jumps, which is the kernel's own limit. */
-const depthMax = 16
+const jumpDepthMax = 16
 
 interface Evaluation {
-  readonly others: ReadonlyMap<string, FirewallChain>
+  readonly tableChains: ReadonlyMap<string, FirewallChain>
   readonly packet: FirewallFlow
   /**
    * How to treat a rule whose match or action is unknown. False skips the rule. Undefined explores both possibilities:
@@ -125,16 +130,20 @@ interface Evaluation {
    */
   readonly assumed: false | undefined
   /** Caches the outcomes of each evaluated chain, because many rules may jump to the same chain. */
-  readonly known: Map<FirewallChain, readonly Outcome[]>
+  readonly outcomeCache: Map<FirewallChain, readonly Outcome[]>
 }
 
 /** Returns a chain's possible outcomes, at most one of each type. A single outcome means that the result is certain. */
-function outcomesOf(chain: FirewallChain, evaluation: Evaluation, depth = 0): readonly Outcome[] {
-  const before = evaluation.known.get(chain)
+function possibleOutcomesOf(
+  chain: FirewallChain,
+  evaluation: Evaluation,
+  depth = 0,
+): readonly Outcome[] {
+  const before = evaluation.outcomeCache.get(chain)
   if (before) return before
   // Cache a placeholder first, so that chains that jump to each other cannot cause endless recursion. This is only a
   // precaution, since the kernel rejects such cycles.
-  evaluation.known.set(chain, anything(`chain ${chain.name}`).ends)
+  evaluation.outcomeCache.set(chain, unknownActionResult(`chain ${chain.name}`).ends)
   const found = new Map<Outcome['type'], Outcome>()
   const add = (outcome: Outcome): void => {
     if (!found.has(outcome.type)) found.set(outcome.type, outcome)
@@ -143,18 +152,18 @@ function outcomesOf(chain: FirewallChain, evaluation: Evaluation, depth = 0): re
   for (const { text, matches, action } of chain.rules) {
     const isMet = matches(evaluation.packet) ?? evaluation.assumed
     if (isMet === false || (action.type === 'unknown' && evaluation.assumed === false)) continue
-    const { ends, goesOn } = consequences(action, text, evaluation, depth)
+    const { ends, goesOn } = evaluateAction(action, text, evaluation, depth)
     for (const end of ends) add(end)
     isOver = isMet === true && !goesOn
     if (isOver) break
   }
   if (!isOver) add({ type: 'return', by: '' })
   const outcomes = [...found.values()]
-  evaluation.known.set(chain, outcomes)
+  evaluation.outcomeCache.set(chain, outcomes)
   return outcomes
 }
 
-function consequences(
+function evaluateAction(
   action: RuleAction,
   by: string,
   evaluation: Evaluation,
@@ -165,9 +174,9 @@ function consequences(
       return { ends: [], goesOn: true }
     case 'jump':
     case 'goto': {
-      const chain = evaluation.others.get(action.chain)
-      if (!chain || depth >= depthMax) return anything(by)
-      const outcomes = outcomesOf(chain, evaluation, depth + 1)
+      const chain = evaluation.tableChains.get(action.chain)
+      if (!chain || depth >= jumpDepthMax) return unknownActionResult(by)
+      const outcomes = possibleOutcomesOf(chain, evaluation, depth + 1)
       if (action.type === 'goto') return { ends: outcomes, goesOn: false }
       return {
         ends: outcomes.filter(({ type }) => type !== 'return'),
@@ -175,13 +184,13 @@ function consequences(
       }
     }
     case 'unknown':
-      return anything(by)
+      return unknownActionResult(by)
     default:
       return { ends: [{ type: action.type, by }], goesOn: false }
   }
 }
 
-const anything = (by: string) => ({
+const unknownActionResult = (by: string) => ({
   ends: [
     { type: 'accept', by },
     { type: 'drop', by },
@@ -199,12 +208,12 @@ export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string
  * Undefined if unknown.
  */
 export function matchesAddrtype(
-  { way }: FirewallFlow,
+  { destinationKind }: FirewallFlow,
   end: 'from' | 'to',
   type: string,
 ): boolean | undefined {
-  if (way === 'any') return undefined
-  return type === (way === 'to this host' && end === 'to' ? 'local' : 'unicast')
+  if (destinationKind === 'any') return undefined
+  return type === (destinationKind === 'to this host' && end === 'to' ? 'local' : 'unicast')
 }
 
 /**
@@ -213,11 +222,11 @@ export function matchesAddrtype(
  */
 export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)
-  const named = single ? singleAddressPrefix(single) : parseInterfaceAddress(text)?.prefix
-  if (!named) return undefined
-  const evaluation = 'length' in end ? end : singleAddressPrefix(end)
-  if (contains(named, evaluation)) return true
-  return overlaps(named, evaluation) ? undefined : false
+  const rulePrefix = single ? singleAddressPrefix(single) : parseInterfaceAddress(text)?.prefix
+  if (!rulePrefix) return undefined
+  const flowPrefix = 'length' in end ? end : singleAddressPrefix(end)
+  if (contains(rulePrefix, flowPrefix)) return true
+  return overlaps(rulePrefix, flowPrefix) ? undefined : false
 }
 
 export function threeValuedAnd(conditions: readonly (boolean | undefined)[]): boolean | undefined {

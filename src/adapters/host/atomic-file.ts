@@ -4,11 +4,11 @@ import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promise
 import { dirname } from 'node:path'
 import { errorCodeOf } from '../../ports/errors.ts'
 
-type Write = (
+type AtomicWriter = (
   path: string,
   contents: string | Buffer,
   mode: number,
-  draft?: string,
+  tempPath?: string,
   owner?: { readonly uid: number; readonly gid: number },
 ) => Promise<void>
 
@@ -16,16 +16,16 @@ type Write = (
  * Creates a function that writes a temporary file and moves it into place with `publish` (rename or link). The
  * temporary name is random rather than pid-based, because pids are not unique across containers.
  */
-const writer =
-  (publish: typeof rename): Write =>
-  async (path, contents, mode, draft = `${path}.${crypto.randomUUID()}`, owner = undefined) => {
+const createAtomicWriter =
+  (publish: typeof rename): AtomicWriter =>
+  async (path, contents, mode, tempPath = `${path}.${crypto.randomUUID()}`, owner = undefined) => {
     try {
-      await rm(draft, { force: true })
-      await writeFile(draft, contents, { mode, flag: 'wx', flush: true })
+      await rm(tempPath, { force: true })
+      await writeFile(tempPath, contents, { mode, flag: 'wx', flush: true })
       // Set the mode explicitly, because the umask may have reduced it.
-      await chmod(draft, mode)
-      if (owner) await chown(draft, owner.uid, owner.gid)
-      await publish(draft, path)
+      await chmod(tempPath, mode)
+      if (owner) await chown(tempPath, owner.uid, owner.gid)
+      await publish(tempPath, path)
       // Sync the directory, so that a power cut cannot bring back the old file after other hosts have come to rely on
       // the new one.
       await using directory = await open(dirname(path))
@@ -34,12 +34,12 @@ const writer =
         if (errorCodeOf(thrown) !== 'EINVAL') throw thrown
       })
     } finally {
-      await rm(draft, { force: true })
+      await rm(tempPath, { force: true })
     }
   }
 
 /** Creates or replaces a file atomically. A program that has the old file open is not affected. */
-export const replaceFile: Write = writer(rename)
+export const replaceFile: AtomicWriter = createAtomicWriter(rename)
 
 /** Creates a file atomically. Rejects with EEXIST if it already exists. */
-export const createFile: Write = writer(link)
+export const createFile: AtomicWriter = createAtomicWriter(link)

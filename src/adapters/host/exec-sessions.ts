@@ -14,20 +14,25 @@ export async function waitForExecSessionsToEnd(): Promise<void> {
   const until = performance.now() + waitMsMax
   // Recognize the processes of the agent's container by their mount namespace. The pid namespace would not work,
   // because the container may share it with the host.
-  const inside = await mountsOf(`${process.pid}`)
-  if (inside === undefined || !(await cameFromOutside(`${process.pid}`, inside))) return
+  const ownMountNamespace = await readMountNamespace(`${process.pid}`)
+  if (
+    ownMountNamespace === undefined ||
+    !(await wasStartedFromOutside(`${process.pid}`, ownMountNamespace))
+  )
+    return
   const pids = (await readdir('/proc')).filter((name) => /^[0-9]+$/.test(name))
   for (const pid of pids.filter((each) => each !== `${process.pid}`))
-    while (performance.now() < until && (await cameFromOutside(pid, inside))) await sleep(pollMs)
+    while (performance.now() < until && (await wasStartedFromOutside(pid, ownMountNamespace)))
+      await sleep(pollMs)
 }
 
-async function cameFromOutside(pid: string, inside: string): Promise<boolean> {
-  if ((await mountsOf(pid)) !== inside) return false
+async function wasStartedFromOutside(pid: string, mountNamespace: string): Promise<boolean> {
+  if ((await readMountNamespace(pid)) !== mountNamespace) return false
   const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
   const parent = /^PPid:\s*(\d+)$/m.exec(status)?.[1]
-  return parent !== undefined && (await mountsOf(parent)) !== inside
+  return parent !== undefined && (await readMountNamespace(parent)) !== mountNamespace
 }
 
 /** Returns a process's mount namespace, or undefined if the process has exited or access is denied. */
-const mountsOf = (pid: string): Promise<string | undefined> =>
+const readMountNamespace = (pid: string): Promise<string | undefined> =>
   readlink(`/proc/${pid}/ns/mnt`).catch(() => undefined)

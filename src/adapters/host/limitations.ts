@@ -13,15 +13,15 @@ export interface MissingPrivilege {
 }
 
 /** The directory in which `ip netns add` and CNI runtimes mount named network namespaces. */
-const named = '/run/netns'
+const netnsDirectory = '/run/netns'
 /** The initial pid namespace always has this inode number (linux/proc_ns.h). */
-const firstPidNamespace = 'pid:[4026531836]'
+const initialPidNamespace = 'pid:[4026531836]'
 
 /**
  * True once a check has shown that the agent can inspect all processes. Success is cached because the check is slow.
  * Failure is not, because it may come from a process that was just exiting.
  */
-let seesAll = false
+let canInspectAllProcesses = false
 
 /**
  * The agent needs privileges to detect when the containers that hold `leases` exit. Returns the privileges that it
@@ -32,52 +32,52 @@ export async function findMissingPrivileges(
 ): Promise<MissingPrivilege[]> {
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
-  const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
+  const isInHostPidNamespace = (await readLinkOrEmpty('/proc/self/ns/pid')) === initialPidNamespace
   // systemd sets INVOCATION_ID for its services. A service needs different advice than a container and, unlike a
   // container, can always see the host's processes.
   const isService = process.env.INVOCATION_ID !== undefined
   const found: MissingPrivilege[] = []
   if (
     !paths.every(isProcessNamespacePath) &&
-    !(isAmongAll && (await hasFirstMounts())) &&
-    !(await seesNamespaces())
+    !(isInHostPidNamespace && (await isInInitMountNamespace())) &&
+    !(await canSeeNamedNamespaces())
   ) {
     found.push({
       code: 'see-namespaces',
       message: 'the agent does not notice when containers of CNI runtimes are gone',
       mend: isService
         ? "let the service see the host's mounts: mount --make-rshared / && systemctl restart starling"
-        : `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
+        : `mount ${netnsDirectory}:${netnsDirectory}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
     })
   }
   if (!paths.some(isProcessNamespacePath)) return found
-  seesAll ||= await canInspectProcesses()
-  if (seesAll && (isAmongAll || isService)) return found
+  canInspectAllProcesses ||= await canInspectProcesses()
+  if (canInspectAllProcesses && (isInHostPidNamespace || isService)) return found
   found.push({
     code: 'see-processes',
     message:
       'the agent does not notice when containers of ctr are gone: their namespaces have no names',
     mend: isService
       ? 'add CapabilityBoundingSet=CAP_SYS_PTRACE and ProtectProc=default under [Service] with systemctl edit starling, and restart it'
-      : isAmongAll
+      : isInHostPidNamespace
         ? 'give the agent CAP_SYS_PTRACE (in a container: --cap-add SYS_PTRACE)'
         : "start the agent's container with --pid host and --cap-add SYS_PTRACE",
   })
   return found
 }
 
-const hasFirstMounts = async (): Promise<boolean> =>
-  (await link('/proc/self/ns/mnt')) === (await link('/proc/1/ns/mnt'))
+const isInInitMountNamespace = async (): Promise<boolean> =>
+  (await readLinkOrEmpty('/proc/self/ns/mnt')) === (await readLinkOrEmpty('/proc/1/ns/mnt'))
 
 /**
  * Whether the agent can see the host's named network namespaces. Each namespace's file should be a mount point. If it
  * is a plain file, the host's mounts do not propagate to the agent.
  */
-async function seesNamespaces(): Promise<boolean> {
+async function canSeeNamedNamespaces(): Promise<boolean> {
   try {
-    const { dev } = await stat(named)
-    const names = await readdir(named)
-    const all = await Promise.all(names.map((name) => stat(join(named, name))))
+    const { dev } = await stat(netnsDirectory)
+    const names = await readdir(netnsDirectory)
+    const all = await Promise.all(names.map((name) => stat(join(netnsDirectory, name))))
     return all.every((each) => each.dev !== dev)
   } catch {
     // Treat the named network namespaces as not visible. Either their directory is not mounted, or one of them was
@@ -87,13 +87,13 @@ async function seesNamespaces(): Promise<boolean> {
 }
 
 /** Reads a symbolic link in /proc. Returns an empty string if access is denied. */
-const link = (path: string): Promise<string> => readlink(path).catch(() => '')
+const readLinkOrEmpty = (path: string): Promise<string> => readlink(path).catch(() => '')
 
 /** The bit of CAP_NET_ADMIN, see capability(7). */
-const netAdmin = 12n
+const netAdminBit = 12n
 
 export function hasNetAdmin(): boolean {
   const status = readFileSync('/proc/self/status', 'latin1')
   const effective = /^CapEff:\s*([0-9a-f]+)$/m.exec(status)?.[1]
-  return effective !== undefined && ((BigInt(`0x${effective}`) >> netAdmin) & 1n) === 1n
+  return effective !== undefined && ((BigInt(`0x${effective}`) >> netAdminBit) & 1n) === 1n
 }

@@ -28,7 +28,7 @@ export interface TcpProbeResult {
 
 export function probeTcp(
   { host, port, from }: TcpProbeTarget,
-  withinMs: number,
+  timeoutMs: number,
 ): Promise<TcpProbeResult> {
   return new Promise((resolve) => {
     const begun = performance.now()
@@ -41,16 +41,16 @@ export function probeTcp(
       else socket.destroy()
       resolve({ outcome, error, ms: performance.now() - begun })
     }
-    const timer = setTimeout(() => end('silent'), withinMs)
+    const timer = setTimeout(() => end('silent'), timeoutMs)
     socket.once('connect', () => end('answered'))
     socket.once('error', (error) => {
       const code = errorCodeOf(error)
-      end(outcomes.get(code) ?? 'unreachable', code)
+      end(outcomeByErrorCode.get(code) ?? 'unreachable', code)
     })
   })
 }
 
-const outcomes: ReadonlyMap<string, TcpProbeResult['outcome']> = new Map([
+const outcomeByErrorCode: ReadonlyMap<string, TcpProbeResult['outcome']> = new Map([
   ['ECONNREFUSED', 'refused'],
   ['ECONNRESET', 'refused'],
   ['ETIMEDOUT', 'silent'],
@@ -58,7 +58,7 @@ const outcomes: ReadonlyMap<string, TcpProbeResult['outcome']> = new Map([
 ])
 
 const discardPort = 9
-const answerMs = 1_000
+const responseTimeoutMs = 1_000
 
 /**
  * True if `to` accepts or actively refuses a TCP connection. UDP is not used, because the kernel rate-limits its ICMP
@@ -70,31 +70,31 @@ export async function isHostResponding({
 }: Record<'from' | 'to', Address>): Promise<boolean> {
   const { outcome } = await probeTcp(
     { host: to.text, port: discardPort, from: from.text },
-    answerMs,
+    responseTimeoutMs,
   )
   return outcome === 'answered' || outcome === 'refused'
 }
 
-/** Returns up to `most` addresses of a name, or none if it has no address or the lookup takes too long. */
-export async function resolveName(name: string, most: number): Promise<readonly string[]> {
-  const none = new Promise<[]>((resolve) => setTimeout(resolve, nameMs, []).unref())
+/** Returns up to `limit` addresses of a name, or none if it has no address or the lookup takes too long. */
+export async function resolveName(name: string, limit: number): Promise<readonly string[]> {
+  const none = new Promise<[]>((resolve) => setTimeout(resolve, lookupTimeoutMs, []).unref())
   const found = lookup(name, { all: true }).then(
-    (all) => all.map(({ address }) => address).slice(0, most),
+    (all) => all.map(({ address }) => address).slice(0, limit),
     () => [],
   )
   return Promise.race([found, none])
 }
 
-const nameMs = 5_000
+const lookupTimeoutMs = 5_000
 
 /**
- * Calls `each` for every item, with at most `width` calls running at once. No new calls start after `withinMs`, and
+ * Calls `mapItem` for every item, with at most `width` calls running at once. No new calls start after `withinMs`, and
  * the skipped items get the result undefined.
  */
 export async function mapConcurrently<Item, Result>(
   items: readonly Item[],
   { width, withinMs }: { readonly width: number; readonly withinMs: number },
-  each: (item: Item) => Promise<Result>,
+  mapItem: (item: Item) => Promise<Result>,
 ): Promise<(Result | undefined)[]> {
   const results: (Result | undefined)[] = items.map(() => undefined)
   const until = performance.now() + withinMs
@@ -103,7 +103,7 @@ export async function mapConcurrently<Item, Result>(
     while (next < items.length && performance.now() < until) {
       const index = next
       next += 1
-      results[index] = await each(items[index] as Item)
+      results[index] = await mapItem(items[index] as Item)
     }
   }
   await Promise.all(Array.from({ length: Math.min(width, items.length) }, work))

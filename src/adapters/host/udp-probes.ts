@@ -14,8 +14,8 @@ import type { ProbeEvent, ProbeSender } from '../../ports/probes.ts'
  * The values of a datagram's first byte. The receiver of a probe echoes the rest of the header without interpreting
  * it.
  */
-const kind = { probe: 1, echo: 2 } as const
-const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
+const datagramKind = { probe: 1, echo: 2 } as const
+const headerOffset = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
 /**
  * The limit on open sockets: 2 source addresses per subnet, times 2 subnets (current and previous), times 2 address
@@ -23,7 +23,7 @@ const ipAndUdpBytes = { 4: 28, 6: 48 } as const
  */
 const socketsMax = 8
 /** How many datagrams libuv reads from a socket in one turn of the event loop. */
-const turnMax = 32
+const datagramsPerTurnMax = 32
 /** The approximate receive-buffer overhead of each datagram. */
 const overheadBytes = 800
 
@@ -34,11 +34,11 @@ export class UdpProbeSender implements ProbeSender {
    * The key for the HMAC tag in each probe. As a KeyObject, it makes tags four times cheaper to compute than a raw byte
    * key would.
    */
-  readonly #secret = generateKeySync('hmac', { length: 256 })
+  readonly #hmacKey = generateKeySync('hmac', { length: 256 })
   /** The sockets by source address, least recently used first. */
   readonly #sockets = new Map<string, Socket>()
   /** The latest bind error for each family. Every probe retries the bind. */
-  readonly #errors = new Map<Family, Error>()
+  readonly #bindErrors = new Map<Family, Error>()
 
   constructor(port: number, deliver: (event: ProbeEvent) => void) {
     this.#port = port
@@ -47,26 +47,26 @@ export class UdpProbeSender implements ProbeSender {
 
   send(probes: ProbeBatch): void {
     const { test, from, to, port, sizes } = probes
-    const blocked = ({ message }: Error) =>
+    const reportBlocked = ({ message }: Error) =>
       this.#deliver({ type: 'probes-blocked', probes, error: message })
     const socket = this.#sockets.get(from.text) ?? this.#open(from)
-    const unbound = this.#errors.get(from.family)
-    if (unbound && !this.#sockets.has(from.text)) blocked(unbound)
+    const bindError = this.#bindErrors.get(from.family)
+    if (bindError && !this.#sockets.has(from.text)) reportBlocked(bindError)
     this.#sockets.delete(from.text)
     this.#sockets.set(from.text, socket)
     for (const size of sizes) {
-      const probe = Buffer.alloc(Math.max(at.end, size - ipAndUdpBytes[to.family]))
-      probe.writeUInt8(kind.probe)
-      probe.writeUInt16BE(size, at.size)
-      probe.writeUInt32BE(test, at.test)
-      probe.writeDoubleBE(performance.now(), at.sentAt)
-      probe.set(this.#tagOf(probe), at.tag)
+      const probe = Buffer.alloc(Math.max(headerOffset.end, size - ipAndUdpBytes[to.family]))
+      probe.writeUInt8(datagramKind.probe)
+      probe.writeUInt16BE(size, headerOffset.size)
+      probe.writeUInt32BE(test, headerOffset.test)
+      probe.writeDoubleBE(performance.now(), headerOffset.sentAt)
+      probe.set(this.#computeHmacTag(probe), headerOffset.tag)
       // EPERM means that the local firewall blocked the probe. Any other error counts as packet loss.
       socket.send(
         probe,
         port,
         to.text,
-        (error) => error && errorCodeOf(error) === 'EPERM' && blocked(error),
+        (error) => error && errorCodeOf(error) === 'EPERM' && reportBlocked(error),
       )
     }
   }
@@ -82,18 +82,18 @@ export class UdpProbeSender implements ProbeSender {
     socket.on('error', (error) => {
       this.#close(text)
       // Ignore EADDRNOTAVAIL, which occurs briefly after an IPv6 address is added. The next probe tries to bind again.
-      if (errorCodeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
+      if (errorCodeOf(error) !== 'EADDRNOTAVAIL') this.#bindErrors.set(family, error)
     })
-    socket.on('listening', () => this.#errors.delete(family))
+    socket.on('listening', () => this.#bindErrors.delete(family))
     this.#watchBacklog(socket)
     socket.on('message', (data, { address, port }) => {
-      if (data.length < at.end || port === 0) return
-      if (data[0] === kind.echo) this.#echoed(data)
-      if (data[0] !== kind.probe) return
-      data.writeUInt8(kind.echo)
+      if (data.length < headerOffset.end || port === 0) return
+      if (data[0] === datagramKind.echo) this.#handleEcho(data)
+      if (data[0] !== datagramKind.probe) return
+      data.writeUInt8(datagramKind.echo)
       // Ignore errors when sending the echo. The probe may have come from anyone, so a failed reply does not mean that
       // a path to a cluster node is broken.
-      socket.send(data.subarray(0, at.end), port, address, () => undefined)
+      socket.send(data.subarray(0, headerOffset.end), port, address, () => undefined)
     })
     return socket.bind(this.#port, text)
   }
@@ -107,7 +107,7 @@ export class UdpProbeSender implements ProbeSender {
     let bytes = 0
     let inTurn = 0
     const turnEnded = () => {
-      if (inTurn < turnMax) bytes = 0
+      if (inTurn < datagramsPerTurnMax) bytes = 0
       inTurn = 0
     }
     socket.on('listening', () => {
@@ -123,19 +123,27 @@ export class UdpProbeSender implements ProbeSender {
     })
   }
 
-  #echoed(echo: Buffer): void {
-    if (!timingSafeEqual(this.#tagOf(echo), echo.subarray(at.tag, at.end))) return
+  #handleEcho(echo: Buffer): void {
+    if (
+      !timingSafeEqual(
+        this.#computeHmacTag(echo),
+        echo.subarray(headerOffset.tag, headerOffset.end),
+      )
+    )
+      return
     this.#deliver({
       type: 'probe-echoed',
-      test: echo.readUInt32BE(at.test),
-      size: echo.readUInt16BE(at.size),
-      rttMs: performance.now() - echo.readDoubleBE(at.sentAt),
+      test: echo.readUInt32BE(headerOffset.test),
+      size: echo.readUInt16BE(headerOffset.size),
+      rttMs: performance.now() - echo.readDoubleBE(headerOffset.sentAt),
     })
   }
 
-  #tagOf(header: Buffer): Buffer {
-    const hmac = createHmac('sha256', this.#secret).update(header.subarray(at.size, at.tag))
-    return hmac.digest().subarray(0, at.end - at.tag)
+  #computeHmacTag(header: Buffer): Buffer {
+    const hmac = createHmac('sha256', this.#hmacKey).update(
+      header.subarray(headerOffset.size, headerOffset.tag),
+    )
+    return hmac.digest().subarray(0, headerOffset.end - headerOffset.tag)
   }
 
   #close(address: string): void {

@@ -13,8 +13,8 @@ import type { RateLimitOnSignatureChecks } from '../../wire/verified.ts'
 
 export interface PeerRateLimits {
   /** The limit on signature checks, for node records, tombstones and credentials. Each check takes 75 us. */
-  readonly checks: TokenBucketRate
-  readonly identities: TokenBucketRate
+  readonly signatureChecks: TokenBucketRate
+  readonly newNodes: TokenBucketRate
   /** The limit on records and tombstones with an invalid signature. A correct agent never forwards those. */
   readonly forgeries: TokenBucketRate
   /** How long a peer is banned after exceeding the `forgeries` limit. */
@@ -22,8 +22,8 @@ export interface PeerRateLimits {
 }
 
 export const peerRateLimits: PeerRateLimits = {
-  checks: { burst: 8_192, perMinute: 8_192 },
-  identities: { burst: 1_024, perMinute: 1_024 },
+  signatureChecks: { burst: 8_192, perMinute: 8_192 },
+  newNodes: { burst: 1_024, perMinute: 1_024 },
   forgeries: { burst: 3, perMinute: 3 },
   banMs: 60_000,
 }
@@ -37,141 +37,145 @@ export const peerRateLimits: PeerRateLimits = {
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,
-  checks: { ...peerRateLimits.checks, burst: 9 * nodesMax + peerRateLimits.checks.burst },
-  identities: {
-    ...peerRateLimits.identities,
-    burst: 5 * nodesMax + peerRateLimits.identities.burst,
+  signatureChecks: {
+    ...peerRateLimits.signatureChecks,
+    burst: 9 * nodesMax + peerRateLimits.signatureChecks.burst,
+  },
+  newNodes: {
+    ...peerRateLimits.newNodes,
+    burst: 5 * nodesMax + peerRateLimits.newNodes.burst,
   },
 })
 
 /** The maximum number of per-peer rate limiters. Beyond it, the least recently used limiter is discarded. */
-const accountsMax = 4_096
+const limitersMax = 4_096
 
 /** The human-readable name of the limit that a peer exceeded. */
-type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
+type ExceededLimit = 'forged signatures' | 'new nodes' | 'signatures to check'
 
 export class PeerRateLimiter implements RateLimitOnSignatureChecks {
   readonly #deps: RateLimitersByPeerDeps
-  readonly #exceeds: (excess: Excess) => void
-  readonly #allowances: PeerRateLimits
-  readonly #checks: TokenBucket
-  readonly #identities: TokenBucket
+  readonly #onLimitExceeded: (excess: ExceededLimit) => void
+  readonly #limits: PeerRateLimits
+  readonly #signatureChecks: TokenBucket
+  readonly #newNodes: TokenBucket
   readonly #forgeries: TokenBucket
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
   constructor(
     deps: RateLimitersByPeerDeps,
-    given: PeerRateLimits,
-    exceeds: (excess: Excess) => void,
+    limits: PeerRateLimits,
+    onLimitExceeded: (excess: ExceededLimit) => void,
   ) {
     this.#deps = deps
-    this.#exceeds = exceeds
-    this.#allowances = given
-    this.#checks = new TokenBucket(given.checks)
-    this.#identities = new TokenBucket(given.identities)
-    this.#forgeries = new TokenBucket(given.forgeries)
+    this.#onLimitExceeded = onLimitExceeded
+    this.#limits = limits
+    this.#signatureChecks = new TokenBucket(limits.signatureChecks)
+    this.#newNodes = new TokenBucket(limits.newNodes)
+    this.#forgeries = new TokenBucket(limits.forgeries)
   }
 
   get isBanned(): boolean {
     return this.#deps.clock.now() < this.#bannedUntil
   }
 
-  mayCheck({ origin }: RecordOrTombstone, signatures: number): boolean {
+  mayVerify({ origin }: RecordOrTombstone, signatures: number): boolean {
     const now = this.#deps.clock.now()
     if (now < this.#bannedUntil) return false
-    if (!this.#deps.knows(origin) && !this.#identities.use(1, now)) {
-      this.#exceeds('new nodes')
+    if (!this.#deps.isKnownNode(origin) && !this.#newNodes.tryTake(1, now)) {
+      this.#onLimitExceeded('new nodes')
       return false
     }
-    return this.#mayCheck(signatures, now)
+    return this.#trySpendChecks(signatures, now)
   }
 
   /**
    * Charges the peer for verifying `count` operator-signed credentials. Returns false if the peer is over its limit.
    */
   mayCheckCredentials(count: number): boolean {
-    return !this.isBanned && this.#mayCheck(count, this.#deps.clock.now())
+    return !this.isBanned && this.#trySpendChecks(count, this.#deps.clock.now())
   }
 
-  noteForgery(): void {
+  recordForgery(): void {
     const now = this.#deps.clock.now()
-    if (this.#forgeries.use(1, now)) return
-    this.#bannedUntil = now + this.#allowances.banMs
-    this.#exceeds('forged signatures')
+    if (this.#forgeries.tryTake(1, now)) return
+    this.#bannedUntil = now + this.#limits.banMs
+    this.#onLimitExceeded('forged signatures')
   }
 
-  #mayCheck(signatures: number, now: Millis): boolean {
-    const may = this.#checks.use(signatures, now)
-    if (!may) this.#exceeds('signatures to check')
+  #trySpendChecks(signatures: number, now: Millis): boolean {
+    const may = this.#signatureChecks.tryTake(signatures, now)
+    if (!may) this.#onLimitExceeded('signatures to check')
     return may
   }
 }
 
 export interface RateLimitersByPeerDeps {
   readonly clock: Clock
-  readonly knows: (node: NodeId) => boolean
-  readonly joins: () => boolean
+  readonly isKnownNode: (node: NodeId) => boolean
+  readonly isJoining: () => boolean
   readonly nodesMax: number
   readonly report: (report: ProblemReport) => void
 }
 
 /** Limit on the number of flooding peers reported at once, because an attacker may use many addresses. */
-const reportedMax = 16
+const reportedPeersMax = 16
 /** A flood is considered over once the peer has stayed within its limits for this long. */
-const overMs = 60_000
+const floodQuietPeriodMs = 60_000
 
 export class RateLimitersByPeer {
   readonly #deps: RateLimitersByPeerDeps
-  readonly #accounts = new QuickLRU<string, PeerRateLimiter>({ maxSize: accountsMax })
+  readonly #limiters = new QuickLRU<string, PeerRateLimiter>({ maxSize: limitersMax })
   /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
-  readonly #lastAt = new Map<string, Millis>()
+  readonly #lastExceededAt = new Map<string, Millis>()
   /**
    * For each peer that is reported as flooding, a timer clears the report once the flood is over. This map holds the
    * functions that cancel those timers.
    */
-  readonly #cancels = new Map<string, () => void>()
+  readonly #timerCancellers = new Map<string, () => void>()
 
   constructor(deps: RateLimitersByPeerDeps) {
     this.#deps = deps
   }
 
   stop(): void {
-    for (const cancel of this.#cancels.values()) cancel()
+    for (const cancel of this.#timerCancellers.values()) cancel()
   }
 
-  of(peer: NodeId, address: string): PeerRateLimiter {
-    const key = this.#deps.knows(peer) ? peer : address
-    const known = this.#accounts.get(key)
+  limiterFor(peer: NodeId, address: string): PeerRateLimiter {
+    const key = this.#deps.isKnownNode(peer) ? peer : address
+    const known = this.#limiters.get(key)
     if (known) return known
     const subject = key === address ? address : `${peer} at ${address}`
-    const { joins, nodesMax } = this.#deps
-    const given = joins() ? rateLimitsWhileJoining(nodesMax) : peerRateLimits
-    const account = new PeerRateLimiter(this.#deps, given, (excess) =>
-      this.#exceeded(subject, excess),
+    const { isJoining, nodesMax } = this.#deps
+    const limits = isJoining() ? rateLimitsWhileJoining(nodesMax) : peerRateLimits
+    const rateLimiter = new PeerRateLimiter(this.#deps, limits, (excess) =>
+      this.#handleLimitExceeded(subject, excess),
     )
-    this.#accounts.set(key, account)
-    return account
+    this.#limiters.set(key, rateLimiter)
+    return rateLimiter
   }
 
-  #exceeded(subject: string, excess: Excess): void {
+  #handleLimitExceeded(subject: string, excess: ExceededLimit): void {
     const { clock, report } = this.#deps
-    const isReported = this.#lastAt.has(subject)
-    if (!isReported && this.#lastAt.size >= reportedMax) return
-    this.#lastAt.set(subject, clock.now())
+    const isReported = this.#lastExceededAt.has(subject)
+    if (!isReported && this.#lastExceededAt.size >= reportedPeersMax) return
+    this.#lastExceededAt.set(subject, clock.now())
     if (isReported) return
     report({ code: 'peer-flooding', subject, reason: excess, active: true })
-    this.#endLater(subject)
+    this.#scheduleFloodEnd(subject)
   }
 
-  #endLater(subject: string): void {
+  #scheduleFloodEnd(subject: string): void {
     const { clock, report } = this.#deps
-    const at = (this.#lastAt.get(subject) ?? 0) + overMs
+    const at = (this.#lastExceededAt.get(subject) ?? 0) + floodQuietPeriodMs
     const cancel = clock.schedule(at, () => {
-      this.#cancels.delete(subject)
-      if ((this.#lastAt.get(subject) ?? 0) + overMs > at) return this.#endLater(subject)
-      this.#lastAt.delete(subject)
+      this.#timerCancellers.delete(subject)
+      if ((this.#lastExceededAt.get(subject) ?? 0) + floodQuietPeriodMs > at)
+        return this.#scheduleFloodEnd(subject)
+      this.#lastExceededAt.delete(subject)
       report({ code: 'peer-flooding', subject, reason: '', active: false })
     })
-    this.#cancels.set(subject, cancel)
+    this.#timerCancellers.set(subject, cancel)
   }
 }

@@ -6,12 +6,12 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { toError } from '../../ports/errors.ts'
 
-const callMsMax = 5_000
+const callTimeoutMs = 5_000
 const frameBytesMax = 65_536
 /** The maximum number of concurrent calls from all peers combined. Further calls fail immediately. */
-const answeringMax = 64
-/** Limit on calls in progress from a single peer, so that a few peers cannot use up all of `answeringMax`. */
-const answeringEachMax = 4
+const concurrentCallsMax = 64
+/** Limit on calls in progress from a single peer, so that a few peers cannot use up all of `concurrentCallsMax`. */
+const callsPerPeerMax = 4
 
 export const rpcStreamsMax = 8
 
@@ -21,7 +21,7 @@ export async function callPeer(
   protocol: string,
   request: Uint8Array,
 ): Promise<Uint8Array> {
-  const signal = AbortSignal.timeout(callMsMax)
+  const signal = AbortSignal.timeout(callTimeoutMs)
   const stream = await connection.newStream(protocol, { signal })
   try {
     const frames = lpStream(stream, { maxDataLength: frameBytesMax })
@@ -36,25 +36,25 @@ export async function callPeer(
 }
 
 export class PeerRpcServer {
-  #answer: ((request: Uint8Array) => Promise<Uint8Array>) | undefined
+  #requestHandler: ((request: Uint8Array) => Promise<Uint8Array>) | undefined
   #running = 0
-  readonly #ofPeers = new Map<string, number>()
+  readonly #callsByPeer = new Map<string, number>()
 
-  set answer(answer: (request: Uint8Array) => Promise<Uint8Array>) {
-    this.#answer = answer
+  set requestHandler(requestHandler: (request: Uint8Array) => Promise<Uint8Array>) {
+    this.#requestHandler = requestHandler
   }
 
-  readonly read = async (stream: Stream, { remotePeer }: Connection): Promise<void> => {
-    const signal = AbortSignal.timeout(callMsMax)
+  readonly handleStream = async (stream: Stream, { remotePeer }: Connection): Promise<void> => {
+    const signal = AbortSignal.timeout(callTimeoutMs)
     const peer = remotePeer.toString()
-    const ofPeer = this.#count(peer, 1)
+    const ofPeer = this.#adjustCallCount(peer, 1)
     this.#running += 1
     try {
-      const tooMany = this.#running > answeringMax || ofPeer > answeringEachMax
-      if (!this.#answer || tooMany) throw new Error('too many calls')
+      const tooMany = this.#running > concurrentCallsMax || ofPeer > callsPerPeerMax
+      if (!this.#requestHandler || tooMany) throw new Error('too many calls')
       const frames = lpStream(stream, { maxDataLength: frameBytesMax })
       const request = await frames.read({ signal })
-      await frames.write(await this.#answer(request.subarray().slice()), { signal })
+      await frames.write(await this.#requestHandler(request.subarray().slice()), { signal })
       await stream.close({ signal })
     } catch (thrown) {
       // The peer has disconnected, timed out, or made too many calls. Aborting the stream signals the failure to the
@@ -62,14 +62,14 @@ export class PeerRpcServer {
       stream.abort(toError(thrown))
     } finally {
       this.#running -= 1
-      this.#count(peer, -1)
+      this.#adjustCallCount(peer, -1)
     }
   }
 
-  #count(peer: string, change: 1 | -1): number {
-    const count = (this.#ofPeers.get(peer) ?? 0) + change
-    if (count > 0) this.#ofPeers.set(peer, count)
-    else this.#ofPeers.delete(peer)
+  #adjustCallCount(peer: string, change: 1 | -1): number {
+    const count = (this.#callsByPeer.get(peer) ?? 0) + change
+    if (count > 0) this.#callsByPeer.set(peer, count)
+    else this.#callsByPeer.delete(peer)
     return count
   }
 }

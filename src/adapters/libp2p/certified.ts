@@ -11,12 +11,12 @@ import { formatRemoteAddress } from './remote-address.ts'
 export interface HandshakeCredentials {
   /** True if peers need a certificate to connect to this node. */
   readonly required: boolean
-  readonly own: () => Uint8Array | undefined
+  readonly ownCertificate: () => Uint8Array | undefined
   /**
    * Returns why a peer with this certificate is refused, or undefined if it is admitted. An empty array means that the
    * peer has no certificate.
    */
-  readonly refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
+  readonly refusalReason: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
 export interface RefusedPeer {
@@ -31,7 +31,7 @@ export interface CertificateCheckListener {
 }
 
 /** Marks an error message as a refusal by the peer. The peer's reason follows this prefix. */
-const notAdmitted = 'not admitted: '
+const refusalPrefix = 'not admitted: '
 
 /**
  * Returns the encryption protocols in order of preference. A node that does not require certificates still presents its
@@ -40,18 +40,18 @@ const notAdmitted = 'not admitted: '
 export function createEncrypterFactories(
   noise: EncrypterFactory,
   credentials: HandshakeCredentials | undefined,
-  watcher: CertificateCheckListener,
+  listener: CertificateCheckListener,
 ): EncrypterFactory[] {
   if (!credentials) return [noise]
   const certified: EncrypterFactory = (components) => {
     const inner = noise(components)
-    const prove = prover(credentials, watcher)
+    const prove = createCertificateExchange(credentials, listener)
     return {
       protocol: '/starling/certified/1.0.0',
       secureInbound: async (below, options) =>
-        prove(await inner.secureInbound(below, options), addressBelow(below), options?.signal),
+        prove(await inner.secureInbound(below, options), remoteAddressOf(below), options?.signal),
       secureOutbound: async (below, options) =>
-        prove(await inner.secureOutbound(below, options), addressBelow(below), options?.signal),
+        prove(await inner.secureOutbound(below, options), remoteAddressOf(below), options?.signal),
     }
   }
   return credentials.required ? [certified] : [noise, certified]
@@ -59,13 +59,13 @@ export function createEncrypterFactories(
 
 /** Extracts the peer's reason from the error of a refused connection. */
 export function parseRefusalReason(message: string): string | undefined {
-  const at = message.indexOf(notAdmitted)
-  return at < 0 ? undefined : message.slice(at + notAdmitted.length)
+  const at = message.indexOf(refusalPrefix)
+  return at < 0 ? undefined : message.slice(at + refusalPrefix.length)
 }
 
-function prover(
-  { required, own, refusal }: HandshakeCredentials,
-  watcher: CertificateCheckListener,
+function createCertificateExchange(
+  { required, ownCertificate, refusalReason }: HandshakeCredentials,
+  listener: CertificateCheckListener,
 ) {
   return async (
     secured: SecuredConnection,
@@ -75,26 +75,26 @@ function prover(
     const peer = secured.remotePeer.toString() as NodeId
     const options = signal ? { signal } : {}
     const frames = lpStream(secured.connection, { maxDataLength: credentialLimits.bytes })
-    await frames.write(own() ?? new Uint8Array(), options)
+    await frames.write(ownCertificate() ?? new Uint8Array(), options)
     const certificate = new Uint8Array((await frames.read(options)).subarray())
-    const why = refusal(peer, certificate)
+    const why = refusalReason(peer, certificate)
     // Send our verdict: the reason for refusing the peer, or an empty frame to admit it.
     await frames.write(Buffer.from(why ?? ''), options)
     const verdict = Buffer.from((await frames.read(options)).subarray()).toString()
-    if (verdict !== '') throw new Error(`${notAdmitted}${plain(verdict)}`)
+    if (verdict !== '') throw new Error(`${refusalPrefix}${sanitizeText(verdict)}`)
     if (why !== undefined) {
-      watcher.refused({ peer, address, certificate })
+      listener.refused({ peer, address, certificate })
       // Wait before closing, so that the peer can read why it was refused. The handshake timeout bounds this wait.
       await frames.read(options).catch(() => undefined)
       throw new Error(`refused: ${why}`)
     }
-    if (required) watcher.admitted?.(peer, certificate)
+    if (required) listener.admitted?.(peer, certificate)
     return { ...secured, connection: frames.unwrap() }
   }
 }
 
-const addressBelow = (below: MessageStream): string =>
+const remoteAddressOf = (below: MessageStream): string =>
   formatRemoteAddress(toMultiaddrConnection(below))
 
 /** Makes an untrusted string safe to print. */
-const plain = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)
+const sanitizeText = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)

@@ -16,18 +16,18 @@ import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
  * This node may dial any address in the same /24 or /64 as a seed (bootstrap peer), because other nodes are assumed to
  * be nearby.
  */
-const lengthOfSeeds = { 4: 24, 6: 64 } as const
+const seedPrefixLength = { 4: 24, 6: 64 } as const
 /**
  * The agent may automatically dial the networks of its seeds (bootstrap peers), up to this many networks. The operator
  * must allow any further networks explicitly.
  */
-const networksMax = 256
+const seedNetworksMax = 256
 
 export class DialAllowlist {
   readonly #configured: readonly Prefix[] | undefined
   readonly #isPublic: boolean
   readonly #isListed: ((ip: string) => boolean) | undefined
-  readonly #ofSeeds = new Map<string, Prefix>()
+  readonly #seedNetworks = new Map<string, Prefix>()
 
   /**
    * `configured` lists the networks that the agent may dial. The default is private networks, link-local networks, and
@@ -44,11 +44,11 @@ export class DialAllowlist {
   }
 
   /** Allows dialling the /24 or /64 around `ip`, the address of a seed (bootstrap peer). */
-  seedAt(ip: string): void {
+  allowSeedNetwork(ip: string): void {
     const address = parseAddress(ip)
-    if (!address || this.#ofSeeds.size >= networksMax) return
-    const network = prefix(address.family, address.value, lengthOfSeeds[address.family])
-    this.#ofSeeds.set(network.text, network)
+    if (!address || this.#seedNetworks.size >= seedNetworksMax) return
+    const network = prefix(address.family, address.value, seedPrefixLength[address.family])
+    this.#seedNetworks.set(network.text, network)
   }
 
   allows(ip: string): boolean {
@@ -57,7 +57,8 @@ export class DialAllowlist {
     if (this.#configured) return isIn(this.#configured, address)
     if ((this.#isPublic || this.#isListed?.(address.text)) && !isUnroutable(address)) return true
     return (
-      (isPrivate(address) && !isLoopback(address)) || isIn([...this.#ofSeeds.values()], address)
+      (isPrivate(address) && !isLoopback(address)) ||
+      isIn([...this.#seedNetworks.values()], address)
     )
   }
 }

@@ -42,15 +42,15 @@ export interface DiallerDeps {
    * up to this many attempts in total.
    */
   readonly keyCount: () => number
-  readonly sentinels: Pick<HungPeerMonitor, 'post' | 'stands'>
+  readonly hungPeers: Pick<HungPeerMonitor, 'openSentinel' | 'checkStillHung'>
   /**
    * Waits for the peer to prove that it belongs to this cluster. Resolves with undefined on success, or with the reason
    * for the failure.
    */
-  readonly prove: (peer: NodeId) => Promise<string | undefined>
+  readonly awaitMembershipProof: (peer: NodeId) => Promise<string | undefined>
 }
 
-interface ReachOptions {
+interface ConnectOptions {
   readonly signal?: AbortSignal
   readonly force?: boolean
   /** Called just before the TCP connection attempt starts. */
@@ -58,7 +58,7 @@ interface ReachOptions {
 }
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
-const dialsMax = 16
+const concurrentDialsMax = 16
 /**
  * Throttling after a slow handshake. If one takes longer than `handshakeMs`, concurrent dials are limited to
  * `slow.dialsMax` for the next `forMs`.
@@ -70,48 +70,49 @@ export class Dialler {
   /**
    * The id of the peer that answered at each dialled address. It is recorded before the connection is fully set up.
    */
-  readonly #identified = new Map<string, NodeId>()
+  readonly #peerByAddress = new Map<string, NodeId>()
   readonly #keyRefusals = new Map<string, string>()
-  readonly #answers = new Map<string, () => void>()
-  readonly #waiting: (() => void)[] = []
+  readonly #responseCallbacks = new Map<string, () => void>()
+  readonly #queuedDials: (() => void)[] = []
   /** The peers whose liveness is being probed right now, each with the controller that aborts its probe. */
-  readonly #probed = new Map<NodeId, AbortController>()
+  readonly #activeProbes = new Map<NodeId, AbortController>()
   #running = 0
-  #slowUntil = Number.NEGATIVE_INFINITY
+  #throttledUntil = Number.NEGATIVE_INFINITY
 
   constructor(deps: DiallerDeps) {
     this.#deps = deps
   }
 
   /**
-   * Connects to the first address that responds. The `answers` callback runs as soon as the TCP connection is
+   * Connects to the first address that responds. The `onTcpConnected` callback runs as soon as the TCP connection is
    * established. If too many dials are running, this dial waits in a queue.
    */
   async dial(
     addresses: readonly Multiaddr[],
-    answers: () => void = () => undefined,
+    onTcpConnected: () => void = () => undefined,
   ): Promise<DialOutcome> {
     const { clock } = this.#deps
     await new Promise<void>((resolve) => {
-      this.#waiting.push(resolve)
-      this.#admit()
+      this.#queuedDials.push(resolve)
+      this.#startQueuedDials()
     })
     let reachedAt = Number.POSITIVE_INFINITY
     try {
       return await this.#dial(addresses, () => {
         reachedAt = clock.now()
-        answers()
+        onTcpConnected()
       })
     } finally {
-      if (clock.now() - reachedAt > slow.handshakeMs) this.#slowUntil = clock.now() + slow.forMs
+      if (clock.now() - reachedAt > slow.handshakeMs)
+        this.#throttledUntil = clock.now() + slow.forMs
       this.#running -= 1
-      this.#admit()
+      this.#startQueuedDials()
     }
   }
 
-  #admit(): void {
-    const most = this.#deps.clock.now() < this.#slowUntil ? slow.dialsMax : dialsMax
-    for (const start of this.#waiting.splice(0, Math.max(0, most - this.#running))) {
+  #startQueuedDials(): void {
+    const limit = this.#deps.clock.now() < this.#throttledUntil ? slow.dialsMax : concurrentDialsMax
+    for (const start of this.#queuedDials.splice(0, Math.max(0, limit - this.#running))) {
       this.#running += 1
       start()
     }
@@ -119,25 +120,25 @@ export class Dialler {
 
   /**
    * Checks whether a peer is alive by connecting to all its addresses at once, and returns the best result. Probes
-   * bypass the dial queue. `silentMs` is the TCP connect timeout.
+   * bypass the dial queue. `connectTimeoutMs` is the TCP connect timeout.
    *
    * Pass addresses without a peer id, so that the probe can also detect that a different node now has the address.
    */
   async probe(
     peer: NodeId,
     addresses: readonly Multiaddr[],
-    silentMs: number,
+    connectTimeoutMs: number,
   ): Promise<PeerProbeResult> {
-    if (addresses.length === 0 || this.#probed.has(peer)) return { type: 'unknown' }
-    const needless = new AbortController()
-    this.#probed.set(peer, needless)
+    if (addresses.length === 0 || this.#activeProbes.has(peer)) return { type: 'unknown' }
+    const controller = new AbortController()
+    this.#activeProbes.set(peer, controller)
     try {
-      const answer = await this.identify(peer, addresses, silentMs, needless.signal)
+      const answer = await this.identify(peer, addresses, connectTimeoutMs, controller.signal)
       // Report an aborted probe as `unknown`, unless it had already connected. The caller must learn of a new
       // connection in order to close it.
-      return needless.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
+      return controller.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
     } finally {
-      this.#probed.delete(peer)
+      this.#activeProbes.delete(peer)
     }
   }
 
@@ -145,8 +146,8 @@ export class Dialler {
    * Called when a peer replies after missing its heartbeat deadline. Aborts our probe of the peer: it is merely busy,
    * and the probe's handshake would add to its load.
    */
-  recovered(peer: NodeId): void {
-    this.#probed.get(peer)?.abort()
+  handlePeerRecovered(peer: NodeId): void {
+    this.#activeProbes.get(peer)?.abort()
   }
 
   /**
@@ -156,37 +157,39 @@ export class Dialler {
   async identify(
     peer: NodeId,
     addresses: readonly Multiaddr[],
-    silentMs: number,
+    connectTimeoutMs: number,
     signal?: AbortSignal,
   ): Promise<PeerProbeResult> {
     const answers = await Promise.all(
-      addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
+      addresses.map((address) => this.#probeOne(peer, address, connectTimeoutMs, signal)),
     )
     // Ignore `displaced` (a different node answered) for all but the first address. The other addresses may be
     // floating or private IPs that several hosts share, so a different node answering there proves nothing.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
-    const best = answerOrder.find((type) => conclusive.some((answer) => answer.type === type))
+    const best = probeResultRanking.find((type) =>
+      conclusive.some((answer) => answer.type === type),
+    )
     return { type: best ?? 'unknown' }
   }
 
   async #probeOne(
     peer: NodeId,
     address: Multiaddr,
-    silentMs: number,
+    connectTimeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<PeerProbeResult> {
-    const { sentinels } = this.#deps
-    const stands = sentinels.stands(address)
-    if (stands && (await stands)) return { type: 'hung' }
-    const answer = await this.#probeByDial(peer, address, silentMs, signal)
-    if (answer.type === 'hung' && !signal?.aborted) sentinels.post(address)
+    const { hungPeers } = this.#deps
+    const stillHung = hungPeers.checkStillHung(address)
+    if (stillHung && (await stillHung)) return { type: 'hung' }
+    const answer = await this.#probeByDial(peer, address, connectTimeoutMs, signal)
+    if (answer.type === 'hung' && !signal?.aborted) hungPeers.openSentinel(address)
     return answer
   }
 
   async #probeByDial(
     peer: NodeId,
     address: Multiaddr,
-    silentMs: number,
+    connectTimeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<PeerProbeResult> {
     if (signal?.aborted) return { type: 'unknown' }
@@ -196,13 +199,13 @@ export class Dialler {
     let answered = false
     let isLate = false
     let cancel = (): void => undefined
-    // Start the `silentMs` timeout only when the TCP connection attempt begins. Otherwise a busy process could use up
+    // Start the `connectTimeoutMs` timeout only when the TCP connection attempt begins. Otherwise a busy process could use up
     // the whole timeout before it has even tried to connect.
     const connects = () => {
       cancel()
-      const dueAt = clock.now() + silentMs
+      const dueAt = clock.now() + connectTimeoutMs
       cancel = clock.schedule(dueAt, () => {
-        isLate = clock.now() - dueAt > silentMs / 2
+        isLate = clock.now() - dueAt > connectTimeoutMs / 2
         // Abort only after one more round of I/O. Timers run before sockets are read, so in a busy process the answer
         // may be waiting unread.
         setImmediate(() => answered || abort.abort())
@@ -213,51 +216,54 @@ export class Dialler {
         answered = true
       }
       const options = { signal: abort.signal, force: true, connects }
-      const found = await this.#reach([address], answers, options)
+      const found = await this.#connectWithAnyKey([address], answers, options)
       return { type: found === peer ? 'connected' : 'displaced' }
     } catch (thrown) {
       if (isOwnProcess(thrown)) return { type: 'displaced' }
-      if (isSelf(thrown)) return { type: peer === this.#deps.self ? 'connected' : 'displaced' }
-      return isLate ? { type: 'unknown' } : answerOf(thrown, answered)
+      if (isOwnIdentityError(thrown))
+        return { type: peer === this.#deps.self ? 'connected' : 'displaced' }
+      return isLate ? { type: 'unknown' } : probeResultFromError(thrown, answered)
     } finally {
       cancel()
     }
   }
 
   isProbing(peer: NodeId): boolean {
-    return this.#probed.has(peer)
+    return this.#activeProbes.has(peer)
   }
 
   /** Called when TCP is connected and the handshake starts. */
-  reached(address: Multiaddr): void {
-    this.#answers.get(address.toString())?.()
+  handleTcpConnected(address: Multiaddr): void {
+    this.#responseCallbacks.get(address.toString())?.()
   }
 
-  keyRefused(address: Multiaddr, evidence: string): void {
-    if (this.#answers.has(`${address}`)) this.#keyRefusals.set(`${address}`, evidence)
+  handleKeyRefused(address: Multiaddr, evidence: string): void {
+    if (this.#responseCallbacks.has(`${address}`)) this.#keyRefusals.set(`${address}`, evidence)
   }
 
   /**
    * Records which peer answered at `address`. Called as soon as the handshake reveals the peer's id, even if the
    * connection is refused afterwards.
    */
-  identified(address: Multiaddr, peer: PeerId): void {
-    this.#identified.set(address.toString(), peer.toString() as NodeId)
+  recordPeerAt(address: Multiaddr, peer: PeerId): void {
+    this.#peerByAddress.set(address.toString(), peer.toString() as NodeId)
   }
 
-  async #dial(addresses: readonly Multiaddr[], answers: () => void): Promise<DialOutcome> {
+  async #dial(addresses: readonly Multiaddr[], onTcpConnected: () => void): Promise<DialOutcome> {
     let isReached = false
     try {
-      const peer = await this.#reach(addresses, () => {
-        if (!isReached) answers()
+      const peer = await this.#connectWithAnyKey(addresses, () => {
+        if (!isReached) onTcpConnected()
         isReached = true
       })
-      const fault = await this.#deps.prove(peer)
+      const fault = await this.#deps.awaitMembershipProof(peer)
       return fault === undefined
         ? { type: 'connected', peer }
         : { type: 'failed', code: 'handshake-failed', reason: fault }
     } catch (thrown) {
-      return isSelf(thrown) || isOwnProcess(thrown) ? { type: 'self' } : failure(thrown, isReached)
+      return isOwnIdentityError(thrown) || isOwnProcess(thrown)
+        ? { type: 'self' }
+        : toDialFailure(thrown, isReached)
     }
   }
 
@@ -265,46 +271,46 @@ export class Dialler {
    * Connects to one of the addresses and returns the peer's id. Tries each cluster key, so that peers do not appear
    * dead during a key rotation.
    */
-  async #reach(
+  async #connectWithAnyKey(
     addresses: readonly Multiaddr[],
-    answers: () => void,
-    options: ReachOptions = {},
+    onResponse: () => void,
+    options: ConnectOptions = {},
   ): Promise<NodeId> {
     for (let attempts = 1; ; attempts += 1) {
       try {
-        return await this.#reachOnce(addresses, answers, options)
+        return await this.#connectOnce(addresses, onResponse, options)
       } catch (thrown) {
-        if (!(thrown instanceof KeyRefused) || attempts >= this.#deps.keyCount()) throw thrown
+        if (!(thrown instanceof KeyRefusedError) || attempts >= this.#deps.keyCount()) throw thrown
       }
     }
   }
 
-  /** Makes one connection attempt. Calls `answers` when the remote end responds, possibly more than once. */
-  async #reachOnce(
+  /** Makes one connection attempt. Calls `onResponse` when the remote end responds, possibly more than once. */
+  async #connectOnce(
     addresses: readonly Multiaddr[],
-    answers: () => void,
-    { connects, ...options }: ReachOptions,
+    onResponse: () => void,
+    { connects, ...options }: ConnectOptions,
   ): Promise<NodeId> {
     const keys = addresses.map(String)
     this.#forget(keys)
-    for (const key of keys) this.#answers.set(key, answers)
+    for (const key of keys) this.#responseCallbacks.set(key, onResponse)
     try {
       const connection = await this.#deps.dial(addresses, {
         ...options,
         onProgress: ({ type }) => {
           if (type === 'tcp:open-connection') connects?.()
-          if (type === 'upgrader:encrypt-outbound-connection') answers()
+          if (type === 'upgrader:encrypt-outbound-connection') onResponse()
         },
       })
       return connection.remotePeer.toString() as NodeId
     } catch (thrown) {
-      const found = keys.map((key) => this.#identified.get(key)).find((id) => id !== undefined)
+      const found = keys.map((key) => this.#peerByAddress.get(key)).find((id) => id !== undefined)
       // If we are already connected to the peer, our own connection gater makes the dial fail. Count that as success,
       // because the dial did reach the peer.
-      const isDenied = !isSelf(thrown) && hasName(thrown, 'ConnectionInterceptedError')
+      const isDenied = !isOwnIdentityError(thrown) && hasName(thrown, 'ConnectionInterceptedError')
       if (found && isDenied) return found
       const evidence = keys.map((key) => this.#keyRefusals.get(key)).find(Boolean)
-      throw evidence ? new KeyRefused(evidence) : thrown
+      throw evidence ? new KeyRefusedError(evidence) : thrown
     } finally {
       this.#forget(keys)
     }
@@ -312,23 +318,24 @@ export class Dialler {
 
   #forget(keys: readonly string[]): void {
     for (const key of keys) {
-      this.#identified.delete(key)
-      this.#answers.delete(key)
+      this.#peerByAddress.delete(key)
+      this.#responseCallbacks.delete(key)
       this.#keyRefusals.delete(key)
     }
   }
 }
 
-class KeyRefused extends Error {}
+class KeyRefusedError extends Error {}
 
-function failure(thrown: unknown, reached: boolean): DialFailure {
-  const error = rootOf(thrown)
+function toDialFailure(thrown: unknown, reached: boolean): DialFailure {
+  const error = firstCauseOf(thrown)
   const verdict = parseRefusalReason(messageOf(error))
   if (verdict !== undefined) return { type: 'failed', code: 'not-admitted', reason: verdict }
   if (!reached)
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
   const failed = { type: 'failed', code: 'handshake-failed' } as const
-  if (error instanceof KeyRefused) return { ...failed, reason: error.message, keysDiffer: true }
+  if (error instanceof KeyRefusedError)
+    return { ...failed, reason: error.message, keysDiffer: true }
   const isLate = isTimeout(error) || isEncryptionHandshakeTimeout(error)
   const how = isLate ? 'timed out' : `failed (${messageOf(error)})`
   return { ...failed, reason: `the host answers, but the handshake ${how}` }
@@ -338,14 +345,21 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
  * Probe results from best to worst. The best result among a peer's addresses wins, because one answer proves that the
  * peer is alive.
  */
-const answerOrder = ['connected', 'displaced', 'hung', 'refused', 'unknown', 'silent'] as const
+const probeResultRanking = [
+  'connected',
+  'displaced',
+  'hung',
+  'refused',
+  'unknown',
+  'silent',
+] as const
 
-function answerOf(thrown: unknown, answered: boolean): PeerProbeResult {
-  if (parseRefusalReason(messageOf(rootOf(thrown))) !== undefined) return { type: 'unknown' }
+function probeResultFromError(thrown: unknown, answered: boolean): PeerProbeResult {
+  if (parseRefusalReason(messageOf(firstCauseOf(thrown))) !== undefined) return { type: 'unknown' }
   if (hasCode(thrown, 'ECONNREFUSED')) return { type: 'refused' }
   if (answered) return { type: 'hung' }
   const isSilent =
-    isTimeout(rootOf(thrown)) ||
+    isTimeout(firstCauseOf(thrown)) ||
     ['EHOSTUNREACH', 'ENETUNREACH', 'EHOSTDOWN'].some((code) => hasCode(thrown, code))
   return { type: isSilent ? 'silent' : 'unknown' }
 }
@@ -368,13 +382,13 @@ const causesOf = (thrown: unknown): unknown[] =>
     ? thrown.errors.flatMap(causesOf)
     : [thrown]
 
-const rootOf = (thrown: unknown): unknown => causesOf(thrown)[0]
+const firstCauseOf = (thrown: unknown): unknown => causesOf(thrown)[0]
 
 const isOwnProcess = (thrown: unknown): boolean =>
-  messageOf(rootOf(thrown)).includes(selfConnectionErrorMessage)
+  messageOf(firstCauseOf(thrown)).includes(selfConnectionErrorMessage)
 
 /** True if the peer has this node's identity. */
-const isSelf = (thrown: unknown): boolean => hasName(thrown, 'InvalidPeerIdError')
+const isOwnIdentityError = (thrown: unknown): boolean => hasName(thrown, 'InvalidPeerIdError')
 
 const hasName = (thrown: unknown, name: string): boolean =>
   causesOf(thrown).some((cause) => cause instanceof Error && cause.name === name)

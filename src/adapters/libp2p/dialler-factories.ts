@@ -22,7 +22,8 @@ export interface DiallerFactoryDeps {
 
 type SeedDiallerFactory = (
   seed: Seed,
-  special: Pick<SeedDiallerDeps, 'resolved' | 'mayDial' | 'isSelf'> & Partial<SeedDiallerDeps>,
+  overrides: Pick<SeedDiallerDeps, 'onResolved' | 'mayDial' | 'onSeedIsSelf'> &
+    Partial<SeedDiallerDeps>,
 ) => SeedDialler
 
 /**
@@ -30,11 +31,11 @@ type SeedDiallerFactory = (
  * caller passes the callbacks that differ between the two in `special`.
  */
 export function createSeedDiallerFactory(
-  setting: Libp2pOptions,
+  options: Libp2pOptions,
   { dialler, links, deliver }: DiallerFactoryDeps,
 ): SeedDiallerFactory {
-  const { clock, listen, port, hasMember, publicAddresses = [] } = setting
-  const resolver = new SeedResolver(setting.lookUp)
+  const { clock, listen, port, isDialableMember, publicAddresses = [] } = options
+  const resolver = new SeedResolver(options.lookUp)
   return (seed, special) =>
     new SeedDialler(seed, {
       clock,
@@ -42,8 +43,8 @@ export function createSeedDiallerFactory(
       dialler,
       // Dial a seed only if it is not connected yet. If the seed is a known cluster member, dial it only when this
       // node has no connections at all. Without that limit, every node would stay connected to the seed.
-      needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
-      isOwn: (ip, at) =>
+      needsConnection: (peer) => !links.has(peer) && !(isDialableMember(peer) && links.hasAnyPeer),
+      isOwnAddress: (ip, at) =>
         at === port && (publicAddresses.includes(ip) || isOwnListenAddress(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),
       ...special,
@@ -53,26 +54,26 @@ export function createSeedDiallerFactory(
 export function createSeedDiallers(
   { seeds, defaultPort, memberAt }: Libp2pOptions,
   { networks, deliver }: DiallerFactoryDeps,
-  seekerOf: SeedDiallerFactory,
+  createSeedDialler: SeedDiallerFactory,
 ): SeedDialler[] {
-  const seekers: SeedDialler[] = []
+  const seedDiallers: SeedDialler[] = []
   let isReported = false
   for (const text of new Set(seeds)) {
     const seed = parseSeed(text, defaultPort)
     invariant(seed !== undefined, 'the settings have only valid seeds')
-    const seeker = seekerOf(seed, {
-      resolved: (ip) => networks.seedAt(ip),
+    const seedDialler = createSeedDialler(seed, {
+      onResolved: (ip) => networks.allowSeedNetwork(ip),
       mayDial: () => true,
       memberAt,
-      isSelf() {
-        if (isReported || !seekers.every(({ self }) => self)) return
+      onSeedIsSelf() {
+        if (isReported || !seedDiallers.every(({ isSelf }) => isSelf)) return
         isReported = true
         deliver({ type: 'seeds-are-self' })
       },
     })
-    seekers.push(seeker)
+    seedDiallers.push(seedDialler)
   }
-  return seekers
+  return seedDiallers
 }
 
 /**
@@ -82,16 +83,16 @@ export function createSeedDiallers(
 export function createDiallerForDiscoveredHost(
   { address, port, isListed }: DiscoveredHost,
   { networks, deliver }: DiallerFactoryDeps,
-  seekerOf: SeedDiallerFactory,
+  createSeedDialler: SeedDiallerFactory,
 ): SeedDialler {
   const [plain = ''] = address.split('%')
   const place = address.includes(':') ? `[${address}]` : address
   const text = isListed ? address : `${place}:${port} (heard on the LAN)`
   const seed = { text, host: address, port, family: undefined, peer: undefined }
-  return seekerOf(seed, {
-    resolved: () => undefined,
+  return createSeedDialler(seed, {
+    onResolved: () => undefined,
     mayDial: () => networks.allows(plain),
-    isSelf: () => undefined,
+    onSeedIsSelf: () => undefined,
     report: (report) =>
       deliver({
         type: 'problem-reported',

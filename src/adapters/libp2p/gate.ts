@@ -24,32 +24,32 @@ export interface ConnectionGateLimits {
    * Limits on connections from unknown nodes. At the limit, the newest connection is dropped, so that a flood cannot
    * displace established connections.
    */
-  readonly strangers: ConcurrencyLimits
+  readonly unknownNodes: ConcurrencyLimits
   readonly handshakes: TokenBucketRate
   /**
    * The maximum number of connections per peer. A peer can legitimately have several: both sides may dial at once, and
    * a peer that was cut off opens another when it returns.
    */
-  readonly ofPeer: number
+  readonly connectionsPerPeer: number
   readonly handshakeBytes: number
   /** Limits how fast this node reads bytes from each connection, once the handshake is done. */
-  readonly bytes: TokenBucketRate
+  readonly readRate: TokenBucketRate
 }
 
 export const connectionGateLimits: ConnectionGateLimits = {
-  halfOpen: { most: 512, mostEach: 64, loser: 'first' },
-  strangers: { most: 1_024, mostEach: 256, loser: 'last' },
+  halfOpen: { totalMax: 512, perAddressMax: 64, slotToEvict: 'first' },
+  unknownNodes: { totalMax: 1_024, perAddressMax: 256, slotToEvict: 'last' },
   // The burst is large enough for a whole cluster that shares one IP address to dial this node at once.
   handshakes: { burst: 512, perMinute: 1_200 },
-  ofPeer: 8,
+  connectionsPerPeer: 8,
   handshakeBytes: 65_536,
   // Allow a burst of 32 MiB, which is enough for the records of 4,000 nodes. The sustained rate is 0.5 MiB per second.
-  bytes: { burst: 32 * 2 ** 20, perMinute: 30 * 2 ** 20 },
+  readRate: { burst: 32 * 2 ** 20, perMinute: 30 * 2 ** 20 },
 }
 
 export interface ConnectionGateDeps {
   readonly clock: Clock
-  readonly accounts: RateLimitersByPeer
+  readonly rateLimiters: RateLimitersByPeer
   readonly knows: (node: NodeId) => boolean
 }
 
@@ -63,30 +63,30 @@ interface InboundConnection {
 }
 
 /** The limit on source addresses whose handshake rate is tracked. Beyond it, the least recently used is forgotten. */
-const addressesMax = 4_096
+const trackedAddressesMax = 4_096
 
 /** Decides which connections to allow, by implementing libp2p's connection gater interface. */
 export class ConnectionGate {
   readonly #deps: ConnectionGateDeps
   readonly #limits: ConnectionGateLimits
   readonly #halfOpen: FairConcurrencyLimiter<InboundConnection>
-  readonly #strangers: FairConcurrencyLimiter<InboundConnection>
-  readonly #handshakes = new QuickLRU<string, TokenBucket>({ maxSize: addressesMax })
-  readonly #visitors = new Map<MultiaddrConnection, InboundConnection>()
-  readonly #connections = new Map<NodeId, number>()
+  readonly #unknownNodeSlots: FairConcurrencyLimiter<InboundConnection>
+  readonly #handshakeBuckets = new QuickLRU<string, TokenBucket>({ maxSize: trackedAddressesMax })
+  readonly #inboundConnections = new Map<MultiaddrConnection, InboundConnection>()
+  readonly #connectionCounts = new Map<NodeId, number>()
 
   constructor(deps: ConnectionGateDeps, limits: ConnectionGateLimits = connectionGateLimits) {
     this.#deps = deps
     this.#limits = limits
     this.#halfOpen = new FairConcurrencyLimiter(limits.halfOpen)
-    this.#strangers = new FairConcurrencyLimiter(limits.strangers)
+    this.#unknownNodeSlots = new FairConcurrencyLimiter(limits.unknownNodes)
   }
 
   readonly denyInboundConnection = (connection: MultiaddrConnection): boolean => {
     const address = rateLimitKeyOf(connection.remoteAddr)
     const now = this.#deps.clock.now()
-    if (!this.#handshakesOf(address).use(1, now)) return true
-    const bytes = new TokenBucket(this.#limits.bytes)
+    if (!this.#handshakeBucketFor(address).tryTake(1, now)) return true
+    const bytes = new TokenBucket(this.#limits.readRate)
     const visitor: InboundConnection = {
       connection,
       address,
@@ -94,11 +94,11 @@ export class ConnectionGate {
       handshakeBytes: 0,
       peer: undefined,
     }
-    const { admitted, displaced } = this.#halfOpen.take(address, visitor)
+    const { admitted, displaced } = this.#halfOpen.acquire(address, visitor)
     displaced?.connection.abort(new Error('too many connections without a handshake'))
     if (!admitted) return true
-    this.#visitors.set(connection, visitor)
-    connection.addEventListener('close', () => this.#closed(visitor))
+    this.#inboundConnections.set(connection, visitor)
+    connection.addEventListener('close', () => this.#handleClose(visitor))
     this.#limitBytes(visitor)
     return false
   }
@@ -107,14 +107,14 @@ export class ConnectionGate {
     peer: { toString(): string },
     connection: MultiaddrConnection,
   ): boolean => {
-    const visitor = this.#visitors.get(connection)
+    const visitor = this.#inboundConnections.get(connection)
     if (!visitor) return true
     const id = peer.toString() as NodeId
-    if (this.#deps.accounts.of(id, visitor.address).isBanned) return true
-    const others = this.#connections.get(id) ?? 0
-    if (others >= this.#limits.ofPeer) return true
+    if (this.#deps.rateLimiters.limiterFor(id, visitor.address).isBanned) return true
+    const others = this.#connectionCounts.get(id) ?? 0
+    if (others >= this.#limits.connectionsPerPeer) return true
     visitor.peer = id
-    this.#connections.set(id, others + 1)
+    this.#connectionCounts.set(id, others + 1)
     return false
   }
 
@@ -122,12 +122,12 @@ export class ConnectionGate {
     _peer: unknown,
     connection: MultiaddrConnection,
   ): boolean => {
-    const visitor = this.#visitors.get(connection)
+    const visitor = this.#inboundConnections.get(connection)
     if (!visitor?.peer) return true
-    this.#halfOpen.free(visitor)
+    this.#halfOpen.release(visitor)
     if (this.#deps.knows(visitor.peer)) return false
-    this.#forgetKnown()
-    const { admitted, displaced } = this.#strangers.take(visitor.address, visitor)
+    this.#releaseKnownNodeSlots()
+    const { admitted, displaced } = this.#unknownNodeSlots.acquire(visitor.address, visitor)
     displaced?.connection.abort(new Error('too many strangers'))
     return !admitted
   }
@@ -136,34 +136,35 @@ export class ConnectionGate {
     peer: { toString(): string },
     { remoteAddr }: MultiaddrConnection,
   ): boolean =>
-    this.#deps.accounts.of(peer.toString() as NodeId, rateLimitKeyOf(remoteAddr)).isBanned
+    this.#deps.rateLimiters.limiterFor(peer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
+      .isBanned
 
   /**
    * Connections from unknown nodes (strangers) share a limited number of slots. Frees the slots of the nodes that have
    * become known since they connected.
    */
-  #forgetKnown(): void {
-    if (this.#strangers.size < this.#limits.strangers.mostEach) return
-    for (const visitor of [...this.#strangers.holders()]) {
-      if (visitor.peer && this.#deps.knows(visitor.peer)) this.#strangers.free(visitor)
+  #releaseKnownNodeSlots(): void {
+    if (this.#unknownNodeSlots.size < this.#limits.unknownNodes.perAddressMax) return
+    for (const visitor of [...this.#unknownNodeSlots.holders()]) {
+      if (visitor.peer && this.#deps.knows(visitor.peer)) this.#unknownNodeSlots.release(visitor)
     }
   }
 
-  #closed(visitor: InboundConnection): void {
-    this.#visitors.delete(visitor.connection)
-    this.#halfOpen.free(visitor)
-    this.#strangers.free(visitor)
+  #handleClose(visitor: InboundConnection): void {
+    this.#inboundConnections.delete(visitor.connection)
+    this.#halfOpen.release(visitor)
+    this.#unknownNodeSlots.release(visitor)
     if (!visitor.peer) return
-    const others = (this.#connections.get(visitor.peer) ?? 1) - 1
-    if (others > 0) this.#connections.set(visitor.peer, others)
-    else this.#connections.delete(visitor.peer)
+    const others = (this.#connectionCounts.get(visitor.peer) ?? 1) - 1
+    if (others > 0) this.#connectionCounts.set(visitor.peer, others)
+    else this.#connectionCounts.delete(visitor.peer)
   }
 
-  #handshakesOf(address: string): TokenBucket {
-    const known = this.#handshakes.get(address)
+  #handshakeBucketFor(address: string): TokenBucket {
+    const known = this.#handshakeBuckets.get(address)
     if (known) return known
     const bucket = new TokenBucket(this.#limits.handshakes)
-    this.#handshakes.set(address, bucket)
+    this.#handshakeBuckets.set(address, bucket)
     return bucket
   }
 
@@ -182,7 +183,7 @@ export class ConnectionGate {
         return
       }
       const now = this.#deps.clock.now()
-      const waitMs = bytes.owe(length, now)
+      const waitMs = bytes.charge(length, now)
       if (waitMs === 0 || socket.isPaused()) return
       socket.pause()
       this.#deps.clock.schedule(now + waitMs, () => socket.resume())

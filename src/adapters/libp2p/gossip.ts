@@ -28,13 +28,13 @@ export const gossipProtocol = multicodec
 export const gossipService =
   (topic: string) =>
   (components: Parameters<ReturnType<typeof gossipsub>>[0]): GossipSub => {
-    const router = limited(topic)(components)
+    const router = configureGossipsub(topic)(components)
     patchToOpenStreamsConcurrently(router)
     return router
   }
 
 /** Configures gossipsub. Several default limits are overridden, because they could stop gossip in the whole cluster. */
-const limited = (topic: string) =>
+const configureGossipsub = (topic: string) =>
   gossipsub({
     // Entries are already signed by their authors, so gossipsub's signatures are disabled, which saves a third of a
     // message's cost. Unsigned messages are identified by a hash of their content. Identical messages are therefore
@@ -130,12 +130,12 @@ export interface GossipDeps {
   readonly inbox: InboundMessageQueue
   readonly verified: VerifiedEntryCache
   readonly deliver: (event: TransportEvent) => void
-  readonly met: (peer: NodeId) => boolean
-  readonly limitOf: (peer: NodeId) => RateLimitOnSignatureChecks | undefined
+  readonly confirmMember: (peer: NodeId) => boolean
+  readonly rateLimiterFor: (peer: NodeId) => RateLimitOnSignatureChecks | undefined
   readonly traffic: TrafficCounters
 }
 
-interface Pending {
+interface PendingValidation {
   readonly settle: (verdict: GossipVerdict) => void
   readonly since: Millis
 }
@@ -145,9 +145,9 @@ interface Pending {
  * delivers them later.
  */
 const pendingMax = 1_024
-const pendingMsMax = 10_000
+const validationTimeoutMs = 10_000
 
-const resultOf: Record<GossipVerdict, TopicValidatorResult> = {
+const resultByVerdict: Record<GossipVerdict, TopicValidatorResult> = {
   accept: TopicValidatorResult.Accept,
   ignore: TopicValidatorResult.Ignore,
   reject: TopicValidatorResult.Reject,
@@ -157,7 +157,7 @@ export class GossipChannel {
   readonly #router: GossipSub
   readonly #deps: GossipDeps
   /** Messages awaiting validation, in order of arrival. */
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new Map<number, PendingValidation>()
   #lastId = 0
 
   constructor(router: GossipSub, deps: GossipDeps) {
@@ -210,21 +210,21 @@ export class GossipChannel {
     const { gossip, verdicts } = this.#deps.traffic
     addToMessageCounts(gossip.received, data.length)
     const verdict = await new Promise<GossipVerdict>((settle) =>
-      this.#deps.inbox.gossiped(from, data.length, () => this.#validate(from, data, settle)),
+      this.#deps.inbox.pushGossip(from, data.length, () => this.#validate(from, data, settle)),
     )
     verdicts[verdict] += 1
-    return resultOf[verdict]
+    return resultByVerdict[verdict]
   }
 
-  #validate(from: NodeId, data: Uint8Array, settle: Pending['settle']): void {
+  #validate(from: NodeId, data: Uint8Array, settle: PendingValidation['settle']): void {
     this.#expire()
-    const decoded = decodeEntry(data, this.#deps.verified, this.#deps.limitOf(from))
+    const decoded = decodeEntry(data, this.#deps.verified, this.#deps.rateLimiterFor(from))
     if (!decoded.ok) {
       return settle(
         decoded.code === 'unsupported' || decoded.code === 'overdrawn' ? 'ignore' : 'reject',
       )
     }
-    if (this.#pending.size >= pendingMax || !this.#deps.met(from)) return settle('ignore')
+    if (this.#pending.size >= pendingMax || !this.#deps.confirmMember(from)) return settle('ignore')
     this.#lastId += 1
     const id = this.#lastId
     this.#pending.set(id, { settle, since: this.#deps.clock.now() })
@@ -234,7 +234,7 @@ export class GossipChannel {
   #expire(): void {
     const now = this.#deps.clock.now()
     for (const [id, { since }] of this.#pending) {
-      if (now - since < pendingMsMax) return
+      if (now - since < validationTimeoutMs) return
       this.reportVerdict(id, 'ignore')
     }
   }

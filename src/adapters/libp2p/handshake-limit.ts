@@ -13,14 +13,14 @@ import { createHandshakeTimeoutSetter } from './internals/handshake-timeout.ts'
  */
 export const handshakeTimeoutMs = { usual: 5_000, max: 25_000 } as const
 /** CPU starvation is considered over once it has not been observed for this long. */
-const calmMs = 30_000
+const starvationQuietPeriodMs = 30_000
 
 export class AdaptiveHandshakeTimeout {
-  ms: Millis = handshakeTimeoutMs.usual
+  currentMs: Millis = handshakeTimeoutMs.usual
   readonly #clock: Clock
   readonly #setTimeout: (timeoutMs: Millis) => void
-  #since: Millis | undefined
-  #cancelEnd: (() => void) | undefined
+  #starvedSince: Millis | undefined
+  #cancelReset: (() => void) | undefined
 
   constructor(clock: Clock, node: object) {
     this.#clock = clock
@@ -31,25 +31,28 @@ export class AdaptiveHandshakeTimeout {
    * Called when this process is starved of CPU. Extends the handshake timeout by however long the process has been
    * starved.
    */
-  starved(): void {
+  handleCpuStarvation(): void {
     const now = this.#clock.now()
-    this.#since ??= now
+    this.#starvedSince ??= now
     this.#set(
-      Math.min(handshakeTimeoutMs.max, handshakeTimeoutMs.usual + Math.round(now - this.#since)),
+      Math.min(
+        handshakeTimeoutMs.max,
+        handshakeTimeoutMs.usual + Math.round(now - this.#starvedSince),
+      ),
     )
-    this.#cancelEnd?.()
-    this.#cancelEnd = this.#clock.schedule(now + calmMs, () => {
-      this.#since = undefined
+    this.#cancelReset?.()
+    this.#cancelReset = this.#clock.schedule(now + starvationQuietPeriodMs, () => {
+      this.#starvedSince = undefined
       this.#set(handshakeTimeoutMs.usual)
     })
   }
 
   stop(): void {
-    this.#cancelEnd?.()
+    this.#cancelReset?.()
   }
 
-  #set(ms: Millis): void {
-    this.ms = ms
-    this.#setTimeout(ms)
+  #set(currentMs: Millis): void {
+    this.currentMs = currentMs
+    this.#setTimeout(currentMs)
   }
 }

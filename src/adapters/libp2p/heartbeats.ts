@@ -23,13 +23,13 @@ export interface HeartbeatDeps {
   readonly traffic: TrafficCounters
   readonly deliver: (event: TransportEvent) => void
   /** Called when an overdue peer answers again. */
-  readonly recovered: (peer: NodeId) => void
+  readonly onPeerRecovered: (peer: NodeId) => void
   /** True if gossip flows in both directions over the peer's connections. */
-  readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
+  readonly isGossipFlowing: (peer: NodeId, connections: Iterable<Connection>) => boolean
 }
 
 /** Durations for closely monitored peers, in multiples of the heartbeat interval `watchMs`. */
-const factors = {
+const intervalFactors = {
   firstPing: 1.3,
   nextPing: 0.5,
   overdue: 2.3,
@@ -61,20 +61,20 @@ const factors = {
 const unwatchedPingMs = 18_000
 const disconnectMs = 25_000
 /** If the heartbeat timer fires more than this many ms late, the process is reported as starved of CPU. */
-const starvedMs = 500
+const starvationThresholdMs = 500
 /**
  * How long a new connection may take to start carrying gossip before it is dropped. Long enough for an overloaded
  * host.
  */
-const gossipMsMax = 30_000
+const gossipStartTimeoutMs = 30_000
 /** How often to check that gossip reaches all peers. Each check costs as much as a heartbeat. */
-const gossipCheckMs = 10_000
+const gossipCheckIntervalMs = 10_000
 
-const emptyRoot = '0'.repeat(16)
+const emptyDigest = '0'.repeat(16)
 
 export class HeartbeatMonitor {
   /** The digest of the node records that this node knows. Every heartbeat carries it. */
-  root = emptyRoot
+  digest = emptyDigest
   readonly #deps: HeartbeatDeps
   readonly #links: ReadonlyMap<NodeId, PeerLink>
   readonly #drop: (link: PeerLink, reason: string) => void
@@ -82,7 +82,7 @@ export class HeartbeatMonitor {
   #alarmUntil: Millis = 0
   #alarmPausedUntil: Millis = 0
   #wakeAt: Millis = Number.POSITIVE_INFINITY
-  #cancelWaking: (() => void) | undefined
+  #cancelTimer: (() => void) | undefined
   #gossipCheckAt: Millis = 0
   #stopped = false
 
@@ -98,11 +98,11 @@ export class HeartbeatMonitor {
 
   stop(): void {
     this.#stopped = true
-    this.#cancelWaking?.()
+    this.#cancelTimer?.()
   }
 
   /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
-  watch(peers: readonly WantedPeer[]): void {
+  setWatchedPeers(peers: readonly WantedPeer[]): void {
     const now = this.#deps.clock.now()
     const before = this.#watched
     this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
@@ -111,15 +111,15 @@ export class HeartbeatMonitor {
   }
 
   /** Counts any frame as a sign of life. Returns true if the frame was a heartbeat, which needs no further handling. */
-  received({ peer }: PeerLink, lane: PeerConnection, frame: Uint8Array): boolean {
+  handleFrame({ peer }: PeerLink, connection: PeerConnection, frame: Uint8Array): boolean {
     const { clock, traffic, deliver } = this.#deps
-    if (lane.overdue) this.#recovered(peer)
-    this.#noteReceipt(lane, clock.now())
+    if (connection.isOverdue) this.#handlePeerRecovered(peer)
+    this.#markAlive(connection, clock.now())
     const beat = decodeHeartbeat(frame)
     if (!beat) return false
     addToMessageCounts(traffic.sync.received.beat, frame.length)
-    if (beat.asks) this.#beat(lane, 'pong')
-    deliver({ type: 'digest-received', peer, root: beat.root })
+    if (beat.isPing) this.#sendHeartbeat(connection, 'pong')
+    deliver({ type: 'digest-received', peer, root: beat.digest })
     return true
   }
 
@@ -131,13 +131,13 @@ export class HeartbeatMonitor {
     const { clock, watchMs } = this.#deps
     const at = this.#nextDue(clock.now())
     if (this.#stopped || at >= this.#wakeAt) return
-    this.#cancelWaking?.()
+    this.#cancelTimer?.()
     this.#wakeAt = at
-    this.#cancelWaking = clock.schedule(at, () => {
+    this.#cancelTimer = clock.schedule(at, () => {
       this.#wakeAt = Number.POSITIVE_INFINITY
       const lateMs = clock.now() - at
-      if (lateMs > starvedMs) this.#deps.deliver({ type: 'starved' })
-      this.#checkAll(lateMs > watchMs * factors.stall)
+      if (lateMs > starvationThresholdMs) this.#deps.deliver({ type: 'starved' })
+      this.#checkAll(lateMs > watchMs * intervalFactors.stall)
       this.schedule()
     })
   }
@@ -145,26 +145,30 @@ export class HeartbeatMonitor {
   #nextDue(now: Millis): Millis {
     let next = this.#gossipCheckAt
     for (const link of this.#links.values()) {
-      for (const lane of link.lanes.values()) {
-        const { pingAt, overdueAt, endAt } = this.#timesOf(link, lane, now)
+      for (const connection of link.connections.values()) {
+        const { pingAt, overdueAt, endAt } = this.#deadlinesOf(link, connection, now)
         next = Math.min(next, pingAt, overdueAt, endAt)
       }
     }
     return Math.max(now, next)
   }
 
-  #timesOf({ peer }: PeerLink, { receivedAt, pingedAt, overdue }: PeerConnection, now: Millis) {
+  #deadlinesOf(
+    { peer }: PeerLink,
+    { receivedAt, pingedAt, isOverdue }: PeerConnection,
+    now: Millis,
+  ) {
     const { watchMs } = this.#deps
     const isWatched = this.#watched.has(peer) || now < this.#alarmUntil
-    const idleMs = isWatched ? watchMs * factors.firstPing : unwatchedPingMs
-    const canBecomeOverdue = isWatched && !overdue
+    const idleMs = isWatched ? watchMs * intervalFactors.firstPing : unwatchedPingMs
+    const canBecomeOverdue = isWatched && !isOverdue
     return {
       pingAt: Math.max(
         receivedAt + idleMs,
-        pingedAt + watchMs * (overdue ? factors.overduePing : factors.nextPing),
+        pingedAt + watchMs * (isOverdue ? intervalFactors.overduePing : intervalFactors.nextPing),
       ),
       overdueAt: canBecomeOverdue
-        ? receivedAt + watchMs * factors.overdue
+        ? receivedAt + watchMs * intervalFactors.overdue
         : Number.POSITIVE_INFINITY,
       endAt: receivedAt + disconnectMs,
     }
@@ -173,47 +177,47 @@ export class HeartbeatMonitor {
   #checkAll(stalled: boolean): void {
     const now = this.#deps.clock.now()
     const isCheckDue = now >= this.#gossipCheckAt
-    if (isCheckDue) this.#gossipCheckAt = now + gossipCheckMs
+    if (isCheckDue) this.#gossipCheckAt = now + gossipCheckIntervalMs
     for (const link of this.#links.values()) {
-      for (const lane of link.lanes.values()) {
-        if (stalled) this.#noteReceipt(lane, now)
-        this.#check(link, lane, now)
+      for (const connection of link.connections.values()) {
+        if (stalled) this.#markAlive(connection, now)
+        this.#check(link, connection, now)
       }
       // Disconnect a peer that gossip no longer reaches. When a gossip stream breaks, gossipsub forgets the peer, but
       // neither closes the connection nor reopens the stream.
       if (
         isCheckDue &&
-        now - link.openedAt > gossipMsMax &&
-        !this.#deps.gossips(link.peer, link.lanes.keys())
+        now - link.openedAt > gossipStartTimeoutMs &&
+        !this.#deps.isGossipFlowing(link.peer, link.connections.keys())
       )
         this.#drop(link, 'gossip does not reach the peer')
     }
   }
 
-  #check(link: PeerLink, lane: PeerConnection, now: Millis): void {
+  #check(link: PeerLink, connection: PeerConnection, now: Millis): void {
     const { watchMs, deliver } = this.#deps
-    const { pingAt, overdueAt, endAt } = this.#timesOf(link, lane, now)
+    const { pingAt, overdueAt, endAt } = this.#deadlinesOf(link, connection, now)
     if (endAt <= now) return this.#drop(link, 'the peer is silent')
-    if (pingAt <= now + watchMs * factors.slack) {
-      lane.pingedAt = now
-      this.#beat(lane, 'ping')
+    if (pingAt <= now + watchMs * intervalFactors.slack) {
+      connection.pingedAt = now
+      this.#sendHeartbeat(connection, 'ping')
     }
     if (overdueAt > now) return
-    lane.overdue = true
-    if (link.met) deliver({ type: 'peer-overdue', peer: link.peer })
+    connection.isOverdue = true
+    if (link.isConfirmedMember) deliver({ type: 'peer-overdue', peer: link.peer })
     if (now >= this.#alarmPausedUntil) this.#raiseAlarm(now)
   }
 
-  #recovered(peer: NodeId): void {
-    const { clock, watchMs, recovered } = this.#deps
-    this.#alarmPausedUntil = clock.now() + watchMs * factors.alarmPause
-    recovered(peer)
+  #handlePeerRecovered(peer: NodeId): void {
+    const { clock, watchMs, onPeerRecovered } = this.#deps
+    this.#alarmPausedUntil = clock.now() + watchMs * intervalFactors.alarmPause
+    onPeerRecovered(peer)
   }
 
   #raiseAlarm(now: Millis): void {
     const { watchMs } = this.#deps
     const isNew = now >= this.#alarmUntil
-    this.#alarmUntil = now + watchMs * factors.alarm
+    this.#alarmUntil = now + watchMs * intervalFactors.alarm
     if (isNew) for (const peer of this.#links.keys()) this.#pingSoon(peer, now)
   }
 
@@ -222,19 +226,20 @@ export class HeartbeatMonitor {
    * forward if it is old. Otherwise a long-idle peer could miss the deadline before it has even been pinged.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
-    const idleMs = this.#deps.watchMs * factors.firstPing
-    for (const lane of this.#links.get(peer)?.lanes.values() ?? []) {
-      if (!lane.overdue) lane.receivedAt = Math.max(lane.receivedAt, now - idleMs)
+    const idleMs = this.#deps.watchMs * intervalFactors.firstPing
+    for (const connection of this.#links.get(peer)?.connections.values() ?? []) {
+      if (!connection.isOverdue)
+        connection.receivedAt = Math.max(connection.receivedAt, now - idleMs)
     }
   }
 
-  #beat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
-    const isSent = outbox.beat({ asks: kind === 'ping', root: this.root })
+  #sendHeartbeat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
+    const isSent = outbox.pushHeartbeat({ isPing: kind === 'ping', digest: this.digest })
     if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent.beat, heartbeatFrameBytes)
   }
 
-  #noteReceipt(lane: PeerConnection, now: Millis): void {
-    lane.receivedAt = Math.max(lane.receivedAt, now)
-    lane.overdue = false
+  #markAlive(connection: PeerConnection, now: Millis): void {
+    connection.receivedAt = Math.max(connection.receivedAt, now)
+    connection.isOverdue = false
   }
 }

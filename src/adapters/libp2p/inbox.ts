@@ -28,7 +28,7 @@ const pauseMsPerEntry = 2
  * If the queue grows beyond this many bytes, messages are processed without yielding to the event loop. This applies
  * backpressure to the senders.
  */
-const waitingBytesMax = 8 * 2 ** 20
+const queuedBytesMax = 8 * 2 ** 20
 /** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512
 
@@ -42,10 +42,10 @@ export function estimateMessageCost(message: SyncMessage): number {
 }
 
 export class InboundMessageQueue {
-  #waiting: {
+  #queue: {
     readonly peer: NodeId
-    readonly reading: IncrementalMessageReader
-    readonly bytes: number
+    readonly reader: IncrementalMessageReader
+    readonly queuedBytes: number
   }[] = []
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
@@ -53,7 +53,7 @@ export class InboundMessageQueue {
    * The work done in this turn of the event loop, and the turn's budget. One unit is the cost of validating one signed
    * record.
    */
-  #turn = { entries: 0, entriesMax: entriesPerEventLoopTurn }
+  #turnBudget = { entries: 0, entriesMax: entriesPerEventLoopTurn }
   #pausedAt: Millis = 0
 
   constructor(clock: Pick<Clock, 'now'>) {
@@ -61,17 +61,17 @@ export class InboundMessageQueue {
   }
 
   /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */
-  push(peer: NodeId, reading: IncrementalMessageReader, bytes: number): void {
-    this.#waiting.push({ peer, reading, bytes: bytes + overheadBytes })
+  push(peer: NodeId, reader: IncrementalMessageReader, bytes: number): void {
+    this.#queue.push({ peer, reader, queuedBytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
-    this.#read()
+    this.#processQueue()
   }
 
   /**
-   * Queues `read`, which handles one gossip message. Each turn of the event loop has a work budget, and the message
+   * Queues `processQueue`, which handles one gossip message. Each turn of the event loop has a work budget, and the message
    * uses two units of it: one for validation and one for forwarding.
    */
-  gossiped(peer: NodeId, bytes: number, read: () => void): void {
+  pushGossip(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): IncrementalMessageReader {
       read()
       yield 2
@@ -81,26 +81,27 @@ export class InboundMessageQueue {
 
   /** Processes all queued messages from the peer now, ignoring the limit on work per event loop turn. */
   drain(peer: NodeId): void {
-    const own = this.#waiting.filter((each) => each.peer === peer)
-    this.#waiting = this.#waiting.filter((each) => each.peer !== peer)
-    for (const { reading, bytes } of own) {
-      this.#bytes -= bytes
-      for (let step = reading.next(); !step.done; step = reading.next()) this.#count(step.value)
+    const own = this.#queue.filter((each) => each.peer === peer)
+    this.#queue = this.#queue.filter((each) => each.peer !== peer)
+    for (const { reader, queuedBytes } of own) {
+      this.#bytes -= queuedBytes
+      for (let step = reader.next(); !step.done; step = reader.next()) this.#spendBudget(step.value)
     }
   }
 
-  #read(): void {
-    for (let [first] = this.#waiting; first; [first] = this.#waiting) {
-      if (this.#turn.entries >= this.#turn.entriesMax && this.#bytes <= waitingBytesMax) return
-      const step = first.reading.next()
-      if (step.done) this.#bytes -= this.#waiting.shift()?.bytes ?? 0
-      else this.#count(step.value)
+  #processQueue(): void {
+    for (let [first] = this.#queue; first; [first] = this.#queue) {
+      if (this.#turnBudget.entries >= this.#turnBudget.entriesMax && this.#bytes <= queuedBytesMax)
+        return
+      const step = first.reader.next()
+      if (step.done) this.#bytes -= this.#queue.shift()?.queuedBytes ?? 0
+      else this.#spendBudget(step.value)
     }
   }
 
-  #count(entries: number): void {
-    if (this.#turn.entries === 0 && entries > 0) setImmediate(() => this.#resume())
-    this.#turn.entries += entries
+  #spendBudget(entries: number): void {
+    if (this.#turnBudget.entries === 0 && entries > 0) setImmediate(() => this.#resume())
+    this.#turnBudget.entries += entries
     this.#pausedAt = this.#clock.now()
   }
 
@@ -110,8 +111,8 @@ export class InboundMessageQueue {
    */
   #resume(): void {
     const earned =
-      this.#waiting.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0
-    this.#turn = { entries: 0, entriesMax: Math.max(entriesPerEventLoopTurn, earned) }
-    this.#read()
+      this.#queue.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0
+    this.#turnBudget = { entries: 0, entriesMax: Math.max(entriesPerEventLoopTurn, earned) }
+    this.#processQueue()
   }
 }

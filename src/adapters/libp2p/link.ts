@@ -8,25 +8,25 @@ import type { FrameSendQueue } from './sync-stream.ts'
 export interface PeerLink {
   readonly peer: NodeId
   /** The connections, oldest first. Heartbeats are sent on all of them. */
-  readonly lanes: Map<Connection, PeerConnection>
+  readonly connections: Map<Connection, PeerConnection>
   /**
    * The connection on which the peer's last message arrived. Replies are sent on it, so that they reach the right agent
    * even if two agents share one identity.
    */
-  replyLane: PeerConnection | undefined
+  replyConnection: PeerConnection | undefined
   readonly openedAt: Millis
   /**
    * Resolves with undefined once the peer has proved that it belongs to this cluster. If the peer is disconnected
    * first, resolves with the reason.
    */
-  readonly proof: PromiseWithResolvers<string | undefined>
+  readonly membershipProof: PromiseWithResolvers<string | undefined>
   /**
    * True once the peer has used one of this cluster's libp2p protocols, and the agent's core has been told about the
    * peer.
    */
-  met: boolean
+  isConfirmedMember: boolean
   /** True once gossip has flowed in both directions between this node and the peer. */
-  gossips: boolean
+  hasGossiped: boolean
 }
 
 export interface PeerConnection {
@@ -34,7 +34,7 @@ export interface PeerConnection {
   readonly outbox: FrameSendQueue
   hasReceived: boolean
   /** True if the peer did not answer a heartbeat in time. */
-  overdue: boolean
+  isOverdue: boolean
   /**
    * The time from which heartbeat timeouts are measured. Normally this is when the peer's last frame arrived, but it
    * can be set later to give the peer more time.

@@ -17,7 +17,7 @@ import { FrameSendQueue, readFrames } from './sync-stream.ts'
 
 export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
   readonly syncProtocol: string
-  readonly lost: (peer: NodeId, livedMs: number) => void
+  readonly onPeerLost: (peer: NodeId, livedMs: number) => void
   /** Returns the credentials that the peer presented in its handshake. */
   readonly credentialsOf?: (peer: NodeId) => { certificate?: Uint8Array; keyId?: string }
   readonly inbox: InboundMessageQueue
@@ -26,7 +26,7 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
 /**
  * A new connection is not checked for missed heartbeats for this long, so that the peer has time to open its streams.
  */
-const settlingMs = 5_000
+const heartbeatGraceMs = 5_000
 
 export class PeerLinks {
   readonly #deps: PeerLinksDeps
@@ -49,31 +49,31 @@ export class PeerLinks {
   stop(): void {
     this.#stopped = true
     this.#heartbeats.stop()
-    for (const { proof } of this.#links.values()) proof.resolve('stopped')
+    for (const { membershipProof } of this.#links.values()) membershipProof.resolve('stopped')
     this.#links.clear()
   }
 
-  set root(root: string) {
-    this.#heartbeats.root = root
+  set digest(digest: string) {
+    this.#heartbeats.digest = digest
   }
 
   /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
-  watch(peers: readonly WantedPeer[]): void {
-    this.#heartbeats.watch(peers)
+  setWatchedPeers(peers: readonly WantedPeer[]): void {
+    this.#heartbeats.setWatchedPeers(peers)
   }
 
   /**
    * Called when a probe has opened a second connection to an unresponsive peer. If the old connection is still silent,
    * both are closed, so that the peer can be dialled afresh. Otherwise only the new connection is closed.
    */
-  refreshed(peer: NodeId): void {
+  handleProbeConnection(peer: NodeId): void {
     const link = this.#links.get(peer)
-    const [first, ...others] = link?.lanes.values() ?? []
+    const [first, ...others] = link?.connections.values() ?? []
     const fresh = others.at(-1)
     if (!link || !first || !fresh) return
-    if (first.overdue) return this.#drop(link, 'the peer answers on another connection alone')
-    link.lanes.delete(fresh.connection)
-    if (link.replyLane === fresh) link.replyLane = undefined
+    if (first.isOverdue) return this.#drop(link, 'the peer answers on another connection alone')
+    link.connections.delete(fresh.connection)
+    if (link.replyConnection === fresh) link.replyConnection = undefined
     abort(fresh.connection, 'the peer answers on the old connection')
   }
 
@@ -81,67 +81,67 @@ export class PeerLinks {
     return this.#links.has(peer)
   }
 
-  get any(): boolean {
+  get hasAnyPeer(): boolean {
     return this.#links.size > 0
   }
 
   /** Returns the peers whose connections are so new that gossipsub does not use them yet. */
-  awaitingGossip(): NodeId[] {
+  peersAwaitingGossip(): NodeId[] {
     return [...this.#links.values()].flatMap((link) => {
-      link.gossips ||= this.#deps.gossips(link.peer, link.lanes.keys())
-      return link.met && !link.gossips ? link.peer : []
+      link.hasGossiped ||= this.#deps.isGossipFlowing(link.peer, link.connections.keys())
+      return link.isConfirmedMember && !link.hasGossiped ? link.peer : []
     })
   }
 
   /** Undefined if the peer is not connected. */
   connection(peer: NodeId): Connection | undefined {
-    return this.#links.get(peer)?.lanes.keys().next().value
+    return this.#links.get(peer)?.connections.keys().next().value
   }
 
   /**
    * Waits for the peer to prove that it belongs to this cluster, by using one of the cluster's protocols. Resolves
    * with undefined on success. If the peer disconnects first, resolves with the reason.
    */
-  async prove(peer: NodeId): Promise<string | undefined> {
-    return this.#links.get(peer)?.proof.promise ?? 'the connection was closed at once'
+  async awaitMembershipProof(peer: NodeId): Promise<string | undefined> {
+    return this.#links.get(peer)?.membershipProof.promise ?? 'the connection was closed at once'
   }
 
-  opened(connection: Connection): void {
+  handleConnectionOpened(connection: Connection): void {
     if (this.#stopped || connection.status !== 'open') return
     const peer = connection.remotePeer.toString() as NodeId
-    const link = this.#links.get(peer) ?? this.#begin(peer)
+    const link = this.#links.get(peer) ?? this.#createLink(peer)
     const lane: PeerConnection = {
       connection,
-      outbox: new FrameSendQueue((reason) => this.#lose(link, lane, reason)),
+      outbox: new FrameSendQueue((reason) => this.#handleConnectionLost(link, lane, reason)),
       hasReceived: false,
-      overdue: false,
-      receivedAt: this.#deps.clock.now() + settlingMs,
+      isOverdue: false,
+      receivedAt: this.#deps.clock.now() + heartbeatGraceMs,
       pingedAt: Number.NEGATIVE_INFINITY,
     }
     // Keep any existing connection too, because both nodes may have dialled at the same time. If instead the peer has
     // reconnected, its dead connection will time out.
-    link.lanes.set(connection, lane)
+    link.connections.set(connection, lane)
     this.#heartbeats.schedule()
     void this.#openStream(link, lane)
   }
 
-  closed(connection: Connection): void {
+  handleConnectionClosed(connection: Connection): void {
     const link = this.#links.get(connection.remotePeer.toString() as NodeId)
-    const lane = link?.lanes.get(connection)
-    if (link && lane) this.#lose(link, lane, 'the connection was closed')
+    const lane = link?.connections.get(connection)
+    if (link && lane) this.#handleConnectionLost(link, lane, 'the connection was closed')
   }
 
   /**
    * Marks the peer as belonging to this cluster, and reports it to the core once. Called when the peer uses one of this
    * cluster's protocols. Returns false if the peer is not connected.
    */
-  met(peer: NodeId): boolean {
+  confirmMember(peer: NodeId): boolean {
     const link = this.#links.get(peer)
     if (!link) return false
-    if (link.met) return true
-    link.met = true
-    link.proof.resolve(undefined)
-    const [connection] = link.lanes.keys()
+    if (link.isConfirmedMember) return true
+    link.isConfirmedMember = true
+    link.membershipProof.resolve(undefined)
+    const [connection] = link.connections.keys()
     const address = formatRemoteAddress(connection)
     const credentials = this.#deps.credentialsOf?.(peer)
     this.#deps.deliver({ type: 'peer-connected', peer, address, ...credentials })
@@ -154,60 +154,64 @@ export class PeerLinks {
     if (link) this.#drop(link, 'this node gives it up')
   }
 
-  send(peer: NodeId, word: SyncMessageKind, frame: Uint8Array): void {
+  send(peer: NodeId, kind: SyncMessageKind, frame: Uint8Array): void {
     const link = this.#links.get(peer)
-    const [oldest] = link?.lanes.values() ?? []
-    const { outbox } = link?.replyLane ?? oldest ?? {}
-    const isSent = word === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
-    if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent[word], frame.length)
+    const [oldest] = link?.connections.values() ?? []
+    const { outbox } = link?.replyConnection ?? oldest ?? {}
+    const isSent = kind === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
+    if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent[kind], frame.length)
   }
 
-  read(stream: Stream, connection: Connection): void {
-    void readFrames(stream, (frame) => this.#received(connection, frame))
+  handleSyncStream(stream: Stream, connection: Connection): void {
+    void readFrames(stream, (frame) => this.#handleFrame(connection, frame))
   }
 
-  #begin(peer: NodeId): PeerLink {
+  #createLink(peer: NodeId): PeerLink {
     const openedAt = this.#deps.clock.now()
     const link: PeerLink = {
       peer,
-      lanes: new Map(),
-      replyLane: undefined,
+      connections: new Map(),
+      replyConnection: undefined,
       openedAt,
-      proof: Promise.withResolvers(),
-      met: false,
-      gossips: false,
+      membershipProof: Promise.withResolvers(),
+      isConfirmedMember: false,
+      hasGossiped: false,
     }
     this.#links.set(peer, link)
     return link
   }
 
-  #received(connection: Connection, frame: Uint8Array): void {
+  #handleFrame(connection: Connection, frame: Uint8Array): void {
     const peer = connection.remotePeer.toString() as NodeId
     const link = this.#links.get(peer)
-    const lane = link?.lanes.get(connection)
-    if (!link || !lane || !this.met(peer)) return
+    const lane = link?.connections.get(connection)
+    if (!link || !lane || !this.confirmMember(peer)) return
     lane.hasReceived = true
-    if (this.#heartbeats.received(link, lane, frame)) return
+    if (this.#heartbeats.handleFrame(link, lane, frame)) return
     const source = {
       link,
-      lane,
+      connection: lane,
       isConnected: () => this.#links.get(peer) === link,
       disconnect: (reason: string) => this.#drop(link, reason),
     }
     this.#deps.inbox.push(peer, readSyncFrame(frame, source, this.#deps), frame.length)
   }
 
-  async #openStream(link: PeerLink, lane: PeerConnection): Promise<void> {
+  async #openStream(link: PeerLink, connection: PeerConnection): Promise<void> {
     try {
-      const stream = await lane.connection.newStream(this.#deps.syncProtocol, {
+      const stream = await connection.connection.newStream(this.#deps.syncProtocol, {
         signal: AbortSignal.timeout(handshakeTimeoutMs.max),
       })
-      if (this.#links.get(link.peer)?.lanes.get(lane.connection) !== lane) return
-      lane.outbox.opened(stream)
-      this.met(link.peer)
+      if (this.#links.get(link.peer)?.connections.get(connection.connection) !== connection) return
+      connection.outbox.attachStream(stream)
+      this.confirmMember(link.peer)
     } catch (thrown) {
       const foreign = thrown instanceof Error && thrown.name === 'UnsupportedProtocolError'
-      this.#lose(link, lane, foreign ? 'it is an agent of another cluster' : String(thrown))
+      this.#handleConnectionLost(
+        link,
+        connection,
+        foreign ? 'it is an agent of another cluster' : String(thrown),
+      )
     }
   }
 
@@ -215,25 +219,25 @@ export class PeerLinks {
    * Handles a lost connection. If it was an unused duplicate, only that connection is removed. Otherwise all
    * connections to the peer are closed and the peer is redialled, because streams cannot move to another connection.
    */
-  #lose(link: PeerLink, lane: PeerConnection, reason: string): void {
-    const [first] = link.lanes.values()
-    if (lane === first || lane.hasReceived) {
+  #handleConnectionLost(link: PeerLink, connection: PeerConnection, reason: string): void {
+    const [first] = link.connections.values()
+    if (connection === first || connection.hasReceived) {
       // Process the queued messages first, because a leaving node disconnects right after sending its last messages.
       if (this.#links.get(link.peer) === link) this.#deps.inbox.drain(link.peer)
       return this.#drop(link, reason)
     }
-    link.lanes.delete(lane.connection)
-    if (link.replyLane === lane) link.replyLane = undefined
-    abort(lane.connection, reason)
+    link.connections.delete(connection.connection)
+    if (link.replyConnection === connection) link.replyConnection = undefined
+    abort(connection.connection, reason)
   }
 
   #drop(link: PeerLink, reason: string): void {
     if (this.#links.get(link.peer) !== link) return
     this.#links.delete(link.peer)
-    link.proof.resolve(reason)
-    for (const connection of link.lanes.keys()) abort(connection, reason)
-    if (link.met) this.#deps.deliver({ type: 'peer-disconnected', peer: link.peer })
-    this.#deps.lost(link.peer, this.#deps.clock.now() - link.openedAt)
+    link.membershipProof.resolve(reason)
+    for (const connection of link.connections.keys()) abort(connection, reason)
+    if (link.isConfirmedMember) this.#deps.deliver({ type: 'peer-disconnected', peer: link.peer })
+    this.#deps.onPeerLost(link.peer, this.#deps.clock.now() - link.openedAt)
   }
 }
 

@@ -18,7 +18,7 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
     ...transport,
     start: (deliver) =>
       transport.start((event) => {
-        const answer = isMute ? undefined : answerTo({ self, root }, event)
+        const answer = isMute ? undefined : filterIncomingEvent({ self, root }, event)
         if (answer) deliver(answer)
       }),
     publish(entry) {
@@ -29,15 +29,15 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
       void transport.stop()
     },
     send(peer, message) {
-      const allowed = isMute ? undefined : allowedPart(message)
+      const allowed = isMute ? undefined : filterOutgoingMessage(message)
       if (allowed) transport.send(peer, allowed)
     },
-    digest(latest) {
+    setDigest(latest) {
       root = latest
-      if (!isMute) transport.digest(latest)
+      if (!isMute) transport.setDigest(latest)
     },
     // A dry run connects only to the seeds, and not to the other nodes that it learns about.
-    connect: () => undefined,
+    setWantedPeers: () => undefined,
     probe(peer, addresses) {
       if (peer === self) transport.probe(peer, addresses)
     },
@@ -54,23 +54,24 @@ const unmatchableDigest = 'f'.repeat(16)
  * Filters an outgoing message during a dry run, in which the agent may only query its peers. Returns the message to
  * send, or undefined to send nothing.
  */
-function allowedPart(message: SyncMessage): SyncMessage | undefined {
+function filterOutgoingMessage(message: SyncMessage): SyncMessage | undefined {
   if (message.type === 'summary') return message
   return message.type === 'probe' ? { type: 'probe', root: unmatchableDigest } : undefined
 }
 
-function answerTo(
+function filterIncomingEvent(
   own: { readonly self: NodeId; readonly root: string },
   event: TransportEvent,
 ): TransportEvent | undefined {
-  if (event.type === 'gossip-received') return isTwin(own.self, event.entry) ? undefined : event
+  if (event.type === 'gossip-received')
+    return hasOwnNodeId(own.self, event.entry) ? undefined : event
   if (event.type !== 'sync-received') return event
   const { message } = event
   if (message.type === 'buckets' && message.root === own.root) {
     return { ...event, message: { type: 'match', root: own.root } }
   }
   if (message.type !== 'delta') return event
-  const carried = message.carried.filter(({ entry }) => !isTwin(own.self, entry))
+  const carried = message.carried.filter(({ entry }) => !hasOwnNodeId(own.self, entry))
   return { ...event, message: { ...message, carried } }
 }
 
@@ -78,5 +79,5 @@ function answerTo(
  * True for a record that has our own node id. A dry run shares its id with this host's running agent, so it receives
  * that agent's record. It must not conclude that another host has copied the id.
  */
-const isTwin = (self: NodeId, { body }: SignedEntry): boolean =>
+const hasOwnNodeId = (self: NodeId, { body }: SignedEntry): boolean =>
   body.kind === 'record' && body.origin === self

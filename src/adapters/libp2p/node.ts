@@ -114,11 +114,11 @@ export async function startNode(node: Libp2pNode, { listen, port }: NodeOptions)
     await node.start()
   } catch (thrown) {
     const place = `${listen.join(' and ')}, port ${port}`
-    throw new CodedError('listen-failed', listenFailure(errorMessageOf(thrown), place))
+    throw new CodedError('listen-failed', describeListenFailure(errorMessageOf(thrown), place))
   }
 }
 
-function listenFailure(text: string, place: string): string {
+function describeListenFailure(text: string, place: string): string {
   if (text.includes('EADDRINUSE')) {
     return `cannot listen on ${place}: the port is taken; stop the other agent or choose another port`
   }
@@ -131,15 +131,15 @@ function listenFailure(text: string, place: string): string {
   return `cannot listen on ${place}: ${text}`
 }
 
-const silent: Logger = Object.assign(() => undefined, {
+const noopLogger: Logger = Object.assign(() => undefined, {
   enabled: false,
   error: () => undefined,
   trace: () => undefined,
-  newScope: (): Logger => silent,
+  newScope: (): Logger => noopLogger,
 })
 
 /**
  * Disables libp2p's log, which creates several loggers for each stream. The agent reports important events in its own
  * log.
  */
-export const silentLogger: ComponentLogger = { forComponent: () => silent }
+export const silentLogger: ComponentLogger = { forComponent: () => noopLogger }

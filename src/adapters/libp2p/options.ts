@@ -10,8 +10,8 @@ import type { HostnameLookup } from './seeds.ts'
 
 export interface Libp2pOptions
   extends Libp2pNodeSettings,
-    Pick<AgentViewForTransport, 'knows' | 'hasMember' | 'joins'>,
-    Partial<Pick<AgentViewForTransport, 'isListed' | 'memberAt' | 'admitsKey'>> {
+    Pick<AgentViewForTransport, 'isKnownNode' | 'isDialableMember' | 'isJoining'>,
+    Partial<Pick<AgentViewForTransport, 'isInInventory' | 'memberAt' | 'admitsKey'>> {
   /** The cluster's name. It is included in gossip topic and protocol names, so that different clusters do not mix. */
   readonly cluster: string
   /** True if this node dials other nodes but cannot be dialled itself. */

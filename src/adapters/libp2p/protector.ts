@@ -16,27 +16,27 @@ const nonceBytes = 24
  * The multistream-select header, which both sides send first. A key is correct if it decrypts the first bytes to this
  * header.
  */
-const header = Buffer.from('\x13/multistream/1.0.0\n')
+const multistreamHeader = Buffer.from('\x13/multistream/1.0.0\n')
 
 /**
  * If the peer closes a connection within this time, we assume that it refused our cluster key. If it closes the
  * connection later, it may simply have timed out.
  */
-const refusalMsMax = 3_000
+const keyRefusalWindowMs = 3_000
 
 /**
  * After a peer refuses our newest cluster key, we offer it a fallback key for this long. Then we try the newest key
  * again, because the peer may have started to require it.
  */
-const offerMs = 10_000
+const fallbackKeyLifetimeMs = 10_000
 
 /** Callbacks that report the progress of each connection's cluster-key handshake. */
 export interface HandshakeListener {
-  reached(address: Multiaddr): void
+  onTcpConnected(address: Multiaddr): void
   /** Called when the peer has a different cluster key, or no key. `evidence` describes the symptom. */
-  keyRefused(address: Multiaddr, evidence: string): void
+  onKeyRefused(address: Multiaddr, evidence: string): void
   /** Called with the cluster key that each inbound or outbound connection uses. */
-  protectedBy(connection: MultiaddrConnection, key: Uint8Array): void
+  onKeyChosen(connection: MultiaddrConnection, key: Uint8Array): void
 }
 
 /**
@@ -45,39 +45,47 @@ export interface HandshakeListener {
  */
 export function clusterKeyProtector(
   currentKeys: () => readonly Uint8Array[],
-  watcher: HandshakeListener,
+  listener: HandshakeListener,
 ): () => ConnectionProtector {
   // The key to offer next at each address. The dialling side sends first, so it must guess which key the peer accepts.
   // After a refusal, it moves on to its next key.
-  const offers = new QuickLRU<string, Uint8Array>({ maxSize: 4_096, maxAge: offerMs })
+  const nextKeyByAddress = new QuickLRU<string, Uint8Array>({
+    maxSize: 4_096,
+    maxAge: fallbackKeyLifetimeMs,
+  })
   return () => ({
     async protect(connection, options) {
-      const whole = toMultiaddrConnection(connection)
+      const tcpConnection = toMultiaddrConnection(connection)
       const keys = currentKeys()
       if (connection.direction === 'inbound')
-        return keys.length > 0 ? accept(whole, keys, watcher, options) : whole
-      watcher.reached(whole.remoteAddr)
-      if (keys.length === 0) return plain(whole, watcher)
-      const address = whole.remoteAddr.toString()
-      const next = offers.get(address)
+        return keys.length > 0
+          ? acceptInbound(tcpConnection, keys, listener, options)
+          : tcpConnection
+      listener.onTcpConnected(tcpConnection.remoteAddr)
+      if (keys.length === 0) return abortIfPeerRequiresKey(tcpConnection, listener)
+      const address = tcpConnection.remoteAddr.toString()
+      const next = nextKeyByAddress.get(address)
       const index = next ? Math.max(0, keys.indexOf(next)) : 0
       const offered = keys[index] as Uint8Array
-      watcher.protectedBy(whole, offered)
-      let refusableUntil = performance.now() + refusalMsMax
-      socketOf(whole).prependOnceListener('end', refused).prependOnceListener('error', refused)
-      function refused(): void {
-        if (refusableUntil > 0) offers.set(address, keys[(index + 1) % keys.length] as Uint8Array)
+      listener.onKeyChosen(tcpConnection, offered)
+      let refusableUntil = performance.now() + keyRefusalWindowMs
+      socketOf(tcpConnection)
+        .prependOnceListener('end', handleHangUp)
+        .prependOnceListener('error', handleHangUp)
+      function handleHangUp(): void {
+        if (refusableUntil > 0)
+          nextKeyByAddress.set(address, keys[(index + 1) % keys.length] as Uint8Array)
         if (performance.now() > refusableUntil) return
-        watcher.keyRefused(
-          whole.remoteAddr,
+        listener.onKeyRefused(
+          tcpConnection.remoteAddr,
           "it hangs up when it is offered this node's cluster key",
         )
       }
-      const taken = () => {
+      const onKeyAccepted = () => {
         refusableUntil = 0
       }
-      const { nonces, stream } = await exchangeNonces(whole, options)
-      return new EncryptedConnection(stream.unwrap(), { ...nonces, key: offered, taken })
+      const { nonces, stream } = await exchangeNonces(tcpConnection, options)
+      return new EncryptedConnection(stream.unwrap(), { ...nonces, key: offered, onKeyAccepted })
     },
   })
 }
@@ -86,10 +94,16 @@ export function clusterKeyProtector(
  * Handles an outbound connection when this node has no cluster key. Aborts it if the peer opens with a nonce, which
  * means that the peer requires a key. Without the abort, that peer would wait for our nonce until it timed out.
  */
-function plain(connection: MultiaddrConnection, watcher: HandshakeListener): MultiaddrConnection {
+function abortIfPeerRequiresKey(
+  connection: MultiaddrConnection,
+  listener: HandshakeListener,
+): MultiaddrConnection {
   socketOf(connection).prependOnceListener('data', (first: Buffer) => {
-    if (first.length !== nonceBytes || first.includes(header)) return
-    watcher.keyRefused(connection.remoteAddr, 'it asks for a cluster key, and this node has none')
+    if (first.length !== nonceBytes || first.includes(multistreamHeader)) return
+    listener.onKeyRefused(
+      connection.remoteAddr,
+      'it asks for a cluster key, and this node has none',
+    )
     queueMicrotask(() => connection.abort(new Error('no cluster key')))
   })
   return connection
@@ -99,20 +113,22 @@ function plain(connection: MultiaddrConnection, watcher: HandshakeListener): Mul
  * Accepts an inbound connection. Finds out which cluster key the peer uses, by trying each of `keys` on the first
  * encrypted bytes that the peer sends.
  */
-async function accept(
+async function acceptInbound(
   connection: MultiaddrConnection,
   keys: readonly Uint8Array[],
-  watcher: HandshakeListener,
+  listener: HandshakeListener,
   options?: AbortOptions,
 ): Promise<MultiaddrConnection> {
   const { nonces, stream } = await exchangeNonces(connection, options)
-  const first = (await stream.read({ bytes: header.length, ...options })).subarray()
-  const key = keys.find((each) => header.equals(cipher(nonces.remote, each).update(first)))
+  const first = (await stream.read({ bytes: multistreamHeader.length, ...options })).subarray()
+  const key = keys.find((each) =>
+    multistreamHeader.equals(cipher(nonces.remote, each).update(first)),
+  )
   if (!key) throw new Error('its cluster key is another one')
-  watcher.protectedBy(connection, key)
+  listener.onKeyChosen(connection, key)
   const raw = stream.unwrap()
   raw.unshift(first)
-  return new EncryptedConnection(raw, { ...nonces, key, taken: () => undefined })
+  return new EncryptedConnection(raw, { ...nonces, key, onKeyAccepted: () => undefined })
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
@@ -130,38 +146,38 @@ async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOp
 const cipher = (nonce: Uint8Array, key: Uint8Array): Xor => xsalsa20(nonce, key)
 
 class EncryptedConnection extends AbstractMultiaddrConnection {
-  readonly #below: MultiaddrConnection
-  readonly #outbound: Xor
+  readonly #rawConnection: MultiaddrConnection
+  readonly #outboundCipher: Xor
 
   constructor(
-    below: MultiaddrConnection,
+    rawConnection: MultiaddrConnection,
     keys: {
       readonly local: Uint8Array
       readonly remote: Uint8Array
       readonly key: Uint8Array
       /** Called when the peer's first reply shows that it uses the same cluster key. */
-      readonly taken: () => void
+      readonly onKeyAccepted: () => void
     },
   ) {
     super({
-      remoteAddr: below.remoteAddr,
-      direction: below.direction,
-      log: below.log.newScope('cluster-key'),
+      remoteAddr: rawConnection.remoteAddr,
+      direction: rawConnection.direction,
+      log: rawConnection.log.newScope('cluster-key'),
     })
-    this.#below = below
-    this.#outbound = cipher(keys.local, keys.key)
+    this.#rawConnection = rawConnection
+    this.#outboundCipher = cipher(keys.local, keys.key)
     const inbound = cipher(keys.remote, keys.key)
     let received = 0
-    below.addEventListener('message', ({ data }) => {
-      const opened = inbound.update(data instanceof Uint8Array ? data : data.subarray())
+    rawConnection.addEventListener('message', ({ data }) => {
+      const decrypted = inbound.update(data instanceof Uint8Array ? data : data.subarray())
       // Confirm that the peer uses the same key, by checking that its first byte decrypts to the first byte of the
       // expected header. A wrong key passes only once in 256 times.
-      if (received === 0 && opened[0] === header[0]) keys.taken()
-      received += opened.length
-      this.onData(opened)
+      if (received === 0 && decrypted[0] === multistreamHeader[0]) keys.onKeyAccepted()
+      received += decrypted.length
+      this.onData(decrypted)
     })
-    below.addEventListener('drain', () => this.onMuxerDrain())
-    below.addEventListener('close', ({ error, local }) => {
+    rawConnection.addEventListener('drain', () => this.onMuxerDrain())
+    rawConnection.addEventListener('close', ({ error, local }) => {
       if (!error) return this.onTransportClosed()
       if (local) this.abort(error)
       else this.onRemoteReset()
@@ -169,23 +185,23 @@ class EncryptedConnection extends AbstractMultiaddrConnection {
   }
 
   override async sendClose(options?: AbortOptions): Promise<void> {
-    await this.#below.close(options)
+    await this.#rawConnection.close(options)
   }
 
   override sendData(data: { readonly byteLength: number; subarray(): Uint8Array }): SendResult {
-    const canSendMore = this.#below.send(this.#outbound.update(data.subarray()))
+    const canSendMore = this.#rawConnection.send(this.#outboundCipher.update(data.subarray()))
     return { sentBytes: data.byteLength, canSendMore }
   }
 
   override sendReset(error: Error): void {
-    this.#below.abort(error)
+    this.#rawConnection.abort(error)
   }
 
   override sendPause(): void {
-    this.#below.pause()
+    this.#rawConnection.pause()
   }
 
   override sendResume(): void {
-    this.#below.resume()
+    this.#rawConnection.resume()
   }
 }

@@ -7,7 +7,7 @@ import type { Clock } from '../../ports/clock.ts'
 export interface RedialTask {
   readonly key: string
   /** The delay before the task runs again after a success. Infinity means that only `wake` restarts the task. */
-  readonly restMs: number
+  readonly repeatAfterMs: number
   /** Makes one attempt to connect to this task's peers. Resolves with true if none is left to dial. Never rejects. */
   attempt(): Promise<boolean>
 }
@@ -18,20 +18,20 @@ interface TaskState {
   dueAt: Millis
   running: boolean
   /** True if `wake` was called while a dial attempt was running. That attempt's result is then outdated. */
-  woken: boolean
+  wasWokenWhileRunning: boolean
 }
 
 /**
  * A connection that lasts less than this counts as a failure. Otherwise a peer that disconnects immediately would be
  * dialled in a tight loop.
  */
-const livedMsMin = 10_000
+const stableConnectionMs = 10_000
 
 export class RedialScheduler {
   readonly #clock: Clock
   readonly #rng: Rng
   readonly #tasks = new Map<string, TaskState>()
-  #cancel: (() => void) | undefined
+  #cancelTimer: (() => void) | undefined
   #stopped = false
 
   constructor(clock: Clock, rng: Rng) {
@@ -44,8 +44,14 @@ export class RedialScheduler {
    */
   add(task: RedialTask): void {
     const dueAt = this.#clock.now()
-    this.#tasks.set(task.key, { task, failures: 0, dueAt, running: false, woken: false })
-    this.#arm()
+    this.#tasks.set(task.key, {
+      task,
+      failures: 0,
+      dueAt,
+      running: false,
+      wasWokenWhileRunning: false,
+    })
+    this.#armTimer()
   }
 
   remove(key: string): void {
@@ -54,55 +60,55 @@ export class RedialScheduler {
 
   /** Called when a connection was lost after `livedMs`. The next attempt comes after `pauseMs` at the earliest. */
   wake(key: string, { livedMs, pauseMs }: { livedMs: number; pauseMs: number }): void {
-    const standing = this.#tasks.get(key)
-    if (!standing) return
-    standing.failures = livedMs >= livedMsMin ? 0 : standing.failures + 1
-    standing.woken = standing.running
-    const dueAt = this.#clock.now() + Math.max(pauseMs, this.#backoffMs(standing.failures))
-    standing.dueAt = Math.min(standing.dueAt, dueAt)
-    this.#arm()
+    const state = this.#tasks.get(key)
+    if (!state) return
+    state.failures = livedMs >= stableConnectionMs ? 0 : state.failures + 1
+    state.wasWokenWhileRunning = state.running
+    const dueAt = this.#clock.now() + Math.max(pauseMs, this.#backoffMs(state.failures))
+    state.dueAt = Math.min(state.dueAt, dueAt)
+    this.#armTimer()
   }
 
   stop(): void {
     this.#stopped = true
-    this.#cancel?.()
+    this.#cancelTimer?.()
     this.#tasks.clear()
   }
 
-  #arm(): void {
-    this.#cancel?.()
+  #armTimer(): void {
+    this.#cancelTimer?.()
     if (this.#stopped) return
     let earliest = Number.POSITIVE_INFINITY
     for (const { running, dueAt } of this.#tasks.values()) {
       if (!running) earliest = Math.min(earliest, dueAt)
     }
-    this.#cancel = Number.isFinite(earliest)
-      ? this.#clock.schedule(earliest, () => this.#run())
+    this.#cancelTimer = Number.isFinite(earliest)
+      ? this.#clock.schedule(earliest, () => this.#runDueTasks())
       : undefined
   }
 
-  #run(): void {
+  #runDueTasks(): void {
     const now = this.#clock.now()
-    for (const standing of this.#tasks.values()) {
-      if (!standing.running && standing.dueAt <= now) void this.#try(standing)
+    for (const state of this.#tasks.values()) {
+      if (!state.running && state.dueAt <= now) void this.#runAttempt(state)
     }
-    this.#arm()
+    this.#armTimer()
   }
 
-  async #try(standing: TaskState): Promise<void> {
-    standing.running = true
-    standing.woken = false
-    standing.dueAt = Number.POSITIVE_INFINITY
-    const done = await standing.task.attempt()
-    standing.running = false
+  async #runAttempt(state: TaskState): Promise<void> {
+    state.running = true
+    state.wasWokenWhileRunning = false
+    state.dueAt = Number.POSITIVE_INFINITY
+    const done = await state.task.attempt()
+    state.running = false
     const now = this.#clock.now()
-    if (done && !standing.woken) {
-      standing.dueAt = now + standing.task.restMs
+    if (done && !state.wasWokenWhileRunning) {
+      state.dueAt = now + state.task.repeatAfterMs
     } else {
-      if (!done) standing.failures += 1
-      standing.dueAt = Math.min(standing.dueAt, now + this.#backoffMs(standing.failures))
+      if (!done) state.failures += 1
+      state.dueAt = Math.min(state.dueAt, now + this.#backoffMs(state.failures))
     }
-    this.#arm()
+    this.#armTimer()
   }
 
   #backoffMs(failures: number): number {

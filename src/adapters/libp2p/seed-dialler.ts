@@ -13,43 +13,43 @@ export interface SeedDiallerDeps {
   readonly clock: Clock
   readonly resolver: SeedResolver
   readonly dialler: Dialler
-  readonly needs: (peer: NodeId) => boolean
+  readonly needsConnection: (peer: NodeId) => boolean
   /**
    * Returns the id of the cluster member that is known to have this address. This identifies a seed (bootstrap peer)
    * without a connection. Otherwise, after a cluster-wide restart, every node would keep dialling the seed to learn
    * its id.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
-  readonly resolved: (ip: string) => void
+  readonly onResolved: (ip: string) => void
   /** True if this node may dial the address. Seeds configured by the operator are always allowed. */
   readonly mayDial: (ip: string) => boolean
-  readonly isOwn: (ip: string, port: number) => boolean
+  readonly isOwnAddress: (ip: string, port: number) => boolean
   readonly report: (report: ProblemReport) => void
-  readonly isSelf: () => void
+  readonly onSeedIsSelf: () => void
 }
 
 type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
 
 /** A failure is reported only once it has lasted this long. Hosts that start together need time to find each other. */
-const toleranceMs = 1_000
+const failureGraceMs = 1_000
 /**
  * A handshake is reported as slow after this time, which is half the handshake timeout. Reporting at the full timeout
  * could be too late, because a joining node might have stopped waiting by then.
  */
-const handshakeMs = 2_500
+const slowHandshakeMs = 2_500
 /** How often to resolve the seed's name again, because its addresses may change. */
-const restMs = 30_000
+const resolveIntervalMs = 30_000
 
 export class SeedDialler implements RedialTask {
   readonly key: string
-  readonly restMs = restMs
+  readonly repeatAfterMs = resolveIntervalMs
   readonly #seed: Seed
   readonly #deps: SeedDiallerDeps
   /** The peer that last answered at each address. */
-  #identities = new Map<string, NodeId>()
+  #peerByAddress = new Map<string, NodeId>()
   #failingSince: Millis | undefined
-  #reported: Fault | undefined
-  #self = false
+  #reportedFault: Fault | undefined
+  #isSelf = false
   #ended = false
 
   constructor(seed: Seed, deps: SeedDiallerDeps) {
@@ -59,16 +59,16 @@ export class SeedDialler implements RedialTask {
   }
 
   /** True if, at the last attempt, all of the seed's addresses belonged to this node. */
-  get self(): boolean {
-    return this.#self
+  get isSelf(): boolean {
+    return this.#isSelf
   }
 
-  found(peer: NodeId): boolean {
-    return [...this.#identities.values()].includes(peer)
+  hasReached(peer: NodeId): boolean {
+    return [...this.#peerByAddress.values()].includes(peer)
   }
 
   /** Clears any problem reported for the seed. Called when the seed is removed. */
-  end(): void {
+  stopReporting(): void {
     this.#report(undefined)
     this.#ended = true
   }
@@ -77,40 +77,41 @@ export class SeedDialler implements RedialTask {
     const startedAt = this.#deps.clock.now()
     const resolution = await this.#deps.resolver.resolve(this.#seed)
     if (!resolution.ok) {
-      this.#self = false
-      this.#failed({ code: 'seed-unresolvable', reason: resolution.reason }, startedAt)
+      this.#isSelf = false
+      this.#handleFailure({ code: 'seed-unresolvable', reason: resolution.reason }, startedAt)
       return false
     }
     const { addresses } = resolution
     if (!addresses.every((ip) => this.#deps.mayDial(ip))) {
       const reason = 'it is outside dialNetworks'
-      this.#failed({ code: 'dial-forbidden', reason }, Number.NEGATIVE_INFINITY)
+      this.#handleFailure({ code: 'dial-forbidden', reason }, Number.NEGATIVE_INFINITY)
       return true
     }
-    for (const ip of addresses) this.#deps.resolved(ip)
-    const outcomes = await Promise.all(addresses.map((ip) => this.#seek(ip)))
-    this.#remember(addresses, outcomes)
-    this.#self = outcomes.every(({ type }) => type === 'self')
+    for (const ip of addresses) this.#deps.onResolved(ip)
+    const outcomes = await Promise.all(addresses.map((ip) => this.#dialIfNeeded(ip)))
+    this.#recordPeers(addresses, outcomes)
+    this.#isSelf = outcomes.every(({ type }) => type === 'self')
     // A seed name may resolve to many hosts. The seed counts as working if any of them is connected.
-    const works = this.#self || outcomes.some(({ type }) => type === 'connected')
+    const works = this.#isSelf || outcomes.some(({ type }) => type === 'connected')
     const failures = outcomes.filter((outcome) => outcome.type === 'failed')
     if (works) {
       this.#failingSince = undefined
       this.#report(undefined)
-    } else this.#failed(mostInformative(failures), startedAt)
-    if (this.#self) this.#deps.isSelf()
+    } else this.#handleFailure(mostInformative(failures), startedAt)
+    if (this.#isSelf) this.#deps.onSeedIsSelf()
     return failures.length === 0
   }
 
-  #seek(ip: string): Promise<DialOutcome> | DialOutcome {
+  #dialIfNeeded(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
-    const met = this.#identities.get(ip)
-    // Do this cheap check before calling `isOwn`. `isOwn` lists all interfaces, which blocks the event loop on a host
+    const lastPeer = this.#peerByAddress.get(ip)
+    // Do this cheap check before calling `isOwnAddress`. `isOwnAddress` lists all interfaces, which blocks the event loop on a host
     // with many containers.
-    if (met && !this.#deps.needs(met)) return { type: 'connected', peer: met }
-    if (this.#deps.isOwn(ip, port)) return { type: 'self' }
-    const known = met ?? peer ?? this.#deps.memberAt?.(`${tcpMultiaddr(ip, port)}`)
-    if (known && !this.#deps.needs(known)) return { type: 'connected', peer: known }
+    if (lastPeer && !this.#deps.needsConnection(lastPeer))
+      return { type: 'connected', peer: lastPeer }
+    if (this.#deps.isOwnAddress(ip, port)) return { type: 'self' }
+    const known = lastPeer ?? peer ?? this.#deps.memberAt?.(`${tcpMultiaddr(ip, port)}`)
+    if (known && !this.#deps.needsConnection(known)) return { type: 'connected', peer: known }
     return this.#dial(ip)
   }
 
@@ -119,44 +120,46 @@ export class SeedDialler implements RedialTask {
     let cancel = () => {}
     const outcome = await this.#deps.dialler.dial([tcpMultiaddr(ip, port, peer)], () => {
       cancel()
-      const at = this.#deps.clock.now() + handshakeMs
-      cancel = this.#deps.clock.schedule(at, () => this.#report(unanswered))
+      const at = this.#deps.clock.now() + slowHandshakeMs
+      cancel = this.#deps.clock.schedule(at, () => this.#report(slowHandshakeFault))
     })
     cancel()
     return outcome
   }
 
-  #remember(addresses: readonly string[], outcomes: readonly DialOutcome[]): void {
-    const identities = new Map<string, NodeId>()
+  #recordPeers(addresses: readonly string[], outcomes: readonly DialOutcome[]): void {
+    const peerByAddress = new Map<string, NodeId>()
     for (const [index, ip] of addresses.entries()) {
       const outcome = outcomes[index]
-      const peer = outcome?.type === 'connected' ? outcome.peer : this.#identities.get(ip)
-      if (peer) identities.set(ip, peer)
+      const peer = outcome?.type === 'connected' ? outcome.peer : this.#peerByAddress.get(ip)
+      if (peer) peerByAddress.set(ip, peer)
     }
-    this.#identities = identities
+    this.#peerByAddress = peerByAddress
   }
 
-  #failed(fault: Fault, startedAt: Millis): void {
+  #handleFailure(fault: Fault, startedAt: Millis): void {
     this.#failingSince ??= startedAt
-    if (this.#deps.clock.now() - this.#failingSince >= toleranceMs) this.#report(fault)
+    if (this.#deps.clock.now() - this.#failingSince >= failureGraceMs) this.#report(fault)
   }
 
   #report(fault: Fault | undefined): void {
-    const before = this.#reported
+    const before = this.#reportedFault
     const isSame = before?.code === fault?.code
     // Report again if the details have changed, even if the problem code has not. For example, "has not answered the
     // handshake yet" is replaced once the handshake's result is known.
-    const isExplained =
-      before === unanswered ? fault !== unanswered : before?.keysDiffer !== fault?.keysDiffer
-    if (this.#ended || (isSame && !isExplained)) return
-    this.#reported = fault
+    const hasNewDetails =
+      before === slowHandshakeFault
+        ? fault !== slowHandshakeFault
+        : before?.keysDiffer !== fault?.keysDiffer
+    if (this.#ended || (isSame && !hasNewDetails)) return
+    this.#reportedFault = fault
     const subject = this.#seed.text
     if (before && !isSame) this.#deps.report({ ...before, subject, active: false })
     if (fault) this.#deps.report({ ...fault, subject, active: true })
   }
 }
 
-const unanswered: Fault = {
+const slowHandshakeFault: Fault = {
   code: 'handshake-failed',
   reason: 'the host answers, but has not answered the handshake yet',
 }

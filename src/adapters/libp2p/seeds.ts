@@ -30,7 +30,7 @@ export type HostnameLookup = (name: string) => Promise<readonly string[]>
  * Limit on the addresses used per seed. A DNS name may resolve to every node of a cluster; the remaining nodes are
  * found through gossip.
  */
-const addressesMax = 64
+const addressesPerSeedMax = 64
 
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
   const place = parseSeedEndpoint(text)
@@ -51,7 +51,7 @@ export function parseSeed(text: string, defaultPort: number): Seed | undefined {
 /** Resolves one seed at a time. */
 export class SeedResolver {
   readonly #lookUp: HostnameLookup
-  #turn: Promise<unknown> = Promise.resolve()
+  #lastLookup: Promise<unknown> = Promise.resolve()
 
   constructor(lookUp: HostnameLookup = lookUpBySystem) {
     this.#lookUp = lookUp
@@ -62,20 +62,20 @@ export class SeedResolver {
     if (isIP(seed.host)) return Promise.resolve({ ok: true, addresses: [seed.host] })
     // Run one lookup at a time. If the name server is dead, getaddrinfo blocks a thread of libuv's small pool until it
     // times out. Concurrent lookups could fill the pool and block disk writes.
-    const resolution = this.#turn.then(() => this.#resolveName(seed))
-    this.#turn = resolution
+    const resolution = this.#lastLookup.then(() => this.#resolveName(seed))
+    this.#lastLookup = resolution
     return resolution
   }
 
   async #resolveName(seed: Seed): Promise<SeedResolution> {
     try {
       const all = new Set(await this.#lookUp(seed.host))
-      const meant = [...all].filter((ip) => !seed.family || isIP(ip) === seed.family)
-      return meant.length > 0
-        ? { ok: true, addresses: meant.slice(0, addressesMax) }
+      const matching = [...all].filter((ip) => !seed.family || isIP(ip) === seed.family)
+      return matching.length > 0
+        ? { ok: true, addresses: matching.slice(0, addressesPerSeedMax) }
         : { ok: false, reason: `${seed.host} has no IPv${seed.family} address` }
     } catch (thrown) {
-      return { ok: false, reason: lookUpFailure(seed.host, thrown) }
+      return { ok: false, reason: describeLookupFailure(seed.host, thrown) }
     }
   }
 }
@@ -91,7 +91,7 @@ async function lookUpBySystem(name: string): Promise<string[]> {
   return found.map(({ address }) => address)
 }
 
-function lookUpFailure(name: string, thrown: unknown): string {
+function describeLookupFailure(name: string, thrown: unknown): string {
   const code = errorCodeOf(thrown)
   if (code === 'ENOTFOUND' || code === 'ENODATA') return `the name ${name} does not exist`
   if (code === 'EAI_AGAIN') return `no name server answers for ${name}`

@@ -19,22 +19,22 @@ const keepAliveMs = 1_000
  * This node keeps an idle TCP connection to each hung peer, and checks the connection whenever it probes the peer. A
  * connection that goes unchecked for this long is closed, so the value must exceed the interval between probes.
  */
-const unusedMs = 3 * dialBackoff.maxMs
+const uncheckedTimeoutMs = 3 * dialBackoff.maxMs
 
 export interface HungPeerMonitorDeps {
   readonly clock: Clock
   /** Returns the current handshake timeout. */
-  readonly limitMs: () => Millis
+  readonly handshakeTimeoutMs: () => Millis
 }
 
 interface Sentinel {
   readonly socket: Socket
-  cancelEnd?: () => void
+  cancelClose?: () => void
 }
 
 export class HungPeerMonitor {
   readonly #deps: HungPeerMonitorDeps
-  readonly #all = new Map<string, Sentinel>()
+  readonly #sentinels = new Map<string, Sentinel>()
   #isStopped = false
 
   constructor(deps: HungPeerMonitorDeps) {
@@ -45,21 +45,21 @@ export class HungPeerMonitor {
    * Opens an idle TCP connection (a sentinel) to a hung agent, and half-closes it. The agent closes its own end as
    * soon as it resumes, which tells us that it has recovered.
    */
-  post(address: Multiaddr): void {
+  openSentinel(address: Multiaddr): void {
     const key = `${address}`
-    if (this.#isStopped || this.#all.has(key)) return
+    if (this.#isStopped || this.#sentinels.has(key)) return
     const [network, transport] = address.getComponents()
     const socket = connect({ host: network?.value, port: Number(transport?.value) })
     const sentinel: Sentinel = { socket }
-    this.#all.set(key, sentinel)
+    this.#sentinels.set(key, sentinel)
     socket.on('connect', () => socket.setKeepAlive(true, keepAliveMs).end())
     socket.on('close', () => {
-      sentinel.cancelEnd?.()
-      this.#all.delete(key)
+      sentinel.cancelClose?.()
+      this.#sentinels.delete(key)
     })
     for (const event of ['data', 'error']) socket.on(event, () => socket.destroy())
     socket.unref()
-    this.#keep(sentinel, unusedMs)
+    this.#scheduleClose(sentinel, uncheckedTimeoutMs)
   }
 
   /**
@@ -67,14 +67,14 @@ export class HungPeerMonitor {
    * closes as soon as it resumes. Resolves with true if the connection stays open for a whole handshake timeout.
    * Returns undefined if we have no idle connection to `address`.
    */
-  stands(address: Multiaddr): Promise<boolean> | undefined {
-    const sentinel = this.#all.get(`${address}`)
+  checkStillHung(address: Multiaddr): Promise<boolean> | undefined {
+    const sentinel = this.#sentinels.get(`${address}`)
     if (!sentinel) return undefined
     const { socket } = sentinel
-    const { clock, limitMs } = this.#deps
-    this.#keep(sentinel, limitMs() + unusedMs)
+    const { clock, handshakeTimeoutMs } = this.#deps
+    this.#scheduleClose(sentinel, handshakeTimeoutMs() + uncheckedTimeoutMs)
     return new Promise((resolve) => {
-      const cancel = clock.schedule(clock.now() + limitMs(), () => {
+      const cancel = clock.schedule(clock.now() + handshakeTimeoutMs(), () => {
         socket.off('close', closed)
         resolve(!socket.connecting)
         if (socket.connecting) socket.destroy()
@@ -89,12 +89,12 @@ export class HungPeerMonitor {
 
   stop(): void {
     this.#isStopped = true
-    for (const { socket } of this.#all.values()) socket.destroy()
+    for (const { socket } of this.#sentinels.values()) socket.destroy()
   }
 
-  #keep(sentinel: Sentinel, forMs: Millis): void {
+  #scheduleClose(sentinel: Sentinel, forMs: Millis): void {
     const { clock } = this.#deps
-    sentinel.cancelEnd?.()
-    sentinel.cancelEnd = clock.schedule(clock.now() + forMs, () => sentinel.socket.destroy())
+    sentinel.cancelClose?.()
+    sentinel.cancelClose = clock.schedule(clock.now() + forMs, () => sentinel.socket.destroy())
   }
 }

@@ -35,7 +35,10 @@ import { HungPeerMonitor } from './sentinels.ts'
 import { createDiallerForWantedPeers, dialableAddresses } from './wanted-peers.ts'
 
 export interface TransportSession
-  extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
+  extends Pick<
+    Transport,
+    'setOnline' | 'setWantedPeers' | 'setDiscoveredHosts' | 'probe' | 'dialBack' | 'stop'
+  > {
   readonly gossip: GossipChannel
   readonly links: PeerLinks
   /** Sends a request to the peer. Rejects with a human-readable message. */
@@ -56,15 +59,15 @@ const seedRedialDelayMs = 2_000
 /** Starts the transport. Rejects if it cannot listen. */
 export async function openTransportSession(
   setting: Libp2pOptions,
-  answers: PeerRpcServer,
+  rpcServer: PeerRpcServer,
   listener: (event: TransportEvent) => void,
 ): Promise<TransportSession> {
   const { clock, keys, cluster } = setting
   const topic = `/starling/${cluster}/records/1`
   const syncProtocol = `/starling/${cluster}/sync/1.0.0`
   const callProtocol = `/starling/${cluster}/call/1.0.0`
-  let seekers: readonly SeedDialler[] = []
-  const ofNeighbours = new Map<string, SeedDialler>()
+  let seedDiallers: readonly SeedDialler[] = []
+  const discoveredHostDiallers = new Map<string, SeedDialler>()
   let node: Libp2pNode
   let stopped = false
   let isOnline = false
@@ -75,18 +78,18 @@ export async function openTransportSession(
   // Passes an event to the core. Drops the results of dials and lookups that finish after the session has stopped.
   const deliver = (event: TransportEvent): void => {
     if (stopped) return
-    if (event.type === 'starved') handshakeLimit.starved()
+    if (event.type === 'starved') handshakeTimeout.handleCpuStarvation()
     listener(event)
   }
   const redial = new RedialScheduler(clock, setting.rng)
   const verified = new VerifiedEntryCache()
   const inbox = new InboundMessageQueue(clock)
-  const accounts = new RateLimitersByPeer({
+  const rateLimiters = new RateLimitersByPeer({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),
   })
-  const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
-    accounts.of(remotePeer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
+  const rateLimiterOf = ({ remotePeer, remoteAddr }: Connection) =>
+    rateLimiters.limiterFor(remotePeer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
   // The certificates that peers presented in their handshakes. A small cache is enough, because each is needed only
   // until the peer's first message.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
@@ -112,29 +115,32 @@ export async function openTransportSession(
     inbox,
     verified,
     deliver,
-    lost(peer, livedMs) {
+    onPeerLost(peer, livedMs) {
       redial.wake(peer, { livedMs, pauseMs: 0 })
       const pauseMs = keys.id < peer ? 0 : seedRedialDelayMs
-      for (const seeker of [...seekers, ...ofNeighbours.values()]) {
-        if (seeker.found(peer)) redial.wake(seeker.key, { livedMs, pauseMs })
+      for (const seedDialler of [...seedDiallers, ...discoveredHostDiallers.values()]) {
+        if (seedDialler.hasReached(peer)) redial.wake(seedDialler.key, { livedMs, pauseMs })
       }
     },
-    recovered: (peer) => dialler.recovered(peer),
-    gossips: (peer, connections) => gossip.reaches(peer, connections),
-    account: accountOf,
-    joins: setting.joins,
+    onPeerRecovered: (peer) => dialler.handlePeerRecovered(peer),
+    isGossipFlowing: (peer, connections) => gossip.reaches(peer, connections),
+    rateLimiterFor: rateLimiterOf,
+    isJoining: setting.isJoining,
     traffic: setting.traffic,
   })
-  const sentinels = new HungPeerMonitor({ clock, limitMs: () => handshakeLimit.ms })
+  const hungPeers = new HungPeerMonitor({
+    clock,
+    handshakeTimeoutMs: () => handshakeTimeout.currentMs,
+  })
   const dialler = new Dialler({
     clock,
-    sentinels,
+    hungPeers,
     self: keys.id,
     keyCount: () => setting.clusterKeys().length,
     dial: (addresses, options) => node.dial([...addresses], options),
-    prove: (peer) => links.prove(peer),
+    awaitMembershipProof: (peer) => links.awaitMembershipProof(peer),
   })
-  const gate = new ConnectionGate({ clock, accounts, knows: setting.knows })
+  const gate = new ConnectionGate({ clock, rateLimiters, knows: setting.isKnownNode })
   const gater: ConnectionGater = {
     ...gate,
     async denyInboundEncryptedConnection(peer, connection) {
@@ -144,13 +150,13 @@ export async function openTransportSession(
     },
     denyOutboundEncryptedConnection(peer, connection) {
       if (!isKeyAdmitted(peer, connection)) {
-        dialler.keyRefused(
+        dialler.handleKeyRefused(
           connection.remoteAddr,
           'it has only an old cluster key, and is locked out',
         )
         return true
       }
-      dialler.identified(connection.remoteAddr, peer)
+      dialler.recordPeerAt(connection.remoteAddr, peer)
       // Refuse a duplicate connection, which can arise when a seed address leads to a peer that is already connected.
       // Also refuse connections while this node is offline. Liveness probes are exempt from both rules.
       const id = peer.toString() as NodeId
@@ -158,9 +164,9 @@ export async function openTransportSession(
     },
   }
   const handshakes: HandshakeListener = {
-    reached: (address) => dialler.reached(address),
-    keyRefused: (address, evidence) => dialler.keyRefused(address, evidence),
-    protectedBy: (connection, key) => void keysUsed.set(connection, key),
+    onTcpConnected: (address) => dialler.handleTcpConnected(address),
+    onKeyRefused: (address, evidence) => dialler.handleKeyRefused(address, evidence),
+    onKeyChosen: (connection, key) => void keysUsed.set(connection, key),
   }
   const nodeOptions = {
     ...setting,
@@ -173,78 +179,86 @@ export async function openTransportSession(
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }
   node = await createNode(nodeOptions)
-  const handshakeLimit = new AdaptiveHandshakeTimeout(clock, node)
+  const handshakeTimeout = new AdaptiveHandshakeTimeout(clock, node)
   const gossip: GossipChannel = new GossipChannel(node.services.gossip, {
     clock,
     topic,
     inbox,
     verified,
     deliver,
-    met: (peer) => links.met(peer),
+    confirmMember: (peer) => links.confirmMember(peer),
     traffic: setting.traffic,
-    limitOf(peer) {
+    rateLimiterFor(peer) {
       const connection = links.connection(peer)
-      return connection && accountOf(connection)
+      return connection && rateLimiterOf(connection)
     },
   })
-  node.addEventListener('connection:open', ({ detail }) => links.opened(detail))
-  node.addEventListener('connection:close', ({ detail }) => links.closed(detail))
-  await node.handle(syncProtocol, (stream, connection) => links.read(stream, connection), {
-    // Allow two streams, although only one is used at a time. This lets the peer replace a broken stream before this
-    // node notices the failure.
-    maxInboundStreams: 2,
-    maxOutboundStreams: 2,
-  })
-  await node.handle(callProtocol, answers.read, {
+  node.addEventListener('connection:open', ({ detail }) => links.handleConnectionOpened(detail))
+  node.addEventListener('connection:close', ({ detail }) => links.handleConnectionClosed(detail))
+  await node.handle(
+    syncProtocol,
+    (stream, connection) => links.handleSyncStream(stream, connection),
+    {
+      // Allow two streams, although only one is used at a time. This lets the peer replace a broken stream before this
+      // node notices the failure.
+      maxInboundStreams: 2,
+      maxOutboundStreams: 2,
+    },
+  )
+  await node.handle(callProtocol, rpcServer.handleStream, {
     maxInboundStreams: rpcStreamsMax,
     maxOutboundStreams: rpcStreamsMax,
   })
   await startNode(node, nodeOptions)
   gossip.start()
   links.start()
-  const networks = new DialAllowlist(setting.dialNetworks, setting.isPublic, setting.isListed)
-  const parts = { dialler, links, networks, deliver }
-  const seekerOf = createSeedDiallerFactory(setting, parts)
-  seekers = createSeedDiallers(setting, parts, seekerOf)
-  const dialThem = createDiallerForWantedPeers({ ...parts, self: keys.id, redial })
+  const networks = new DialAllowlist(setting.dialNetworks, setting.isPublic, setting.isInInventory)
+  const diallerDeps = { dialler, links, networks, deliver }
+  const createSeedDialler = createSeedDiallerFactory(setting, diallerDeps)
+  seedDiallers = createSeedDiallers(setting, diallerDeps, createSeedDialler)
+  const dialWantedPeers = createDiallerForWantedPeers({ ...diallerDeps, self: keys.id, redial })
   const stayConnected = (peers: readonly WantedPeer[]): void => {
-    links.watch(peers)
-    dialThem(peers)
+    links.setWatchedPeers(peers)
+    dialWantedPeers(peers)
   }
 
   return {
     gossip,
     links,
-    goOnline(isOnlineNow) {
+    setOnline(isOnlineNow) {
       isOnline = isOnlineNow
       onlineDecision.resolve()
       stayConnected(isOnline ? wanted : [])
-      for (const seeker of seekers) {
-        if (isOnline) redial.add(seeker)
-        else redial.remove(seeker.key)
+      for (const seedDialler of seedDiallers) {
+        if (isOnline) redial.add(seedDialler)
+        else redial.remove(seedDialler.key)
       }
       if (!isOnline) for (const peer of node.getPeers()) links.disconnect(`${peer}` as NodeId)
     },
-    connect(peers) {
+    setWantedPeers(peers) {
       wanted = peers
       if (isOnline) stayConnected(peers)
     },
-    seek(neighbours) {
-      const before = new Map(ofNeighbours)
-      ofNeighbours.clear()
+    setDiscoveredHosts(neighbours) {
+      const before = new Map(discoveredHostDiallers)
+      discoveredHostDiallers.clear()
       for (const neighbour of neighbours) {
-        const made = createDiallerForDiscoveredHost(neighbour, parts, seekerOf)
+        const made = createDiallerForDiscoveredHost(neighbour, diallerDeps, createSeedDialler)
         // Skip a host that already has a dialler. For example, a discovered host may also be configured as a seed
         // (bootstrap peer).
-        if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
-        const seeker = before.get(made.key) ?? made
-        ofNeighbours.set(seeker.key, seeker)
-        if (seeker === made) redial.add(seeker)
+        if (
+          discoveredHostDiallers.has(made.key) ||
+          seedDiallers.some(({ key }) => key === made.key)
+        )
+          continue
+        const seedDialler = before.get(made.key) ?? made
+        discoveredHostDiallers.set(seedDialler.key, seedDialler)
+        if (seedDialler === made) redial.add(seedDialler)
       }
-      for (const [key, seeker] of before) {
-        if (ofNeighbours.has(key)) continue
+      for (const [key, seedDialler] of before) {
+        if (discoveredHostDiallers.has(key)) continue
         redial.remove(key)
-        seeker.end()
+        seedDialler.stopReporting()
       }
     },
     probe(peer, addresses) {
@@ -257,10 +271,10 @@ export async function openTransportSession(
         // different address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // The probe opened a new connection. If the peer was connected before the probe began, have `refreshed` close
+        // The probe opened a new connection. If the peer was connected before the probe began, have `handleProbeConnection` close
         // the redundant connection. Otherwise close nothing: the two nodes may have dialled each other simultaneously,
         // and closing one connection could make the peer drop both.
-        else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
+        else if (answer.type === 'connected' && hadLink) links.handleProbeConnection(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })
     },
@@ -285,9 +299,9 @@ export async function openTransportSession(
     async stop() {
       stopped = true
       redial.stop()
-      sentinels.stop()
-      handshakeLimit.stop()
-      accounts.stop()
+      hungPeers.stop()
+      handshakeTimeout.stop()
+      rateLimiters.stop()
       links.stop()
       gossip.stop()
       await node.stop()

@@ -18,14 +18,14 @@ export interface SyncReaderDeps {
   readonly verified: VerifiedEntryCache
   readonly traffic: TrafficCounters
   readonly deliver: (event: TransportEvent) => void
-  readonly account: (connection: Connection) => PeerRateLimiter
+  readonly rateLimiterFor: (connection: Connection) => PeerRateLimiter
   /** True while this node is joining the cluster. */
-  readonly joins: () => boolean
+  readonly isJoining: () => boolean
 }
 
 interface FrameSource {
   readonly link: PeerLink
-  readonly lane: PeerConnection
+  readonly connection: PeerConnection
   isConnected(): boolean
   disconnect(reason: string): void
 }
@@ -39,33 +39,33 @@ export function* readSyncFrame(
   source: FrameSource,
   deps: SyncReaderDeps,
 ): IncrementalMessageReader {
-  const { link, lane } = source
+  const { link, connection } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
   // While this node is joining, process the whole frame without yielding to the event loop. During a pause, the node
   // would ask other peers for entries that are already in the unread part of this frame.
-  const pauses = !deps.joins()
-  for (const [at, part] of (pauses
+  const shouldYield = !deps.isJoining()
+  for (const [at, part] of (shouldYield
     ? splitDeltaMessage(frame, entriesPerEventLoopTurn)
     : [frame]
   ).entries()) {
     if (!source.isConnected()) return
-    link.replyLane = lane
-    const account = deps.account(lane.connection)
-    const decoded = decodeMessage(part, verified, account)
+    link.replyConnection = connection
+    const rateLimiter = deps.rateLimiterFor(connection.connection)
+    const decoded = decodeMessage(part, verified, rateLimiter)
     if (at === 0)
       addToMessageCounts(
         traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'],
         frame.length,
       )
-    if (account.isBanned) return source.disconnect('the peer forges')
+    if (rateLimiter.isBanned) return source.disconnect('the peer forges')
     if (!decoded.ok) return
     const message = decoded.value
     // Count the credentials against the peer's signature rate limit, and drop the message if the peer exceeds it.
     // Anti-entropy resends dropped credentials later.
-    if (message.type === 'papers' && !account.mayCheckCredentials(message.credentials.length))
+    if (message.type === 'papers' && !rateLimiter.mayCheckCredentials(message.credentials.length))
       return
     deliver({ type: 'sync-received', peer, message })
-    if (pauses) yield estimateMessageCost(message)
+    if (shouldYield) yield estimateMessageCost(message)
   }
 }

@@ -14,39 +14,45 @@ const queueBytesMax = 2 ** 20
  * The limit on received data that has not been read. It exceeds yamux's 1 MiB flow-control window, so only a broken
  * peer reaches it.
  */
-const readBytesMax = 4 * 2 ** 20
+const unreadBytesMax = 4 * 2 ** 20
 
 /**
- * A heartbeat. `asks` is true for a ping and false for a pong. `root` is the digest of the records that the sender
+ * A heartbeat. `isPing` is true for a ping and false for a pong. `digest` is the digest of the records that the sender
  * knows, as 16 hex digits.
  */
 export interface HeartbeatFrame {
-  readonly asks: boolean
-  readonly root: string
+  readonly isPing: boolean
+  readonly digest: string
 }
 
 /** The values of a heartbeat frame's first byte. No other kind of message starts with 0 or 1. */
-const beatKind = { pong: 0, ping: 1 } as const
+const heartbeatKind = { pong: 0, ping: 1 } as const
 export const heartbeatFrameBytes = 9
 
-export function encodeHeartbeat({ asks, root }: HeartbeatFrame): Uint8Array {
+export function encodeHeartbeat({ isPing, digest }: HeartbeatFrame): Uint8Array {
   const frame = Buffer.alloc(heartbeatFrameBytes)
-  frame[0] = asks ? beatKind.ping : beatKind.pong
-  frame.write(root, 1, 'hex')
+  frame[0] = isPing ? heartbeatKind.ping : heartbeatKind.pong
+  frame.write(digest, 1, 'hex')
   return frame
 }
 
 /** Returns undefined if the frame is not a heartbeat. */
 export function decodeHeartbeat(frame: Uint8Array): HeartbeatFrame | undefined {
   const [kind] = frame
-  if (frame.length !== heartbeatFrameBytes || (kind !== beatKind.ping && kind !== beatKind.pong)) {
+  if (
+    frame.length !== heartbeatFrameBytes ||
+    (kind !== heartbeatKind.ping && kind !== heartbeatKind.pong)
+  ) {
     return undefined
   }
-  return { asks: kind === beatKind.ping, root: Buffer.from(frame.subarray(1)).toString('hex') }
+  return {
+    isPing: kind === heartbeatKind.ping,
+    digest: Buffer.from(frame.subarray(1)).toString('hex'),
+  }
 }
 
 export class FrameSendQueue {
-  readonly #broken: (reason: string) => void
+  readonly #onBroken: (reason: string) => void
   readonly #queue: Uint8Array[] = []
   #queuedBytes = 0
   #write: ((frame: Uint8Array) => Promise<void>) | undefined
@@ -55,15 +61,15 @@ export class FrameSendQueue {
    * True if a `delta` frame (one piece of an anti-entropy response) was dropped. `pushDelta` then drops later pieces
    * too, until the queue is empty.
    */
-  #hasGap = false
+  #hasDroppedDelta = false
 
-  /** The `broken` callback runs at most once, and never before `opened` has been called. */
-  constructor(broken: (reason: string) => void) {
-    this.#broken = broken
+  /** The `onBroken` callback runs at most once, and never before `attachStream` has been called. */
+  constructor(onBroken: (reason: string) => void) {
+    this.#onBroken = onBroken
   }
 
   /** Attaches the stream and starts sending the queued frames. */
-  opened(stream: Stream): void {
+  attachStream(stream: Stream): void {
     const frames = lpStream(stream)
     this.#write = (frame) => frames.write(frame)
     stream.addEventListener('close', () => this.#fail('the sync stream was closed'))
@@ -89,17 +95,17 @@ export class FrameSendQueue {
    * the response was complete.
    */
   pushDelta(frame: Uint8Array): boolean {
-    this.#hasGap = (this.#hasGap && this.#queue.length > 0) || !this.push(frame)
-    return !this.#hasGap
+    this.#hasDroppedDelta = (this.#hasDroppedDelta && this.#queue.length > 0) || !this.push(frame)
+    return !this.#hasDroppedDelta
   }
 
   /**
    * Queues a heartbeat, and returns false if it was not queued. A pong is skipped while other frames are being sent,
    * because any frame counts as a reply.
    */
-  beat(beat: HeartbeatFrame): boolean {
+  pushHeartbeat(beat: HeartbeatFrame): boolean {
     return (
-      (beat.asks || (this.#queue.length === 0 && !this.#writing)) &&
+      (beat.isPing || (this.#queue.length === 0 && !this.#writing)) &&
       this.push(encodeHeartbeat(beat))
     )
   }
@@ -125,21 +131,21 @@ export class FrameSendQueue {
     if (!this.#write) return
     this.#write = undefined
     this.#queue.length = 0
-    this.#broken(reason)
+    this.#onBroken(reason)
   }
 }
 
-/** Calls `received` for every frame until the stream ends. An oversized frame aborts the stream. */
+/** Calls `onFrame` for every frame until the stream ends. An oversized frame aborts the stream. */
 export async function readFrames(
   stream: Stream,
-  received: (frame: Uint8Array) => void,
+  onFrame: (frame: Uint8Array) => void,
 ): Promise<void> {
   const frames = lpStream(stream, {
     maxDataLength: syncLimits.messageBytes,
-    maxBufferSize: readBytesMax,
+    maxBufferSize: unreadBytesMax,
   })
   try {
-    for (;;) received((await frames.read()).subarray())
+    for (;;) onFrame((await frames.read()).subarray())
   } catch (thrown) {
     // A read error is the usual end of a stream: the peer or the connection is gone.
     stream.abort(toError(thrown))

@@ -11,17 +11,17 @@ import type { Libp2pOptions } from './options.ts'
 import { openTransportSession, type TransportSession } from './session.ts'
 
 export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
-  const answers = new PeerRpcServer()
+  const rpcServer = new PeerRpcServer()
   let session: TransportSession | undefined
-  let latest: string | undefined
+  let latestDigest: string | undefined
   const send: Transport['send'] = (peer, message) =>
     session?.links.send(peer, message.type, encodeMessage(message))
   return {
     async start(deliver) {
-      session = await openTransportSession(options, answers, deliver)
-      if (latest !== undefined) session.links.root = latest
+      session = await openTransportSession(options, rpcServer, deliver)
+      if (latestDigest !== undefined) session.links.digest = latestDigest
     },
-    goOnline: (isOnline) => session?.goOnline(isOnline),
+    setOnline: (isOnline) => session?.setOnline(isOnline),
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
@@ -29,26 +29,26 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
       // those peers must see the claim before we confirm it. Set `last: false`, or a joining peer would take this
       // message for the end of its initial sync.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
-      for (const peer of session?.links.awaitingGossip() ?? [])
+      for (const peer of session?.links.peersAwaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })
     },
     reportVerdict: (id, verdict) => session?.gossip.reportVerdict(id, verdict),
     send,
-    digest: (root) => {
-      latest = root
-      if (session) session.links.root = root
+    setDigest: (digest) => {
+      latestDigest = digest
+      if (session) session.links.digest = digest
     },
     probe: (peer, addresses) => session?.probe(peer, addresses),
     dialBack: (peer, addresses) => session?.dialBack(peer, addresses),
     disconnect: (peer) => session?.links.disconnect(peer),
-    connect: (peers) => session?.connect(peers),
-    seek: (neighbours) => session?.seek(neighbours),
+    setWantedPeers: (peers) => session?.setWantedPeers(peers),
+    setDiscoveredHosts: (neighbours) => session?.setDiscoveredHosts(neighbours),
     async call(node, addresses, request) {
       if (!session) throw new Error('the agent is starting or stopping')
       return session.call(node, addresses, request)
     },
-    answerCalls: (answer) => {
-      answers.answer = answer
+    setCallHandler: (requestHandler) => {
+      rpcServer.requestHandler = requestHandler
     },
     async stop() {
       await session?.stop()

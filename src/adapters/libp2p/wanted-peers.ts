@@ -53,7 +53,7 @@ export function createDiallerForWantedPeers(
         const targets = dialableAddresses(addresses, networks, id)
         return targets.length === 0 || (await dialler.dial(targets)).type !== 'failed'
       }
-      redial.add({ key: id, restMs: Number.POSITIVE_INFINITY, attempt })
+      redial.add({ key: id, repeatAfterMs: Number.POSITIVE_INFINITY, attempt })
     }
     for (const id of before.keys()) if (!tasks.has(id)) redial.remove(id)
   }

@@ -25,7 +25,7 @@ export class TrafficActivityReader {
   /** Returns the prefixes that had recent traffic. Rejects if the nftables table that records them is missing. */
   async read(families: readonly Family[]): Promise<PrefixesWithRecentTraffic> {
     const all = async (set: keyof PrefixesWithRecentTraffic) =>
-      (await Promise.all(families.map((family) => this.#elements(set, family)))).flat()
+      (await Promise.all(families.map((family) => this.#readSetAddresses(set, family)))).flat()
     const sent = await all('sent')
     return { sent, heard: sent.length > 0 ? await all('heard') : [] }
   }
@@ -34,7 +34,10 @@ export class TrafficActivityReader {
     return this.#socket.close()
   }
 
-  async #elements(set: keyof PrefixesWithRecentTraffic, family: Family): Promise<Address[]> {
+  async #readSetAddresses(
+    set: keyof PrefixesWithRecentTraffic,
+    family: Family,
+  ): Promise<Address[]> {
     const all = await dumpSetElements(this.#socket, {
       family: 'inet',
       table: this.#table,

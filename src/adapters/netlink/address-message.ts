@@ -25,7 +25,7 @@ export interface DecodedAddressMessage {
   /** The protocol number of the program that added the address, or 0 if the kernel does not report it. */
   readonly protocol: number
   /** Position of the address in `message.data`. */
-  readonly addressAt: number
+  readonly addressOffset: number
 }
 
 export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMessage | undefined {
@@ -49,8 +49,8 @@ export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMes
   })
   // Prefer IFA_LOCAL, because on a point-to-point link IFA_ADDRESS is the remote end. IFA_LOCAL is absent if both are
   // the same.
-  const addressAt = local || address
-  if (addressAt === 0) return undefined
+  const addressOffset = local || address
+  if (addressOffset === 0) return undefined
   return {
     message,
     removed: message.type === messageType.delAddress,
@@ -60,7 +60,7 @@ export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMes
     flags,
     scope: view.getUint8(at + 3),
     protocol,
-    addressAt,
+    addressOffset,
   }
 }
 

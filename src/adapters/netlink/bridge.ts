@@ -24,7 +24,7 @@ export class BridgeConfigurator {
   /** True if this agent enabled proxy ARP or NDP, and so may disable it again. */
   #isProxying = false
   /** The interface index of the bridge on which we have set a fixed MAC address, or 0 if there is none. */
-  #fixed = 0
+  #fixedMacIfindex = 0
 
   /** `node` is this node's id, from which the bridge's MAC address is derived. */
   constructor(editor: LinkEditor, ports: BridgePortTracker, node: string) {
@@ -39,32 +39,32 @@ export class BridgeConfigurator {
       const links = await this.#editor.links()
       const found = links.find(({ name }) => name === wanted.name)
       if (wanted.addresses.length === 0) {
-        await this.#readdress(wanted, links)
+        await this.#reconcileAddresses(wanted, links)
         if (found?.kind !== 'bridge') return undefined
-        await this.#filter(found, wanted)
+        await this.#configureNetfilter(found, wanted)
         await this.#configureProxies(found, wanted.answers)
         return undefined
       }
       const bridge = found ?? (await this.#create(wanted.name))
       if (bridge.kind !== 'bridge') {
-        await this.#readdress(wanted, links)
+        await this.#reconcileAddresses(wanted, links)
         return `${wanted.name} exists and is not a bridge (${bridge.kind || 'a device'})`
       }
-      if (!isLanBridge(bridge, links)) await this.#isolate(bridge)
-      await this.#filter(bridge, wanted)
+      if (!isLanBridge(bridge, links)) await this.#harden(bridge)
+      await this.#configureNetfilter(bridge, wanted)
       const { ifindex } = bridge
       if (!bridge.up) {
-        await this.#change(`cannot set ${wanted.name} up`, ifindex, { up: true })
+        await this.#changeLink(`cannot set ${wanted.name} up`, ifindex, { up: true })
       }
       if (wanted.addresses.some(({ address }) => address.family === 6)) {
         await keepAddressesOnDown(wanted.name, this.#editor)
       }
-      await this.#readdress(wanted, links, ifindex)
-      await this.#adopt(ifindex)
+      await this.#reconcileAddresses(wanted, links, ifindex)
+      await this.#reattachPorts(ifindex)
       await this.#configureProxies(bridge, wanted.answers)
       return undefined
     } catch (thrown) {
-      return textOf(thrown)
+      return describeError(thrown)
     }
   }
 
@@ -72,32 +72,36 @@ export class BridgeConfigurator {
     await this.#editor.write(`cannot create bridge ${name}`, {
       type: 'bridge',
       name,
-      mac: macOf(this.#node),
+      mac: deriveMac(this.#node),
     })
     const bridge = (await this.#editor.links()).find((link) => link.name === name)
     if (!bridge) throw new NetlinkError('ENODEV', `bridge ${name} vanished`)
-    this.#fixed = bridge.ifindex
+    this.#fixedMacIfindex = bridge.ifindex
     return bridge
   }
 
   /** Prevents containers from changing the host's routes or the bridge's MAC address. */
-  async #isolate({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
-    if (await disableIpv6Autoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
-    if (this.#fixed === ifindex) return
+  async #harden({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
+    if (await disableIpv6Autoconfig(name, this.#editor.sysctls))
+      await this.#removeAutoconfigured(ifindex)
+    if (this.#fixedMacIfindex === ifindex) return
     // Set the bridge's current MAC address explicitly, so that the kernel does not change it as ports come and go. If
     // the bridge has lost all its ports, the address is all zeros, so derive one from the node id.
-    const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
-    await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
-    this.#fixed = ifindex
+    const mac = found.some((byte) => byte !== 0) ? found : deriveMac(this.#node)
+    await this.#changeLink(`cannot fix the hardware address of ${name}`, ifindex, { mac })
+    this.#fixedMacIfindex = ifindex
   }
 
   /**
    * Switches netfilter on or off for bridged packets. Uses the bridge's own flags, because the sysctls would affect all
    * bridges.
    */
-  async #filter(bridge: LinkDetails, { isFiltered }: DesiredBridgeState): Promise<void> {
+  async #configureNetfilter(
+    bridge: LinkDetails,
+    { isFiltered }: DesiredBridgeState,
+  ): Promise<void> {
     if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
-    await this.#change(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
+    await this.#changeLink(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
       isFiltered,
     })
   }
@@ -106,11 +110,12 @@ export class BridgeConfigurator {
    * Removes the routes and addresses that the host learned from router advertisements on the bridge, before those were
    * disabled.
    */
-  async #forgetLearned(ifindex: number): Promise<void> {
+  async #removeAutoconfigured(ifindex: number): Promise<void> {
     for (const one of await this.#editor.addresses()) {
-      if (one.ifindex === ifindex && one.isLearned) await this.#writeAddress('remove', ifindex, one)
+      if (one.ifindex === ifindex && one.isFromRouterAdvertisement)
+        await this.#writeAddress('remove', ifindex, one)
     }
-    for (const route of await this.#editor.learned()) {
+    for (const route of await this.#editor.routerAdvertisedRoutes()) {
       if (route.ifindex !== ifindex) continue
       await this.#editor.write('cannot remove a route that a container advertised', {
         type: 'forget-route',
@@ -123,14 +128,14 @@ export class BridgeConfigurator {
    * Reattaches the interfaces that became detached from our bridge, whose ifindex is `master`. Skips any that have
    * since joined another bridge.
    */
-  async #adopt(master: number): Promise<void> {
-    const { loose } = this.#ports
-    if (loose.length === 0) return
+  async #reattachPorts(master: number): Promise<void> {
+    const { detachedIndexes } = this.#ports
+    if (detachedIndexes.length === 0) return
     for (const { ifindex, name, master: other } of await this.#editor.links()) {
-      if (other !== 0 || !loose.includes(ifindex)) continue
-      await this.#change(`cannot attach ${name}`, ifindex, { master })
+      if (other !== 0 || !detachedIndexes.includes(ifindex)) continue
+      await this.#changeLink(`cannot attach ${name}`, ifindex, { master })
     }
-    this.#ports.read(await this.#editor.links())
+    this.#ports.observeAll(await this.#editor.links())
   }
 
   /**
@@ -140,7 +145,7 @@ export class BridgeConfigurator {
    * address shares a subnet with an obsolete one, it is added last. Otherwise the kernel would delete it along with
    * the obsolete address.
    */
-  async #readdress(
+  async #reconcileAddresses(
     wanted: DesiredBridgeState,
     links: readonly LinkDetails[],
     ifindex = 0,
@@ -158,7 +163,7 @@ export class BridgeConfigurator {
     for (const each of missing) if (mustWait(each)) await add(each)
   }
 
-  #change(failure: string, ifindex: number, change: LinkChange): Promise<void> {
+  #changeLink(failure: string, ifindex: number, change: LinkChange): Promise<void> {
     return this.#editor.write(failure, { type: 'change', ifindex, change })
   }
 
@@ -189,7 +194,7 @@ export class BridgeConfigurator {
       ifindex,
       on: arp,
     })
-    if (neighbours.length > 0) await switchOnProxies(name, this.#editor)
+    if (neighbours.length > 0) await enableProxyNdp(name, this.#editor)
     for (const family of [
       ...(arp ? [4 as const] : []),
       ...(neighbours.length > 0 ? [6 as const] : []),
@@ -200,7 +205,7 @@ export class BridgeConfigurator {
         family,
       })
     }
-    const held = (await this.#editor.proxied()).filter((one) => one.ifindex === ifindex)
+    const held = (await this.#editor.proxyNdpEntries()).filter((one) => one.ifindex === ifindex)
     const write = (action: 'add' | 'remove', address: Address) =>
       this.#editor.write(`cannot ${action} the proxy of ${address.text}`, {
         type: 'proxy',
@@ -215,16 +220,16 @@ export class BridgeConfigurator {
 }
 
 /** Makes the bridge keep its IPv6 addresses while it is down. Best effort: lost addresses are added again anyway. */
-async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
+async function keepAddressesOnDown(name: string, { sysctls }: LinkEditor): Promise<void> {
   // Ignore errors. Setting the sysctl fails if /proc/sys is read-only or IPv6 is disabled. Disabled IPv6 is reported
   // later, when adding an IPv6 address to the bridge fails.
-  await ensureSysctl(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
+  await ensureSysctl(sysctls, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 
-async function switchOnProxies(name: string, { settings }: LinkEditor): Promise<void> {
+async function enableProxyNdp(name: string, { sysctls }: LinkEditor): Promise<void> {
   const setting = `net/ipv6/conf/${name}/proxy_ndp`
   try {
-    await ensureSysctl(settings, setting, '1')
+    await ensureSysctl(sysctls, setting, '1')
   } catch (thrown) {
     throw new NetlinkError(
       errorCodeOf(thrown),
@@ -236,7 +241,7 @@ async function switchOnProxies(name: string, { settings }: LinkEditor): Promise<
 /**
  * Derives the MAC address from the node id, so that containers' neighbour caches stay valid if the bridge is recreated.
  */
-function macOf(node: string): Uint8Array {
+function deriveMac(node: string): Uint8Array {
   const mac = createHash('sha256').update(node).digest().subarray(0, 6)
   // Locally administered, not multicast.
   mac[0] = ((mac[0] ?? 0) & 0xfc) | 0x02
@@ -250,7 +255,7 @@ function macOf(node: string): Uint8Array {
 function obsoleteAddresses(
   { name, addresses, former }: DesiredBridgeState,
   held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkDetails[] },
-  ours: number,
+  ownProtocol: number,
 ): readonly KernelAddress[] {
   return held.addresses.filter((one) => {
     const link = held.links.find(({ ifindex }) => ifindex === one.ifindex)?.name
@@ -258,26 +263,26 @@ function obsoleteAddresses(
     const isFormer = former.some((gone) => gone.link === link && isSameAddress(gone, one))
     // Treat an address with protocol 0 as possibly ours. Kernels before 5.18 do not report the protocol, which
     // identifies who added the address.
-    const mayBeOurs = one.protocol === ours || one.protocol === 0
+    const mayBeOurs = one.protocol === ownProtocol || one.protocol === 0
     return (link === name && one.owned) || (isFormer && mayBeOurs)
   })
 }
 
 /**
- * Computes which proxy NDP entries to add and remove, given the current entries in `held`. Other programs' entries are
+ * Computes which proxy NDP entries to add and remove, given the current entries in `current`. Other programs' entries are
  * never removed.
  */
 function proxyChanges(
-  held: readonly DecodedNeighbourMessage[],
+  current: readonly DecodedNeighbourMessage[],
   wanted: readonly Address[],
-  ours: number,
+  ownProtocol: number,
 ): { readonly add: readonly Address[]; readonly remove: readonly Address[] } {
   const isWanted = ({ value }: DecodedNeighbourMessage) =>
     wanted.some((each) => each.value === value)
   return {
-    add: wanted.filter((each) => !held.some(({ value }) => value === each.value)),
-    remove: held
-      .filter((each) => each.protocol === ours && !isWanted(each))
+    add: wanted.filter((each) => !current.some(({ value }) => value === each.value)),
+    remove: current
+      .filter((each) => each.protocol === ownProtocol && !isWanted(each))
       .map(({ value }) => addressWith(6, value)),
   }
 }
@@ -288,14 +293,14 @@ const networkOf = ({ address: { family, value }, length }: AddressWithLength): P
 export const isSameAddress = (a: AddressWithLength, b: AddressWithLength): boolean =>
   a.address.text === b.address.text && a.length === b.length
 
-function textOf(thrown: unknown): string {
+function describeError(thrown: unknown): string {
   if (!(thrown instanceof Error)) return String(thrown)
-  const cause = thrown instanceof NetlinkError ? causes.get(thrown.code) : undefined
+  const cause = thrown instanceof NetlinkError ? causeByErrorCode.get(thrown.code) : undefined
   return cause === undefined ? thrown.message : `${thrown.message} (${cause})`
 }
 
 /** The likely cause of each kernel error code, for use in error messages. */
-const causes: ReadonlyMap<string, string> = new Map([
+const causeByErrorCode: ReadonlyMap<string, string> = new Map([
   ['EPERM', 'CAP_NET_ADMIN is missing'],
   ['EACCES', 'IPv6 is disabled on it'],
 ])

@@ -16,25 +16,25 @@ const attribute = {
   filter: 25,
   statusMask: 26,
 } as const
-const tuple = { addresses: 1, protocol: 2 } as const
-const source = { 4: 1, 6: 3 }
-const destination = { 4: 2, 6: 4 }
-const protocolNumber = 1
+const tupleAttribute = { addresses: 1, protocol: 2 } as const
+const sourceAttribute = { 4: 1, 6: 3 }
+const destinationAttribute = { 4: 2, 6: 4 }
+const protocolNumberAttribute = 1
 const filterOriginal = 1
 const filterBySource = 1
 const status = { seenReply: 2, destinationNat: 32 } as const
-const nested = 0x8000
+const nestedFlag = 0x8000
 
 export interface ConntrackEntry {
-  readonly original: Ends
+  readonly original: AddressPair
   /** The reply tuple, which shows the addresses after NAT. */
-  readonly reply: Ends
+  readonly reply: AddressPair
   /** The IP protocol number, such as 6 for TCP. */
   readonly protocol: number
-  readonly isAnswered: boolean
+  readonly hasSeenReply: boolean
 }
 
-type Ends = Readonly<Record<'from' | 'to', bigint>>
+type AddressPair = Readonly<Record<'from' | 'to', bigint>>
 
 /** A kernel-side filter that shortens the dump. Older kernels ignore it. */
 export interface ConntrackDumpFilter {
@@ -45,19 +45,19 @@ export interface ConntrackDumpFilter {
 }
 
 /** The attributes that identify an entry. */
-type Key = (readonly [type: number, value: Uint8Array])[]
+type EntryKey = (readonly [type: number, value: Uint8Array])[]
 
 export async function deleteConntrackEntries(
   socket: NetlinkRequestSocket,
   filter: ConntrackDumpFilter,
-  isMeant: (connection: ConntrackEntry) => boolean,
+  shouldDelete: (connection: ConntrackEntry) => boolean,
 ): Promise<void> {
   const keys = await dumpObjects(
     socket,
-    (writer) => writeQuestion(writer, filter),
+    (writer) => encodeDumpRequest(writer, filter),
     (message) => {
-      const { key, ...connection } = readEntry(message, filter.family)
-      return isMeant(connection) ? key : undefined
+      const { key, ...connection } = decodeEntry(message, filter.family)
+      return shouldDelete(connection) ? key : undefined
     },
   )
   // Ignore errors, because an entry may have expired since the dump.
@@ -70,12 +70,12 @@ export async function deleteConntrackEntries(
 
 /** Checks that the kernel supports conntrack over netlink. Rejects with EINVAL if it does not. */
 export const checkConntrackSupport = (socket: NetlinkRequestSocket): Promise<void> =>
-  socket.perform('cannot read the statistics', (writer) => {
+  socket.requestOrThrow('cannot read the statistics', (writer) => {
     writer.begin(messageType.statistics)
     writer.header(4)
   })
 
-function writeQuestion(
+function encodeDumpRequest(
   writer: MessageWriter,
   { family, from, isTranslated }: ConntrackDumpFilter,
 ): void {
@@ -86,39 +86,41 @@ function writeQuestion(
   // Filter by source address only for IPv4. Some kernels invert an IPv6 filter, and return the entries that do not
   // match.
   if (from?.family !== 4) return
-  writer.attributeNested(attribute.original | nested, () =>
-    writer.attributeNested(tuple.addresses | nested, () =>
-      writer.attributeAddress(source[4], 4, from.value),
+  writer.attributeNested(attribute.original | nestedFlag, () =>
+    writer.attributeNested(tupleAttribute.addresses | nestedFlag, () =>
+      writer.attributeAddress(sourceAttribute[4], 4, from.value),
     ),
   )
-  writer.attributeNested(attribute.filter | nested, () =>
+  writer.attributeNested(attribute.filter | nestedFlag, () =>
     writer.attributeU32(filterOriginal, filterBySource),
   )
 }
 
-function readEntry(
+function decodeEntry(
   { view, data, start, end }: NetlinkMessage,
   family: Family,
-): ConntrackEntry & { key: Key } {
+): ConntrackEntry & { key: EntryKey } {
   const original = { from: -1n, to: -1n }
   const reply = { from: -1n, to: -1n }
-  const entry = { original, reply, protocol: 0, isAnswered: false, key: [] as Key }
+  const entry = { original, reply, protocol: 0, hasSeenReply: false, key: [] as EntryKey }
   const readTuple = (ends: typeof original, place: Record<'from' | 'end', number>): void =>
     walkAttributes(view, place, (part, from, partEnd) =>
       walkAttributes(view, { from, end: partEnd }, (type, at, until) => {
-        if (part === tuple.protocol && type === protocolNumber) entry.protocol = view.getUint8(at)
-        if (part !== tuple.addresses) return
+        if (part === tupleAttribute.protocol && type === protocolNumberAttribute)
+          entry.protocol = view.getUint8(at)
+        if (part !== tupleAttribute.addresses) return
         const value = BigInt(`0x${data.toString('hex', at, until)}`)
-        if (type === source[family]) ends.from = value
-        if (type === destination[family]) ends.to = value
+        if (type === sourceAttribute[family]) ends.from = value
+        if (type === destinationAttribute[family]) ends.to = value
       }),
     )
   walkAttributes(view, { from: start + netlinkHeaderLength + 4, end }, (type, at, until) => {
-    if (type === attribute.status) entry.isAnswered = (view.getUint32(at) & status.seenReply) !== 0
+    if (type === attribute.status)
+      entry.hasSeenReply = (view.getUint32(at) & status.seenReply) !== 0
     if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
     if (type === attribute.reply) readTuple(reply, { from: at, end: until })
     if (type !== attribute.original) return
-    entry.key.push([type | nested, Buffer.from(data.subarray(at, until))])
+    entry.key.push([type | nestedFlag, Buffer.from(data.subarray(at, until))])
     readTuple(original, { from: at, end: until })
   })
   return entry

@@ -15,42 +15,46 @@ import type { KernelAddress, KernelReader } from './reader.ts'
  * The ifindex of the first link that a dry run pretends to create. Further links count down from here, far above any
  * real ifindex.
  */
-const firstIndex = 0x7fff_ffff
+const firstSimulatedIfindex = 0x7fff_ffff
 
 export class DryRunLinkEditor implements LinkEditor {
   readonly protocol: number
-  readonly settings: SysctlAccess
+  readonly sysctls: SysctlAccess
   readonly #reader: KernelReader
   readonly #record: (command: string) => void
   /** The links that this dry run has pretended to add, change or remove, by interface index. */
-  readonly #links = new Map<number, LinkDetails>()
-  #added: KernelAddress[] = []
-  readonly #gone: Placed[] = []
+  readonly #simulatedLinks = new Map<number, LinkDetails>()
+  #addedAddresses: KernelAddress[] = []
+  readonly #removedAddresses: AddressOnLink[] = []
 
   constructor(reader: KernelReader, protocol: number, record: (command: string) => void) {
     this.protocol = protocol
-    this.settings = new RecordedSettings(record)
+    this.sysctls = new DryRunSysctls(record)
     this.#reader = reader
     this.#record = record
   }
 
   async links(): Promise<LinkDetails[]> {
-    const real = (await this.#reader.links()).filter(({ ifindex }) => !this.#links.has(ifindex))
-    return [...real, ...this.#links.values()].filter(({ removed }) => !removed)
+    const real = (await this.#reader.links()).filter(
+      ({ ifindex }) => !this.#simulatedLinks.has(ifindex),
+    )
+    return [...real, ...this.#simulatedLinks.values()].filter(({ removed }) => !removed)
   }
 
   async addresses(): Promise<KernelAddress[]> {
     const stays = (one: KernelAddress) =>
-      !this.#links.get(one.ifindex)?.removed && !this.#gone.some((gone) => isSame(gone, one))
-    return [...(await this.#reader.addresses()).filter(stays), ...this.#added]
+      !this.#simulatedLinks.get(one.ifindex)?.removed &&
+      !this.#removedAddresses.some((gone) => isSameAddressOnLink(gone, one))
+    return [...(await this.#reader.addresses()).filter(stays), ...this.#addedAddresses]
   }
 
-  proxied: KernelReader['proxied'] = () => this.#reader.proxied()
+  proxyNdpEntries: KernelReader['proxyNdpEntries'] = () => this.#reader.proxyNdpEntries()
 
-  learned: KernelReader['learned'] = () => this.#reader.learned()
+  routerAdvertisedRoutes: KernelReader['routerAdvertisedRoutes'] = () =>
+    this.#reader.routerAdvertisedRoutes()
 
   async write(_failure: string, edit: LinkEdit): Promise<void> {
-    if ('name' in edit) return this.#add(edit)
+    if ('name' in edit) return this.#recordNewLink(edit)
     const link = (await this.links()).find(
       ({ ifindex }) => 'ifindex' in edit && ifindex === edit.ifindex,
     )
@@ -58,7 +62,7 @@ export class DryRunLinkEditor implements LinkEditor {
     const { name, ifindex } = link
     switch (edit.type) {
       case 'remove':
-        this.#links.set(ifindex, { ...link, removed: true })
+        this.#simulatedLinks.set(ifindex, { ...link, removed: true })
         return this.#record(`ip link del ${name}`)
       case 'change': {
         const { mtu = link.mtu, up = link.up, isFiltered } = edit.change
@@ -69,27 +73,27 @@ export class DryRunLinkEditor implements LinkEditor {
           )
         if (mtu !== link.mtu) this.#record(`ip link set ${name} mtu ${mtu}`)
         if (up !== link.up) this.#record(`ip link set ${name} up`)
-        return void this.#links.set(ifindex, { ...link, ...edit.change })
+        return void this.#simulatedLinks.set(ifindex, { ...link, ...edit.change })
       }
       case 'address':
-        return this.#readdress(edit, name)
+        return this.#recordAddressChange(edit, name)
       case 'proxy':
         return this.#record(`ip neigh ${verbs[edit.action]} proxy ${edit.address.text} dev ${name}`)
       case 'proxy-arp':
         return void (await ensureSysctl(
-          this.settings,
+          this.sysctls,
           `net/ipv4/conf/${name}/proxy_arp`,
           edit.on ? '1' : '0',
         ))
     }
   }
 
-  #add(edit: Extract<LinkEdit, { name: string }>): void {
+  #recordNewLink(edit: Extract<LinkEdit, { name: string }>): void {
     const { name, type: kind } = edit
     const udpPort = kind === 'vxlan' ? edit.port : 0
-    const ifindex = firstIndex - this.#links.size
+    const ifindex = firstSimulatedIfindex - this.#simulatedLinks.size
     const isBridge = kind === 'bridge'
-    this.#links.set(ifindex, {
+    this.#simulatedLinks.set(ifindex, {
       ifindex,
       name,
       kind,
@@ -111,7 +115,7 @@ export class DryRunLinkEditor implements LinkEditor {
    * Records an address change. The command omits the protocol number that the agent would set, because iproute2 before
    * 6.3 does not support it.
    */
-  #readdress(edit: Extract<LinkEdit, { type: 'address' }>, link: string): void {
+  #recordAddressChange(edit: Extract<LinkEdit, { type: 'address' }>, link: string): void {
     const { action, ifindex, address, length, role } = edit
     const [always, hidden] =
       address.family === 4 ? ['', ' scope link'] : [' nodad noprefixroute', ' preferred_lft 0']
@@ -119,20 +123,26 @@ export class DryRunLinkEditor implements LinkEditor {
     this.#record(
       `ip addr ${verbs[action]} ${address.text}${role ? '' : `/${length}`} dev ${link}${flags}`,
     )
-    this.#added = this.#added.filter((one) => !isSame(one, edit))
-    if (action === 'remove') return void this.#gone.push(edit)
-    const facts = { owned: true, scope: 'global', lasting: true, isLearned: false } as const
-    this.#added.push({ ...facts, ifindex, address, length, protocol: this.protocol })
+    this.#addedAddresses = this.#addedAddresses.filter((one) => !isSameAddressOnLink(one, edit))
+    if (action === 'remove') return void this.#removedAddresses.push(edit)
+    const facts = {
+      owned: true,
+      scope: 'global',
+      isStable: true,
+      isFromRouterAdvertisement: false,
+    } as const
+    this.#addedAddresses.push({ ...facts, ifindex, address, length, protocol: this.protocol })
   }
 }
 
 const verbs = { add: 'add', remove: 'del' } as const
 
-type Placed = Pick<KernelAddress, 'ifindex' | 'address' | 'length'>
+type AddressOnLink = Pick<KernelAddress, 'ifindex' | 'address' | 'length'>
 
-const isSame = (a: Placed, b: Placed): boolean => a.ifindex === b.ifindex && isSameAddress(a, b)
+const isSameAddressOnLink = (a: AddressOnLink, b: AddressOnLink): boolean =>
+  a.ifindex === b.ifindex && isSameAddress(a, b)
 
-class RecordedSettings implements SysctlAccess {
+class DryRunSysctls implements SysctlAccess {
   readonly #record: (command: string) => void
   readonly #written = new Map<string, string>()
 

@@ -29,9 +29,9 @@ import { locateUplink, possibleUplinkNames } from './uplink.ts'
 import { formatEndpoint } from './wireguard/control.ts'
 
 /** The maximum size of one datagram of a netlink dump. */
-const dumpPartBytes = 32_768
+const dumpDatagramBytes = 32_768
 /** The kernel's default route metric for each family. */
-const usualMetric = { 4: 0, 6: 1_024 } as const
+const defaultMetric = { 4: 0, 6: 1_024 } as const
 
 /**
  * A kernel that only simulates writes. Later reads include the simulated changes, because the agent would otherwise
@@ -40,14 +40,14 @@ const usualMetric = { 4: 0, 6: 1_024 } as const
 export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
   readonly #record: (command: string, isUndone?: 'undone') => void
-  readonly #socket = new NetlinkRequestSocket(dumpPartBytes)
+  readonly #socket = new NetlinkRequestSocket(dumpDatagramBytes)
   readonly #reader: KernelReader
   readonly #editor: DryRunLinkEditor
   readonly #bridges: BridgeConfigurator
-  readonly #routes = new Map<string, KernelRoute>()
-  readonly #removed = new Set<string>()
+  readonly #addedRoutes = new Map<string, KernelRoute>()
+  readonly #removedRouteKeys = new Set<string>()
   #peerCommands: readonly string[] = []
-  #located = 0
+  #uplinkIndex = 0
 
   /**
    * `record` is called for each command. If a later change cancels a command, `record` is called for it again with
@@ -74,9 +74,10 @@ export class DryRunKernel implements Kernel {
 
   async dump(): Promise<KernelDump> {
     const routes = await this.#reader.routes()
-    const stays = (route: KernelRoute) => !(route.owned && this.#removed.has(routeKeyString(route)))
+    const stays = (route: KernelRoute) =>
+      !(route.owned && this.#removedRouteKeys.has(routeKeyString(route)))
     return {
-      routes: [...routes.filter(stays), ...this.#routes.values()],
+      routes: [...routes.filter(stays), ...this.#addedRoutes.values()],
       links: (await this.#editor.links()).map(toLinkSummary),
       addresses: (await this.#editor.addresses()).map(toHostAddress),
     }
@@ -89,33 +90,33 @@ export class DryRunKernel implements Kernel {
     return changes.map((change): RouteChangeResult => {
       const key = routeKeyString(change.key)
       const isTaken = routes.some((route) => !route.otherTable && routeKeyString(route) === key)
-      if (change.type === 'add' && isTaken && !this.#removed.has(key)) {
+      if (change.type === 'add' && isTaken && !this.#removedRouteKeys.has(key)) {
         return { change, outcome: 'exists', error: 'EEXIST' }
       }
-      const before = this.#routes.get(key)
+      const before = this.#addedRoutes.get(key)
       if (change.type === 'remove' && before) {
         // This dry run added the route earlier. Withdraw the recorded `add` command instead of recording a removal.
         this.#record(
           this.#routeCommand({ type: 'add', key: change.key, target: before.target }, nameOf),
           'undone',
         )
-        this.#routes.delete(key)
+        this.#addedRoutes.delete(key)
         return { change, outcome: 'done' }
       }
       this.#record(this.#routeCommand(change, nameOf))
       if (change.type === 'add') {
-        this.#routes.set(key, { ...change.key, target: change.target, owned: true })
-      } else this.#removed.add(key)
+        this.#addedRoutes.set(key, { ...change.key, target: change.target, owned: true })
+      } else this.#removedRouteKeys.add(key)
       return { change, outcome: 'done' }
     })
   }
 
   lookUpNextHops: Kernel['lookUpNextHops'] = (questions) => this.#reader.lookUpNextHops(questions)
 
-  lookUpUsage: Kernel['lookUpUsage'] = async (questions) => {
-    const answers = await this.#reader.lookUpUsage(questions)
+  lookUpEffectiveRoutes: Kernel['lookUpEffectiveRoutes'] = async (questions) => {
+    const answers = await this.#reader.lookUpEffectiveRoutes(questions)
     return answers.map((answer) =>
-      this.#routes.has(routeKeyString(answer.question.key))
+      this.#addedRoutes.has(routeKeyString(answer.question.key))
         ? { ...answer, use: { type: 'ours' as const } }
         : answer,
     )
@@ -123,7 +124,7 @@ export class DryRunKernel implements Kernel {
 
   locateUplink: Kernel['locateUplink'] = async (subnets) => {
     const located = await locateUplink(this.#options.uplink, this.#reader, subnets)
-    this.#located = located.ifindex
+    this.#uplinkIndex = located.ifindex
     return located
   }
 
@@ -157,13 +158,13 @@ export class DryRunKernel implements Kernel {
     return {}
   }
 
-  checkForwarding: Kernel['checkForwarding'] = (families, links) => {
-    const uplinks = async () => possibleUplinkNames(await this.#reader.links(), this.#located)
-    return ensureForwardingEnabled({ families, links, uplinks }, this.#editor.settings)
+  ensureForwarding: Kernel['ensureForwarding'] = (families, links) => {
+    const uplinks = async () => possibleUplinkNames(await this.#reader.links(), this.#uplinkIndex)
+    return ensureForwardingEnabled({ families, links, uplinks }, this.#editor.sysctls)
   }
 
   /** A dry run gives no addresses to containers, so it has no traffic to report. */
-  readActivity: Kernel['readActivity'] = async () => ({ sent: [], heard: [] })
+  readRecentTraffic: Kernel['readRecentTraffic'] = async () => ({ sent: [], heard: [] })
 
   forgetNeighbours: Kernel['forgetNeighbours'] = async () => {}
 
@@ -179,7 +180,7 @@ export class DryRunKernel implements Kernel {
     const { table, protocol } = this.#options.scope
     const target: RouteTarget =
       change.type === 'add' ? change.target : { type: 'other', ifindex: undefined, text: '' }
-    const shown = metric === usualMetric[prefix.family] ? 0 : metric
+    const shown = metric === defaultMetric[prefix.family] ? 0 : metric
     const route = formatIpRoute({ prefix, metric: shown, target, owned: true }, nameOf)
     const words = ['ip', ...(prefix.family === 6 ? ['-6'] : []), 'route']
     words.push(change.type === 'add' ? 'add' : 'del', route, `proto ${protocol}`)

@@ -8,28 +8,28 @@ import { errorName, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
  * How many times to try a dump. The kernel marks a dump as interrupted if its objects change while they are being
  * read. The last attempt is used even if it was interrupted, because change notifications will correct it.
  */
-const dumpTries = 3
+const dumpAttemptsMax = 3
 
 export async function dumpObjects<T>(
   socket: NetlinkRequestSocket,
-  write: NetlinkRequestEncoder,
-  read: (message: NetlinkMessage) => T | undefined,
+  encodeRequest: NetlinkRequestEncoder,
+  decode: (message: NetlinkMessage) => T | undefined,
 ): Promise<T[]> {
   for (let tries = 1; ; tries += 1) {
     const found: T[] = []
     let interrupted = false
     let failure = 0
-    await socket.request(write, (message) => {
+    await socket.request(encodeRequest, (message) => {
       interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
       if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
         if (message.end >= message.start + rt.netlinkHeaderLength + 4) failure = errnoOf(message)
         return
       }
-      const thing = read(message)
+      const thing = decode(message)
       if (thing !== undefined) found.push(thing)
     })
     if (failure !== 0) throw new NetlinkError(errorName(failure), 'the kernel refuses a dump')
-    if (!interrupted || tries >= dumpTries) return found
+    if (!interrupted || tries >= dumpAttemptsMax) return found
   }
 }
 

@@ -8,7 +8,7 @@ import type { ForwardingCheckResult } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 
-const families = { 4: 'ipv4', 6: 'ipv6' } as const
+const sysctlFamilyNames = { 4: 'ipv4', 6: 'ipv6' } as const
 
 export interface RequestToEnableForwarding {
   readonly families: readonly (4 | 6)[]
@@ -22,36 +22,38 @@ export interface RequestToEnableForwarding {
  */
 export async function ensureForwardingEnabled(
   { families: wanted, links, uplinks }: RequestToEnableForwarding,
-  settings: SysctlAccess = kernelSysctls,
+  sysctls: SysctlAccess = kernelSysctls,
 ): Promise<ForwardingCheckResult> {
   const restored: string[] = []
   const errors: string[] = []
-  const believe = async () => keepAcceptingRouterAdvertisements(await uplinks(), settings)
+  const keepAdvertisements = async () => keepAcceptingRouterAdvertisements(await uplinks(), sysctls)
   for (const family of wanted) {
-    const whole = family === 4 ? 'net/ipv4/ip_forward' : 'net/ipv6/conf/all/forwarding'
-    const single = links.map((link) => `net/${families[family]}/conf/${link}/forwarding`)
-    for (const setting of [whole, ...single]) {
+    const globalSysctl = family === 4 ? 'net/ipv4/ip_forward' : 'net/ipv6/conf/all/forwarding'
+    const perLinkSysctls = links.map(
+      (link) => `net/${sysctlFamilyNames[family]}/conf/${link}/forwarding`,
+    )
+    for (const setting of [globalSysctl, ...perLinkSysctls]) {
       try {
-        const reading = settings.read(setting)
+        const reading = sysctls.read(setting)
         // Skip a per-interface sysctl that does not exist: the interface was removed or has no IPv6.
-        const is = await (setting === whole ? reading : reading.catch(ignoreMissingFile))
-        if (is !== '0') continue
-        if (family === 6) await believe()
-        await settings.write(setting, '1')
+        const value = await (setting === globalSysctl ? reading : reading.catch(ignoreMissingFile))
+        if (value !== '0') continue
+        if (family === 6) await keepAdvertisements()
+        await sysctls.write(setting, '1')
         restored.push(sysctlName(setting))
       } catch (thrown) {
-        errors.push(textOf(sysctlName(setting), thrown))
+        errors.push(describeSysctlError(sysctlName(setting), thrown))
       }
     }
   }
   // Set `accept_ra` to 2 on any uplink added since the agent enabled IPv6 forwarding, so that it still accepts router
   // advertisements. Ignore errors, because they do not affect forwarding.
-  if (wanted.includes(6) && (await wasIpv6ForwardingEnabledByAgent(settings)))
-    await believe().catch(() => undefined)
+  if (wanted.includes(6) && (await wasIpv6ForwardingEnabledByAgent(sysctls)))
+    await keepAdvertisements().catch(() => undefined)
   return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
 }
 
-function textOf(name: string, thrown: unknown): string {
+function describeSysctlError(name: string, thrown: unknown): string {
   const code = errorCodeOf(thrown)
   if (code === 'ENOENT') return `${name}: the kernel has no such protocol (ENOENT)`
   return `${name} cannot be set to 1 (${code})`
@@ -74,27 +76,27 @@ const autoconfigSysctls = [
  */
 export async function disableIpv6Autoconfig(
   bridge: string,
-  settings: SysctlAccess,
+  sysctls: SysctlAccess,
 ): Promise<boolean> {
-  let believed = false
-  for (const belief of autoconfigSysctls) {
-    const [family, name] = belief.split(' ')
+  let wasAcceptingAdvertisements = false
+  for (const sysctl of autoconfigSysctls) {
+    const [family, name] = sysctl.split(' ')
     try {
-      const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
-      believed ||= changed && name === 'accept_ra'
+      const changed = await ensureSysctl(sysctls, `net/${family}/conf/${bridge}/${name}`, '0')
+      wasAcceptingAdvertisements ||= changed && name === 'accept_ra'
     } catch {
       // Ignore a failure to set the sysctl to 0. Either the kernel has no IPv6, or the agent runs in a container with
       // a read-only /proc/sys. `starling doctor` reports a sysctl that stays enabled.
     }
   }
-  return believed
+  return wasAcceptingAdvertisements
 }
 
 /**
  * The agent sets this sysctl to 2 as a marker that means "the agent enabled IPv6 forwarding". Later runs read the
  * marker. The sysctl has no effect in the kernel.
  */
-const mark = 'net/ipv6/conf/all/accept_ra'
+const markerSysctl = 'net/ipv6/conf/all/accept_ra'
 
 /**
  * Raises `accept_ra` from 1 to 2 on the uplinks. With 1, enabling IPv6 forwarding would make the host ignore router
@@ -102,15 +104,15 @@ const mark = 'net/ipv6/conf/all/accept_ra'
  */
 export async function keepAcceptingRouterAdvertisements(
   uplinks: readonly string[],
-  settings: SysctlAccess,
+  sysctls: SysctlAccess,
 ): Promise<void> {
-  await ensureSysctl(settings, mark, '2')
+  await ensureSysctl(sysctls, markerSysctl, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
     // Ignore a missing sysctl, because the link may have just been removed. Any other error must stop the caller from
     // enabling forwarding, or the host could lose its default route.
-    const is = await settings.read(path).catch(ignoreMissingFile)
-    if (is === '1') await settings.write(path, '2').catch(ignoreMissingFile)
+    const value = await sysctls.read(path).catch(ignoreMissingFile)
+    if (value === '1') await sysctls.write(path, '2').catch(ignoreMissingFile)
   }
 }
 
@@ -118,8 +120,8 @@ export async function keepAcceptingRouterAdvertisements(
  * True if the agent enabled IPv6 forwarding. If so, it must also set `accept_ra` to 2 on new uplinks. With forwarding
  * on, they would otherwise ignore router advertisements.
  */
-export const wasIpv6ForwardingEnabledByAgent = async (settings: SysctlAccess): Promise<boolean> =>
-  (await settings.read(mark).catch(() => '')) === '2'
+export const wasIpv6ForwardingEnabledByAgent = async (sysctls: SysctlAccess): Promise<boolean> =>
+  (await sysctls.read(markerSysctl).catch(() => '')) === '2'
 
 /** Reads and writes sysctls by their path below /proc/sys. */
 export interface SysctlAccess {
@@ -127,21 +129,21 @@ export interface SysctlAccess {
   write(path: string, value: string): Promise<void>
 }
 
-const root = '/proc/sys/'
+const sysctlRoot = '/proc/sys/'
 
 /** The real sysctls. A dry run uses a recording implementation. */
 export const kernelSysctls: SysctlAccess = {
-  read: async (path) => (await readFile(root + path, 'utf8')).trim(),
-  write: (path, value) => writeFile(root + path, value),
+  read: async (path) => (await readFile(sysctlRoot + path, 'utf8')).trim(),
+  write: (path, value) => writeFile(sysctlRoot + path, value),
 }
 
 /** Writes a sysctl unless it already has this value. Returns true if it was written. */
 export async function ensureSysctl(
-  settings: SysctlAccess,
+  sysctls: SysctlAccess,
   path: string,
   value: string,
 ): Promise<boolean> {
-  if ((await settings.read(path)) === value) return false
-  await settings.write(path, value)
+  if ((await sysctls.read(path)) === value) return false
+  await sysctls.write(path, value)
   return true
 }

@@ -26,15 +26,15 @@ import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { RelevantRouteFilter, serializeRoutesOfInterest } from './scope.ts'
 import { kernelErrorOf, NetlinkRequestSocket } from './socket.ts'
 
-export interface KernelInspector extends Omit<HostInspector, 'firewall' | 'answers'> {
+export interface KernelInspector extends Omit<HostInspector, 'firewallVerdict' | 'isReachable'> {
   stop(): Promise<void>
 }
 
 /** A buffer size that fits any response about a single route, link or neighbour. */
-const answerBytes = 16_384
+const responseBufferBytes = 16_384
 /** The timeout for neighbour resolution. The kernel sends three solicitations within 3 s before it gives up. */
 const neighbourTimeoutMs = 3_500
-const everyMs = 50
+const pollIntervalMs = 50
 
 export function createKernelInspector(scope: RoutesOfInterest): KernelInspector {
   // The netlink socket is opened on first use, because most agents never serve `starling explain`.
@@ -44,18 +44,18 @@ export function createKernelInspector(scope: RoutesOfInterest): KernelInspector 
     return opened
   }
   return {
-    lookUp: (to) => inspector().lookUp(to),
-    lookUpIncoming: (packet) => inspector().comeIn(packet),
-    neighbour: (address, ifindex) => inspector().neighbour(address, ifindex),
-    forwarding: readForwarding,
+    lookUpRoute: (to) => inspector().lookUp(to),
+    lookUpIncomingRoute: (packet) => inspector().lookUpIncoming(packet),
+    neighbourState: (address, ifindex) => inspector().resolveNeighbour(address, ifindex),
+    forwardingState: readForwarding,
     stop: async () => opened?.stop(),
   }
 }
 
-type Incoming = Parameters<HostInspector['lookUpIncoming']>[0]
+type IncomingPacket = Parameters<HostInspector['lookUpIncomingRoute']>[0]
 
 class Inspector {
-  readonly #socket = new NetlinkRequestSocket(answerBytes)
+  readonly #socket = new NetlinkRequestSocket(responseBufferBytes)
   readonly #interner = new AddressInterner()
   readonly #filter: RelevantRouteFilter
 
@@ -64,55 +64,63 @@ class Inspector {
   }
 
   async lookUp(to: Address): Promise<RouteLookup> {
-    const { answer, error } = await this.#ask(
-      (writer) => encodeRouteLookup(writer, { destination: to, answer: 'entry' }),
+    const { answer, error } = await this.#request(
+      (writer) => encodeRouteLookup(writer, { destination: to, resultKind: 'entry' }),
       decodeRouteLookupReply,
     )
-    if (!answer) return { ...nowhere, error: error || 'ENETUNREACH' }
-    const { family, type, oif, gatewayAt, flags, message } = answer
+    if (!answer) return { ...noRoute, error: error || 'ENETUNREACH' }
+    const { family, type, oif, gatewayOffset, flags, message } = answer
     const link = await this.#linkName(oif)
     const route = this.#interner.route(answer, this.#filter)
     const isOwn = type === routeType.local
-    const leads = type === routeType.unicast
+    const isUnicast = type === routeType.unicast
     const { target } = route
     const gateway =
-      gatewayAt === 0 ? undefined : this.#interner.address(message.data, family, gatewayAt)
-    const plain = !gateway && answer.plain ? 'link' : 'gateway'
-    const leading = isEncapsulating(target) ? 'tunnel' : plain
+      gatewayOffset === 0 ? undefined : this.#interner.address(message.data, family, gatewayOffset)
+    const plain = !gateway && answer.hasSimpleNextHop ? 'link' : 'gateway'
+    const unicastType = isEncapsulating(target) ? 'tunnel' : plain
     return {
-      type: isOwn ? 'own' : leads ? leading : 'none',
+      type: isOwn ? 'own' : isUnicast ? unicastType : 'none',
       route: isOwn ? `local ${route.prefix.text} dev ${link}` : formatIpRoute(route, () => link),
       isOwned: route.owned,
       isDown: (flags & (nextHopFlag.dead | nextHopFlag.linkDown)) !== 0,
       ifindex: oif,
       interface: link,
       nextHop: target.type === 'tunnel' ? target.far : gateway,
-      error: isOwn || leads ? '' : 'EHOSTUNREACH',
+      error: isOwn || isUnicast ? '' : 'EHOSTUNREACH',
     }
   }
 
-  async comeIn({ from, to, ifindex }: Incoming): Promise<InboundRouteLookupResult | undefined> {
-    const { answer, error } = await this.#ask(
+  async lookUpIncoming({
+    from,
+    to,
+    ifindex,
+  }: IncomingPacket): Promise<InboundRouteLookupResult | undefined> {
+    const { answer, error } = await this.#request(
       (writer) =>
-        encodeRouteLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
+        encodeRouteLookup(writer, {
+          destination: to,
+          resultKind: 'route',
+          incomingPacket: { from, ifindex },
+        }),
       decodeRouteLookupReply,
     )
     if (answer) return { ok: true }
     // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for
     // every failure. If the filter is in strict mode, assume that it caused the EINVAL, and report EXDEV.
-    if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex))))
+    if (error === 'EINVAL' && (await hasStrictRpFilter(await this.#linkName(ifindex))))
       return { ok: false, error: 'EXDEV' }
     return error ? { ok: false, error } : undefined
   }
 
-  async neighbour(address: Address, ifindex: number): Promise<NeighbourState> {
-    const first = await this.#neighbour(address, ifindex)
+  async resolveNeighbour(address: Address, ifindex: number): Promise<NeighbourState> {
+    const first = await this.#readNeighbourState(address, ifindex)
     if (first !== 'unknown' && first !== 'silent') return first
-    await solicitNeighbours([address], everyMs)
-    for (let waitedMs = 0; waitedMs < neighbourTimeoutMs; waitedMs += everyMs) {
-      const state = await this.#neighbour(address, ifindex)
+    await solicitNeighbours([address], pollIntervalMs)
+    for (let waitedMs = 0; waitedMs < neighbourTimeoutMs; waitedMs += pollIntervalMs) {
+      const state = await this.#readNeighbourState(address, ifindex)
       if (state !== 'unknown') return state
-      await sleep(everyMs)
+      await sleep(pollIntervalMs)
     }
     return 'unknown'
   }
@@ -121,21 +129,21 @@ class Inspector {
     return this.#socket.close()
   }
 
-  async #neighbour(address: Address, ifindex: number): Promise<NeighbourState> {
-    const { answer = 0 } = await this.#ask(
+  async #readNeighbourState(address: Address, ifindex: number): Promise<NeighbourState> {
+    const { answer = 0 } = await this.#request(
       (writer) => encodeNeighbourRequest(writer, 'getNeighbour', { address, ifindex }),
       (message) => decodeNeighbourMessage(message, address.family)?.state,
     )
     if ((answer & neighbourState.failed) !== 0) return 'silent'
     if ((answer & neighbourState.noArp) !== 0) return 'none'
     if ((answer & (neighbourState.reachable | neighbourState.permanent)) !== 0) return 'answers'
-    const past = neighbourState.stale | neighbourState.delay | neighbourState.probe
-    return (answer & past) === 0 ? 'unknown' : 'stale'
+    const staleStates = neighbourState.stale | neighbourState.delay | neighbourState.probe
+    return (answer & staleStates) === 0 ? 'unknown' : 'stale'
   }
 
   async #linkName(ifindex: number): Promise<string> {
     if (ifindex === 0) return ''
-    const { answer } = await this.#ask(
+    const { answer } = await this.#request(
       (writer) => encodeLinkQuery(writer, { ifindex }),
       decodeLinkMessage,
     )
@@ -143,7 +151,7 @@ class Inspector {
   }
 
   /** Sends one request. Never rejects: on failure, `answer` is undefined and `error` holds the code. */
-  async #ask<T>(
+  async #request<T>(
     write: NetlinkRequestEncoder,
     read: (message: NetlinkMessage) => T | undefined,
   ): Promise<{ answer: T | undefined; error: string | undefined }> {
@@ -161,7 +169,7 @@ class Inspector {
   }
 }
 
-const nowhere: Omit<RouteLookup, 'error'> = {
+const noRoute: Omit<RouteLookup, 'error'> = {
   type: 'none',
   route: '',
   isOwned: false,
@@ -183,7 +191,7 @@ async function readForwarding(family: Family, link: string): Promise<'on' | 'off
  * Whether IPv4 reverse path filtering is strict (1) on a link. The kernel uses the higher of the `all` and per-link
  * values.
  */
-async function filtersStrictly(link: string): Promise<boolean> {
+async function hasStrictRpFilter(link: string): Promise<boolean> {
   const read = (scope: string) =>
     readFile(`/proc/sys/net/ipv4/conf/${scope}/rp_filter`, 'utf8').catch(() => '0')
   const [all, own] = await Promise.all([read('all'), read(link)])

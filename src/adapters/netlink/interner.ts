@@ -14,7 +14,7 @@ import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { RelevantRouteFilter } from './scope.ts'
 
 /** The maximum size of an interning cache. A full cache is cleared. */
-const cachedMax = 65_536
+const cacheSizeMax = 65_536
 
 export class AddressInterner {
   readonly #prefixes = new Map<string, Prefix>()
@@ -22,7 +22,7 @@ export class AddressInterner {
 
   route(facts: DecodedRouteMessage, filter: RelevantRouteFilter): KernelRoute {
     const owned = filter.isOwned(facts)
-    const otherTable = filter.otherTable(facts)
+    const otherTable = filter.foreignTableId(facts)
     const route = {
       prefix: this.#prefix(facts),
       metric: facts.metric,
@@ -34,13 +34,13 @@ export class AddressInterner {
 
   address(data: Buffer, family: 4 | 6, at: number): Address {
     const key = data.toString('latin1', at, at + (family === 4 ? 4 : 16))
-    return cached(this.#addresses, key, () => address(family, readAddressValue(data, family, at)))
+    return intern(this.#addresses, key, () => address(family, readAddressValue(data, family, at)))
   }
 
   hostAddress(facts: DecodedAddressMessage, ownProtocol: number): HostAddress {
     const held = {
       ifindex: facts.ifindex,
-      address: this.address(facts.message.data, facts.family, facts.addressAt),
+      address: this.address(facts.message.data, facts.family, facts.addressOffset),
       length: facts.length,
     }
     return facts.protocol === ownProtocol ? { ...held, owned: true } : held
@@ -48,13 +48,19 @@ export class AddressInterner {
 
   #target(facts: DecodedRouteMessage, owned: boolean): RouteTarget {
     if (facts.type === routeType.unreachable) return { type: 'unreachable' }
-    const { gatewayAt, oif, plain, type, mtu } = facts
+    const { gatewayOffset, oif, hasSimpleNextHop, type, mtu } = facts
     const limit = owned && mtu !== 0 && { mtu }
-    if (plain && type === routeType.unicast && gatewayAt !== 0 && oif !== 0) {
-      const nextHop = this.address(facts.message.data, facts.family, gatewayAt)
+    if (hasSimpleNextHop && type === routeType.unicast && gatewayOffset !== 0 && oif !== 0) {
+      const nextHop = this.address(facts.message.data, facts.family, gatewayOffset)
       return { type: 'via', nextHop, ifindex: oif, ...limit }
     }
-    if (owned && plain && type === routeType.unicast && gatewayAt === 0 && oif !== 0) {
+    if (
+      owned &&
+      hasSimpleNextHop &&
+      type === routeType.unicast &&
+      gatewayOffset === 0 &&
+      oif !== 0
+    ) {
       // This route belongs to the agent and has no next hop, so it is either a WireGuard route or an on-link route.
       // Only WireGuard routes have an MTU (`limit`).
       return limit
@@ -63,8 +69,8 @@ export class AddressInterner {
     }
     const tunnel = owned && type === routeType.unicast && this.#tunnel(facts)
     if (tunnel) return { ...tunnel, ...limit }
-    const other = { ifindex: oif === 0 ? undefined : oif, text: this.#kindText(facts) }
-    if (!owned || !facts.multipath) return { type: 'other', ...other }
+    const other = { ifindex: oif === 0 ? undefined : oif, text: this.#describeTarget(facts) }
+    if (!owned || !facts.multipathRange) return { type: 'other', ...other }
     const nextHops = offsetsOfMultipathGateways(facts).map((at) =>
       this.address(facts.message.data, facts.family, at),
     )
@@ -72,15 +78,15 @@ export class AddressInterner {
   }
 
   #tunnel(facts: DecodedRouteMessage): RouteTarget | undefined {
-    const { message, wrapping, wrapped, oif } = facts
-    if (!wrapping || !wrapped || oif === 0) return undefined
+    const { message, encapsulationRange, wrapped, oif } = facts
+    if (!encapsulationRange || !wrapped || oif === 0) return undefined
     const { data, view } = message
     let id = 0
     const ends: { near?: Address; far?: Address } = {}
-    walkAttributes(view, wrapping, (type, at) => {
+    walkAttributes(view, encapsulationRange, (type, at) => {
       if (type === encapsulationAttribute.id) id = view.getUint32(at + 4)
-      if (type === encapsulationAttribute.near) ends.near = this.address(data, wrapped, at)
-      if (type === encapsulationAttribute.far) ends.far = this.address(data, wrapped, at)
+      if (type === encapsulationAttribute.source) ends.near = this.address(data, wrapped, at)
+      if (type === encapsulationAttribute.destination) ends.far = this.address(data, wrapped, at)
     })
     const { near, far } = ends
     return (
@@ -88,25 +94,32 @@ export class AddressInterner {
     )
   }
 
-  #source({ message, family, preferredSourceAt: at }: DecodedRouteMessage): Address | undefined {
+  #source({
+    message,
+    family,
+    preferredSourceOffset: at,
+  }: DecodedRouteMessage): Address | undefined {
     return at === 0 ? undefined : this.address(message.data, family, at)
   }
 
-  #kindText(facts: DecodedRouteMessage): string {
-    const { message, type, family, gatewayAt, nextHopId, multipath, wrapping } = facts
+  #describeTarget(facts: DecodedRouteMessage): string {
+    const { message, type, family, gatewayOffset, nextHopId, multipathRange, encapsulationRange } =
+      facts
     const named = typeNames.get(type)
     if (named !== undefined) return named
     if (nextHopId !== 0) return `nhid ${nextHopId}`
-    if (multipath) return 'nexthop ...'
-    if (wrapping) return 'encap ...'
-    return gatewayAt === 0 ? '' : `via ${this.address(message.data, family, gatewayAt).text}`
+    if (multipathRange) return 'nexthop ...'
+    if (encapsulationRange) return 'encap ...'
+    return gatewayOffset === 0
+      ? ''
+      : `via ${this.address(message.data, family, gatewayOffset).text}`
   }
 
-  #prefix({ message, family, length, destinationAt: at }: DecodedRouteMessage): Prefix {
+  #prefix({ message, family, length, destinationOffset: at }: DecodedRouteMessage): Prefix {
     const { data } = message
     const bytes = at === 0 ? '' : data.toString('latin1', at, at + (family === 4 ? 4 : 16))
     const key = `${bytes}${String.fromCharCode(length, family)}`
-    return cached(this.#prefixes, key, () =>
+    return intern(this.#prefixes, key, () =>
       prefix(family, at === 0 ? 0n : readAddressValue(data, family, at), length),
     )
   }
@@ -127,10 +140,10 @@ export const toLinkSummary = ({ ifindex, name, up, carrier, mtu }: LinkDetails):
   mtu,
 })
 
-function cached<T>(map: Map<string, T>, key: string, make: () => T): T {
+function intern<T>(map: Map<string, T>, key: string, make: () => T): T {
   const known = map.get(key)
   if (known !== undefined) return known
-  if (map.size >= cachedMax) map.clear()
+  if (map.size >= cacheSizeMax) map.clear()
   const made = make()
   map.set(key, made)
   return made

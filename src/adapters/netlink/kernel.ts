@@ -42,56 +42,62 @@ export interface NetlinkOptions {
    * The path of the native program that receives kernel notifications. An empty string selects the Node fallback, and
    * undefined means auto-detect.
    */
-  readonly reader?: string | undefined
+  readonly monitorPath?: string | undefined
   /** This node's WireGuard private key. Absent if encryption is off. */
   readonly wireguardKey?: Uint8Array | undefined
 }
 
 /** A buffer size that fits any response to a route write, which is a single error or acknowledgement. */
-const writeAnswerBytes = 512
+const writeResponseBytes = 512
 /** The maximum size of one datagram of a netlink dump. */
-const dumpPartBytes = 32_768
+const dumpDatagramBytes = 32_768
 
 export class NetlinkKernel implements Kernel {
   readonly #scope: RoutesOfInterest
   readonly #uplink: UplinkOptions
   readonly #filter: RelevantRouteFilter
   readonly #interner = new AddressInterner()
-  readonly #routeSocket = new NetlinkRequestSocket(writeAnswerBytes)
-  readonly #socket = new NetlinkRequestSocket(dumpPartBytes)
+  readonly #routeSocket = new NetlinkRequestSocket(writeResponseBytes)
+  readonly #socket = new NetlinkRequestSocket(dumpDatagramBytes)
   readonly #writer: NetlinkRouteWriter
   readonly #reader: KernelReader
   readonly #editor: LinkEditor
   readonly #ports: BridgePortTracker
   readonly #bridges: BridgeConfigurator
   readonly #monitor: KernelMonitor
-  readonly #turns = new KernelAccessQueue()
-  readonly #ledger = new LogOfOwnRouteWrites()
+  readonly #accessQueue = new KernelAccessQueue()
+  readonly #ownWrites = new LogOfOwnRouteWrites()
   readonly #links = new KernelLinkCache()
   /**
    * Other programs' routes that we have just started to watch. They must be read again, because they may have changed
    * before the watch began.
    */
-  readonly #unread = new Map<string, RouteKey>()
+  readonly #aliensToReread = new Map<string, RouteKey>()
   readonly #staleNeighbours = new Map<string, Address>()
   #deliver: ((event: KernelEvent) => void) | undefined
-  #located = 0
+  #uplinkIndex = 0
   #activity: TrafficActivityReader | undefined
   readonly #wireguardKey: Uint8Array | undefined
   #wireguard: WireguardDevice | undefined
 
-  constructor({ scope, uplink, node, wireguardKey, reader = nativeMonitorPath() }: NetlinkOptions) {
+  constructor({
+    scope,
+    uplink,
+    node,
+    wireguardKey,
+    monitorPath = nativeMonitorPath(),
+  }: NetlinkOptions) {
     this.#wireguardKey = wireguardKey
     this.#scope = scope
     let seeds: readonly Address[] = []
     // If the seeds (bootstrap peers) cannot be resolved, keep their last known addresses. The route to a seed can
     // determine the uplink interface, and a DNS outage must not change that choice.
-    const seedAddresses = async () => {
-      const found = await uplink.seedAddresses()
+    const resolveSeedAddresses = async () => {
+      const found = await uplink.resolveSeedAddresses()
       if (found.length > 0) seeds = found
       return seeds
     }
-    this.#uplink = { ...uplink, seedAddresses }
+    this.#uplink = { ...uplink, resolveSeedAddresses }
     this.#filter = new RelevantRouteFilter(serializeRoutesOfInterest(scope))
     this.#writer = new NetlinkRouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
@@ -103,17 +109,19 @@ export class NetlinkKernel implements Kernel {
     this.#ports = new BridgePortTracker(uplink.bridge)
     this.#editor = createLinkEditor(this.#socket, this.#reader, protocol)
     this.#bridges = new BridgeConfigurator(this.#editor, this.#ports, node)
-    this.#monitor = new KernelMonitor(reader, {
-      setup: () => ({
-        order: {
-          ownPort: this.#routeSocket.port,
+    this.#monitor = new KernelMonitor(monitorPath, {
+      currentSetup: () => ({
+        config: {
+          ownPort: this.#routeSocket.portId,
           scope: serializeRoutesOfInterest(scope),
-          watched: this.#filter.watched,
+          watched: this.#filter.watchedPrefixKeys,
         },
         seq: this.#routeSocket.seq,
       }),
-      news: (take) => this.#turns.deliver(() => this.#processNotifications(take())),
-      ready: (seq, missed) => this.#turns.deliver(() => this.#onMonitorReady(seq, missed)),
+      onNotifications: (take) =>
+        this.#accessQueue.runInOrder(() => this.#processNotifications(take())),
+      onReady: (seq, missed) =>
+        this.#accessQueue.runInOrder(() => this.#onMonitorReady(seq, missed)),
       report: (report) => this.#deliver?.({ type: 'problem-reported', report }),
     })
   }
@@ -126,11 +134,11 @@ export class NetlinkKernel implements Kernel {
   readonly knownLinks = (): KernelLinkCache['all'] => this.#links.all
 
   dump: Kernel['dump'] = () => {
-    return this.#turns.take(async () => {
+    return this.#accessQueue.runExclusive(async () => {
       const routes = await this.#reader.routes()
       const links = await this.#reader.links()
-      this.#ports.read(links)
-      this.#links.read(links)
+      this.#ports.observeAll(links)
+      this.#links.replaceAll(links)
       const addresses = (await this.#reader.addresses()).map(toHostAddress)
       return { routes, links: links.map(toLinkSummary), addresses }
     })
@@ -138,13 +146,13 @@ export class NetlinkKernel implements Kernel {
 
   apply: Kernel['apply'] = (changes) => {
     if (changes.length === 0) return Promise.resolve([])
-    return this.#turns.take(async () => {
+    return this.#accessQueue.runExclusive(async () => {
       // Pause the monitor process if this write is large enough to overrun its receive buffer. The monitor is notified
       // of every route that we write, and it reads more slowly than we write.
-      const bulk = changes.length + this.#ledger.unseen > this.#monitor.capacity
+      const bulk = changes.length + this.#ownWrites.unacknowledgedCount > this.#monitor.capacity
       const paused = bulk && (await this.#monitor.pause())
       const written = await this.#writer.write(changes)
-      this.#ledger.record(written)
+      this.#ownWrites.record(written)
       if (paused) this.#monitor.resume(`${changes.length} routes were written at once`)
       this.#watchAliens(written)
       return written.results
@@ -153,11 +161,12 @@ export class NetlinkKernel implements Kernel {
 
   lookUpNextHops: Kernel['lookUpNextHops'] = (questions) => this.#reader.lookUpNextHops(questions)
 
-  lookUpUsage: Kernel['lookUpUsage'] = (questions) => this.#reader.lookUpUsage(questions)
+  lookUpEffectiveRoutes: Kernel['lookUpEffectiveRoutes'] = (questions) =>
+    this.#reader.lookUpEffectiveRoutes(questions)
 
   locateUplink: Kernel['locateUplink'] = async (subnets) => {
     const uplink = await locateUplink(this.#uplink, this.#reader, subnets)
-    this.#located = uplink.ifindex
+    this.#uplinkIndex = uplink.ifindex
     return uplink
   }
 
@@ -172,9 +181,9 @@ export class NetlinkKernel implements Kernel {
     return this.#wireguard.configure(wanted)
   }
 
-  checkForwarding: Kernel['checkForwarding'] = (families, links) => {
+  ensureForwarding: Kernel['ensureForwarding'] = (families, links) => {
     const uplinks = async () =>
-      possibleUplinkNames(this.#links.all ?? (await this.#reader.links()), this.#located)
+      possibleUplinkNames(this.#links.all ?? (await this.#reader.links()), this.#uplinkIndex)
     return ensureForwardingEnabled({ families, links, uplinks })
   }
 
@@ -188,7 +197,7 @@ export class NetlinkKernel implements Kernel {
    * up a backlog of deletions, which would delay route requests.
    */
   readonly #deleteStaleNeighbours = coalesceRuns(() => {
-    const ifindex = this.#ports.bridge
+    const ifindex = this.#ports.bridgeIndex
     const addresses = ifindex === 0 ? [] : [...this.#staleNeighbours.values()]
     this.#staleNeighbours.clear()
     return this.#socket.requestEach(addresses, (writer, address) =>
@@ -205,11 +214,11 @@ export class NetlinkKernel implements Kernel {
 
   scanBridge: Kernel['scanBridge'] = (questions) =>
     scanBridgeNeighbours(questions, this.#reader, {
-      ifindex: this.#ports.bridge,
+      ifindex: this.#ports.bridgeIndex,
       forget: async (addresses) => this.forgetNeighbours(addresses),
     })
 
-  readActivity: Kernel['readActivity'] = async (families) => {
+  readRecentTraffic: Kernel['readRecentTraffic'] = async (families) => {
     this.#activity ??= new TrafficActivityReader(this.#scope.protocol)
     return this.#activity.read(families)
   }
@@ -225,42 +234,44 @@ export class NetlinkKernel implements Kernel {
     ])
   }
 
-  #processNotifications(news: NotificationBatch): void {
-    const notifications = decodeNotifications(news.notifications, {
+  #processNotifications(batch: NotificationBatch): void {
+    const notifications = decodeNotifications(batch.notifications, {
       interner: this.#interner,
       filter: this.#filter,
       protocol: this.#scope.protocol,
-      linkSeen: (link) => {
+      onLink: (link) => {
         this.#ports.observe(link)
         this.#links.observe(link)
       },
     })
-    let lost = news.lost
+    let lost = batch.lost
     const changes: KernelChange[] = []
-    if (news.foreign > 0) changes.push({ type: 'foreign-routes-changed', count: news.foreign })
+    if (batch.foreignCount > 0)
+      changes.push({ type: 'foreign-routes-changed', count: batch.foreignCount })
     for (const { change, seq } of notifications) {
-      const ofRoute = change.type === 'route-added' || change.type === 'route-removed'
-      if (ofRoute && !this.#ledger.knowsSince(seq)) lost = true
-      if (!ofRoute || !this.#ledger.supersedes(change.route, seq)) changes.push(change)
+      const isRouteChange = change.type === 'route-added' || change.type === 'route-removed'
+      if (isRouteChange && !this.#ownWrites.hasAllWritesSince(seq)) lost = true
+      if (!isRouteChange || !this.#ownWrites.supersedes(change.route, seq)) changes.push(change)
     }
-    for (const port of this.#ports.takeStrays()) changes.push({ type: 'port-left', ...port })
-    this.#ledger.seen(news.seq)
+    for (const port of this.#ports.takeRecentlyDetached())
+      changes.push({ type: 'port-left', ...port })
+    this.#ownWrites.acknowledgeUpTo(batch.seq)
     if (changes.length > 0) this.#deliver?.({ type: 'kernel-changed', changes })
-    if (lost) this.#overrun('more changes than can wait')
+    if (lost) this.#reportOverrun('more changes than can wait')
   }
 
   /**
    * Called when the monitor is receiving notifications again. `seq` is the sequence number of our last write;
    * notifications from before that write may have been lost.
    */
-  #onMonitorReady(seq: number, missed: string | undefined): void {
-    this.#ledger.seen(seq)
-    this.#ledger.distrust()
-    if (missed !== undefined) this.#overrun(missed)
+  #onMonitorReady(seq: number, lossReason: string | undefined): void {
+    this.#ownWrites.acknowledgeUpTo(seq)
+    this.#ownWrites.invalidate()
+    if (lossReason !== undefined) this.#reportOverrun(lossReason)
   }
 
-  #overrun(reason: string): void {
-    this.#links.forget()
+  #reportOverrun(reason: string): void {
+    this.#links.invalidate()
     this.#deliver?.({ type: 'kernel-overrun', reason })
   }
 
@@ -269,9 +280,9 @@ export class NetlinkKernel implements Kernel {
    * cluster's address pools are skipped, because their changes are always reported. Each newly watched route is read
    * again, in case it was removed before the watch began.
    */
-  #watchAliens({ results, failures }: RouteWriteOutcome): void {
+  #watchAliens({ results, errorsByIndex }: RouteWriteOutcome): void {
     let isNew = false
-    for (const index of failures.keys()) {
+    for (const index of errorsByIndex.keys()) {
       const result = results[index]
       if (result?.outcome !== 'exists') continue
       const { change } = result
@@ -279,11 +290,11 @@ export class NetlinkKernel implements Kernel {
       if (this.#scope.interest.some((wide) => contains(wide, prefix))) continue
       if (!this.#filter.watch(prefixToMapKey(prefix))) continue
       isNew = true
-      this.#unread.set(routeKeyString(change.key), change.key)
+      this.#aliensToReread.set(routeKeyString(change.key), change.key)
     }
     if (!isNew) return
     this.#monitor
-      .watch()
+      .updateWatchedPrefixes()
       .then(() => this.#readAliens())
       .catch((thrown: unknown) => {
         const reason = `cannot read what is in the way: ${thrown}`
@@ -292,10 +303,10 @@ export class NetlinkKernel implements Kernel {
   }
 
   async #readAliens(): Promise<void> {
-    const keys = [...this.#unread.values()]
-    this.#unread.clear()
+    const keys = [...this.#aliensToReread.values()]
+    this.#aliensToReread.clear()
     if (keys.length === 0 || !this.#deliver) return
-    await this.#turns.take(async () => {
+    await this.#accessQueue.runExclusive(async () => {
       const routes = new Map(
         (await this.#reader.routes()).map((route) => [routeKeyString(route), route]),
       )
@@ -303,14 +314,14 @@ export class NetlinkKernel implements Kernel {
       for (const key of keys) {
         const route = routes.get(routeKeyString(key))
         if (route?.owned) continue
-        changes.push(route ? { type: 'route-added', route } : goneSince(key))
+        changes.push(route ? { type: 'route-added', route } : alienRemovedChange(key))
       }
       if (changes.length > 0) this.#deliver?.({ type: 'kernel-changed', changes })
     })
   }
 }
 
-const goneSince = (key: RouteKey): KernelChange => ({
+const alienRemovedChange = (key: RouteKey): KernelChange => ({
   type: 'route-removed',
   route: { ...key, target: { type: 'other', ifindex: undefined, text: '' }, owned: false },
 })
@@ -323,36 +334,36 @@ export const toHostAddress = ({ ifindex, address, length, owned }: KernelAddress
  * right order.
  */
 export class KernelAccessQueue {
-  #taken = false
+  #isBusy = false
   /** The queue needs no limit, because each caller waits for its turn before adding more. */
   readonly #waiting: (() => void)[] = []
 
-  async take<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#taken) await new Promise<void>((resolve) => this.#waiting.push(resolve))
-    this.#taken = true
+  async runExclusive<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#isBusy) await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    this.#isBusy = true
     try {
       return await work()
     } finally {
       // Start the next queued task only after pending promise callbacks have run, so that the caller sees its result
       // before the next kernel event.
-      setImmediate(() => this.#pass())
+      setImmediate(() => this.#startNextTask())
     }
   }
 
   /**
    * Runs the synchronous function `work` after the tasks that are already queued, or immediately if none is running.
    */
-  deliver(work: () => void): void {
-    if (!this.#taken) return work()
+  runInOrder(work: () => void): void {
+    if (!this.#isBusy) return work()
     this.#waiting.push(() => {
       work()
-      this.#pass()
+      this.#startNextTask()
     })
   }
 
-  #pass(): void {
+  #startNextTask(): void {
     const next = this.#waiting.shift()
     if (next) next()
-    else this.#taken = false
+    else this.#isBusy = false
   }
 }

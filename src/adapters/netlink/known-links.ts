@@ -12,7 +12,7 @@ export class KernelLinkCache {
     return this.#byIndex && [...this.#byIndex.values()]
   }
 
-  read(links: readonly LinkDetails[]): void {
+  replaceAll(links: readonly LinkDetails[]): void {
     this.#byIndex = new Map(links.map((link) => [link.ifindex, link]))
   }
 
@@ -21,7 +21,7 @@ export class KernelLinkCache {
     else this.#byIndex?.set(link.ifindex, link)
   }
 
-  forget(): void {
+  invalidate(): void {
     this.#byIndex = undefined
   }
 }

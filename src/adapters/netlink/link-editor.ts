@@ -26,12 +26,12 @@ import { encodeBroadcastRouteRemoval, encodeRemovalOfAdvertisedRoute } from './r
 import type { NetlinkRequestSocket } from './socket.ts'
 
 export interface LinkEditor
-  extends Pick<KernelReader, 'links' | 'addresses' | 'proxied' | 'learned'> {
+  extends Pick<KernelReader, 'links' | 'addresses' | 'proxyNdpEntries' | 'routerAdvertisedRoutes'> {
   /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
-  readonly settings: SysctlAccess
-  /** Applies an edit. Rejects with a NetlinkError whose message starts with `failure`, or with a `MissingModuleError`. */
-  write(failure: string, edit: LinkEdit): Promise<void>
+  readonly sysctls: SysctlAccess
+  /** Applies an edit. Rejects with a NetlinkError whose message starts with `errorPrefix`, or with a `MissingModuleError`. */
+  write(errorPrefix: string, edit: LinkEdit): Promise<void>
 }
 
 export type AddressWithLength = Omit<HostAddress, 'ifindex'>
@@ -73,16 +73,16 @@ export const createLinkEditor = (
   protocol: number,
 ): LinkEditor => ({
   protocol,
-  settings: kernelSysctls,
+  sysctls: kernelSysctls,
   links: () => reader.links(),
   addresses: () => reader.addresses(),
-  proxied: () => reader.proxied(),
-  learned: () => reader.learned(),
+  proxyNdpEntries: () => reader.proxyNdpEntries(),
+  routerAdvertisedRoutes: () => reader.routerAdvertisedRoutes(),
   async write(failure, edit) {
-    const message = encoder(edit, protocol)
+    const message = encoderForEdit(edit, protocol)
     if (edit.type === 'forget-broadcast') await socket.request(message)
     else
-      await socket.perform(failure, message).catch((thrown) => {
+      await socket.requestOrThrow(failure, message).catch((thrown) => {
         // If creating a link fails with ENOTSUP, its kernel module is missing. Only edits that create a link have a
         // `name`, and their `type` is the module's name.
         throw 'name' in edit && errorCodeOf(thrown) === 'ENOTSUP'
@@ -92,7 +92,7 @@ export const createLinkEditor = (
   },
 })
 
-const encoder =
+const encoderForEdit =
   (edit: LinkEdit, protocol: number): NetlinkRequestEncoder =>
   (writer) => {
     switch (edit.type) {

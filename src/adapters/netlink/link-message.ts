@@ -33,7 +33,7 @@ export function decodeLinkMessage(message: NetlinkMessage): LinkDetails | undefi
   let filteredFamilies = 0
   const peer = { namespaceId: -1, ifindex: 0 }
   walkAttributes(view, { from: at + linkHeaderBytes, end: message.end }, (type, from, end) => {
-    if (type === rt.linkAttribute.name) name = textIn(data, from, end)
+    if (type === rt.linkAttribute.name) name = readCString(data, from, end)
     if (type === rt.linkAttribute.address) mac = Uint8Array.from(data.subarray(from, end))
     if (type === rt.linkAttribute.mtu) mtu = view.getUint32(from, true)
     if (type === rt.linkAttribute.master) master = view.getUint32(from, true)
@@ -42,12 +42,12 @@ export function decodeLinkMessage(message: NetlinkMessage): LinkDetails | undefi
     if (type === rt.linkAttribute.propertyList) {
       walkAttributes(view, { from, end }, (inner, innerFrom, innerEnd) => {
         if (inner !== rt.linkAttribute.alternativeName) return
-        alternativeNames.push(textIn(data, innerFrom, innerEnd))
+        alternativeNames.push(readCString(data, innerFrom, innerEnd))
       })
     }
     if (type !== rt.linkAttribute.linkInfo) return
     walkAttributes(view, { from, end }, (inner, innerFrom, innerEnd) => {
-      if (inner === rt.linkKindAttribute) kind = textIn(data, innerFrom, innerEnd)
+      if (inner === rt.linkKindAttribute) kind = readCString(data, innerFrom, innerEnd)
       if (inner !== rt.linkDataAttribute || (kind !== 'vxlan' && kind !== 'bridge')) return
       walkAttributes(view, { from: innerFrom, end: innerEnd }, (detail, at) => {
         if (kind === 'vxlan' && detail === rt.vxlanAttribute.port) udpPort = view.getUint16(at)
@@ -161,7 +161,7 @@ export function encodeLinkChange(
   }
 }
 
-function textIn(data: Buffer, from: number, end: number): string {
+function readCString(data: Buffer, from: number, end: number): string {
   const zero = data.indexOf(0, from)
   return data.toString('utf8', from, zero < 0 || zero > end ? end : zero)
 }

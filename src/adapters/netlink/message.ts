@@ -17,7 +17,7 @@ export class MessageWriter {
   #bytes: Buffer
   #view: DataView
   #length = 0
-  #start = 0
+  #messageStart = 0
 
   constructor(capacity: number) {
     this.#bytes = Buffer.alloc(capacity)
@@ -40,12 +40,12 @@ export class MessageWriter {
 
   /** Starts a message, which extends until the next call of `begin`. */
   begin(type: number, flags = 0): void {
-    this.#start = this.#length
+    this.#messageStart = this.#length
     this.#reserve(netlinkHeaderLength)
     const view = this.#view
-    view.setUint16(this.#start + 4, type, true)
-    view.setUint16(this.#start + 6, flags | messageFlag.request, true)
-    view.setUint32(this.#start + 8, this.seq, true)
+    view.setUint16(this.#messageStart + 4, type, true)
+    view.setUint16(this.#messageStart + 6, flags | messageFlag.request, true)
+    view.setUint32(this.#messageStart + 8, this.seq, true)
   }
 
   /**
@@ -57,8 +57,8 @@ export class MessageWriter {
     for (const word of rest) this.u32(word)
   }
 
-  acknowledgeLast(): void {
-    const at = this.#start + 6
+  requestAckForLast(): void {
+    const at = this.#messageStart + 6
     this.#view.setUint16(at, this.#view.getUint16(at, true) | messageFlag.ack, true)
   }
 
@@ -73,29 +73,29 @@ export class MessageWriter {
   }
 
   attributeU32(type: number, value: number): void {
-    const at = this.#attribute(type, 4)
+    const at = this.#reserveAttribute(type, 4)
     this.#view.setUint32(at, value, true)
   }
 
   attributeU16(type: number, value: number): void {
-    const at = this.#attribute(type, 2)
+    const at = this.#reserveAttribute(type, 2)
     this.#view.setUint16(at, value, true)
   }
 
   /** Writes an address in network byte order. */
   attributeAddress(type: number, family: 4 | 6, value: bigint): void {
     if (family === 4) {
-      const at = this.#attribute(type, 4)
+      const at = this.#reserveAttribute(type, 4)
       this.#view.setUint32(at, Number(value), false)
       return
     }
-    const at = this.#attribute(type, 16)
+    const at = this.#reserveAttribute(type, 16)
     this.#view.setBigUint64(at, value >> 64n, false)
     this.#view.setBigUint64(at + 8, BigInt.asUintN(64, value), false)
   }
 
   attributeBytes(type: number, value: Uint8Array): void {
-    const at = this.#attribute(type, value.length)
+    const at = this.#reserveAttribute(type, value.length)
     this.#bytes.set(value, at)
   }
 
@@ -105,12 +105,12 @@ export class MessageWriter {
 
   /** Writes a nested attribute, which contains the attributes that `write` appends. */
   attributeNested(type: number, write: () => void): void {
-    const at = this.#attribute(type, 0)
+    const at = this.#reserveAttribute(type, 0)
     write()
     this.#view.setUint16(at - 4, this.#length - at + 4, true)
   }
 
-  #attribute(type: number, valueBytes: number): number {
+  #reserveAttribute(type: number, valueBytes: number): number {
     const padded = (valueBytes + 3) & ~3
     const at = this.#reserve(4 + padded)
     this.#view.setUint16(at, 4 + valueBytes, true)
@@ -122,7 +122,7 @@ export class MessageWriter {
     const at = this.#length
     this.#length += count
     if (this.#length > this.#bytes.length) this.#grow()
-    this.#view.setUint32(this.#start, this.#length - this.#start, true)
+    this.#view.setUint32(this.#messageStart, this.#length - this.#messageStart, true)
     return at
   }
 

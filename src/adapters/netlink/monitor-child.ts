@@ -19,14 +19,14 @@ import {
   rtnetlinkSocketProtocol,
 } from './rtnetlink.ts'
 
-const receiveBytes = 4 * 1024 * 1024
+const receiveBufferBytes = 4 * 1024 * 1024
 /**
  * The buffer size for one notification. Only link notifications can exceed it. Truncating them is harmless, because
  * the fields we need come first.
  */
-const messageBytes = 4_096
+const messageBufferBytes = 4_096
 /** Changes to routes that do not concern the agent are only counted. The count is reported after this delay. */
-const foreignDelayMs = 25
+const foreignCountDelayMs = 25
 
 const groupNftables = 7
 const routeGroups = [multicastGroup.ipv4Route, multicastGroup.ipv6Route]
@@ -45,19 +45,23 @@ const otherGroups = [
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined)
 process.stdin.on('close', () => process.exit(0))
 
-const sieve = new NotificationFilter()
-let isForeignDue = false
+const filter = new NotificationFilter()
+let isForeignCountScheduled = false
 
 if (process.argv[2] === 'nftables') followNftables()
 else followRoutes()
 
-function open(protocol: number, msgBufferSize: number, recvBufferSize: number): RawNetlinkSocket {
+function openSocket(
+  protocol: number,
+  msgBufferSize: number,
+  recvBufferSize: number,
+): RawNetlinkSocket {
   const options = { messagePeeking: false, msgBufferSize, recvBufferSize, sendBufferSize: 0 }
   return new RawNetlinkSocket(protocol, options)
 }
 
 function followNftables(): void {
-  const socket = open(netfilterSocketProtocol, 8_192, 0)
+  const socket = openSocket(netfilterSocketProtocol, 8_192, 0)
   socket.addMembership(groupNftables)
   socket.on('message', (data) => {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
@@ -67,30 +71,30 @@ function followNftables(): void {
   // notifications, and so tells the agent that it has caught up.
   const request = new MessageWriter(16)
   request.begin(messageType.noop, messageFlag.ack)
-  process.stdin.on('data', (order: Buffer) => {
-    socket.setRecvBufferSize(order.readUInt32LE())
+  process.stdin.on('data', (config: Buffer) => {
+    socket.setRecvBufferSize(config.readUInt32LE())
     socket.send(request.bytes)
   })
 }
 
 function followRoutes(): void {
-  const socket = open(rtnetlinkSocketProtocol, messageBytes, receiveBytes)
-  socket.on('message', take)
-  socket.on('truncatedMessage', take)
+  const socket = openSocket(rtnetlinkSocketProtocol, messageBufferBytes, receiveBufferBytes)
+  socket.on('message', handleDatagram)
+  socket.on('truncatedMessage', handleDatagram)
   for (const group of otherGroups) socket.addMembership(group)
   let readsRoutes = false
-  let orders: Buffer = Buffer.alloc(0)
+  let configBytes: Buffer = Buffer.alloc(0)
   process.stdin.on('data', (chunk: Buffer) => {
-    orders = Buffer.concat([orders, chunk])
+    configBytes = Buffer.concat([configBytes, chunk])
     for (
-      let next = decodeNetlinkMonitorConfig(orders);
+      let next = decodeNetlinkMonitorConfig(configBytes);
       next;
-      next = decodeNetlinkMonitorConfig(orders)
+      next = decodeNetlinkMonitorConfig(configBytes)
     ) {
-      orders = orders.subarray(next.length)
-      sieve.order = next.order
-      if (readsRoutes !== next.order.readsRoutes) {
-        readsRoutes = next.order.readsRoutes
+      configBytes = configBytes.subarray(next.length)
+      filter.config = next.config
+      if (readsRoutes !== next.config.readsRoutes) {
+        readsRoutes = next.config.readsRoutes
         for (const group of routeGroups) {
           if (readsRoutes) socket.addMembership(group)
           else socket.dropMembership(group)
@@ -101,24 +105,24 @@ function followRoutes(): void {
   })
 }
 
-function take(data: Buffer): void {
+function handleDatagram(data: Buffer): void {
   // Catch and print errors, because the netlink library aborts the process without a message if a listener throws.
   try {
     walkMessages(data, (message) => {
-      for (const bytes of sieve.offer(message)) send(bytes)
+      for (const bytes of filter.offer(message)) send(bytes)
     })
-    if (isForeignDue || !sieve.hasForeign) return
-    isForeignDue = true
-    setTimeout(sendForeign, foreignDelayMs)
+    if (isForeignCountScheduled || !filter.hasForeignChanges) return
+    isForeignCountScheduled = true
+    setTimeout(sendForeignCount, foreignCountDelayMs)
   } catch (thrown) {
     writeSync(2, `${thrown instanceof Error ? thrown.stack : String(thrown)}\n`)
     process.exit(1)
   }
 }
 
-function sendForeign(): void {
-  isForeignDue = false
-  send(headerOnlyMessage(messageType.noop, { seq: sieve.takeForeign() }))
+function sendForeignCount(): void {
+  isForeignCountScheduled = false
+  send(headerOnlyMessage(messageType.noop, { seq: filter.takeForeignCount() }))
 }
 
 /**

@@ -26,7 +26,7 @@ export interface NetlinkMonitorConfig {
 }
 
 /**
- * The sizes of the configuration's header and of each prefix. They must match `order` and `struct prefix` in
+ * The sizes of the configuration's header and of each prefix. They must match `config` and `struct prefix` in
  * native/starling-monitor.c.
  */
 const headerBytes = 24
@@ -55,20 +55,23 @@ export function encodeNetlinkMonitorConfig({
 /** Decodes the first configuration in `bytes` and returns it with its length, or undefined if it is incomplete. */
 export function decodeNetlinkMonitorConfig(
   bytes: Buffer,
-): { order: NetlinkMonitorConfig; length: number } | undefined {
+): { config: NetlinkMonitorConfig; length: number } | undefined {
   if (bytes.length < headerBytes) return undefined
-  const [ownPort, readsRoutes, protocol, table, wide, exact] = [0, 4, 8, 12, 16, 20].map((at) =>
-    bytes.readUInt32LE(at),
-  ) as [number, number, number, number, number, number]
-  const length = headerBytes + (wide + exact) * prefixBytes
+  const [ownPort, readsRoutes, protocol, table, interestCount, watchedCount] = [
+    0, 4, 8, 12, 16, 20,
+  ].map((at) => bytes.readUInt32LE(at)) as [number, number, number, number, number, number]
+  const length = headerBytes + (interestCount + watchedCount) * prefixBytes
   if (bytes.length < length) return undefined
-  const prefixes = Array.from({ length: wide + exact }, (_, index): SerializedPrefix => {
-    const at = headerBytes + index * prefixBytes
-    const family = familyOf(bytes.readUInt8(at)) ?? 4
-    const address = bytes.subarray(at + 4, at + (family === 4 ? 8 : 20))
-    return { family, length: bytes.readUInt8(at + 1), bytes: [...address] }
-  })
-  const scope = { protocol, table, interest: prefixes.slice(0, wide) }
-  const watched = prefixes.slice(wide).map(serializedPrefixToMapKey)
-  return { order: { ownPort, readsRoutes: readsRoutes !== 0, scope, watched }, length }
+  const prefixes = Array.from(
+    { length: interestCount + watchedCount },
+    (_, index): SerializedPrefix => {
+      const at = headerBytes + index * prefixBytes
+      const family = familyOf(bytes.readUInt8(at)) ?? 4
+      const address = bytes.subarray(at + 4, at + (family === 4 ? 8 : 20))
+      return { family, length: bytes.readUInt8(at + 1), bytes: [...address] }
+    },
+  )
+  const scope = { protocol, table, interest: prefixes.slice(0, interestCount) }
+  const watched = prefixes.slice(interestCount).map(serializedPrefixToMapKey)
+  return { config: { ownPort, readsRoutes: readsRoutes !== 0, scope, watched }, length }
 }

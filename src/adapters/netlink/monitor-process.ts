@@ -11,13 +11,13 @@ import { messageType, netlinkHeaderLength } from './rtnetlink.ts'
 
 export interface NetlinkMonitorCallbacks {
   /** Returns the monitor's current configuration, encoded. Called just before each send to the monitor process. */
-  readonly order: () => Buffer
+  readonly encodeConfig: () => Buffer
   /** Called when the monitor's receive buffer overran and notifications were lost. */
-  readonly overrun: () => void
-  readonly message: (message: NetlinkMessage) => void
+  readonly onOverrun: () => void
+  readonly onMessage: (message: NetlinkMessage) => void
   /** Called after each chunk of the monitor's output, once all its complete messages have been delivered. */
-  readonly rest: () => void
-  readonly ended: (end: MonitorExitStatus) => void
+  readonly onChunkEnd: () => void
+  readonly onExit: (end: MonitorExitStatus) => void
 }
 
 export interface MonitorExitStatus {
@@ -29,36 +29,40 @@ export interface MonitorExitStatus {
 
 type PendingAck = PromiseWithResolvers<number | undefined>
 
-type Subject = 'routes' | 'nftables'
+type MonitorMode = 'routes' | 'nftables'
 
 /**
  * The path of the script that implements the netlink monitor in Node.js. It has this file's extension: `.ts` in the
  * sources, `.js` when compiled.
  */
-const child = fileURLToPath(new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url))
-const childFlags = [
+const fallbackScriptPath = fileURLToPath(
+  new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url),
+)
+const fallbackNodeFlags = [
   '--max-old-space-size=64',
   '--max-semi-space-size=1',
   '--v8-pool-size=1',
   '--no-warnings',
 ]
 
-const stderrMax = 2_048
+const stderrTailLength = 2_048
 
 export class NetlinkMonitorProcess {
   readonly #handlers: NetlinkMonitorCallbacks
   readonly #process: ChildProcess
   /** The start of an incomplete message. */
-  #part: Buffer = Buffer.alloc(0)
+  #partialMessage: Buffer = Buffer.alloc(0)
   /** The configuration update that awaits acknowledgement, and the update queued after it. */
-  #pending: PendingAck | undefined
-  #next: PendingAck | undefined
+  #pendingUpdate: PendingAck | undefined
+  #queuedUpdate: PendingAck | undefined
 
   /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
-  constructor(program: string, handlers: NetlinkMonitorCallbacks, subject: Subject = 'routes') {
+  constructor(program: string, handlers: NetlinkMonitorCallbacks, mode: MonitorMode = 'routes') {
     this.#handlers = handlers
-    const [file, ...words] = program ? [program] : [process.execPath, ...childFlags, child]
-    this.#process = spawn(file, [...words, subject], { stdio: ['pipe', 'pipe', 'pipe'] })
+    const [file, ...words] = program
+      ? [program]
+      : [process.execPath, ...fallbackNodeFlags, fallbackScriptPath]
+    this.#process = spawn(file, [...words, mode], { stdio: ['pipe', 'pipe', 'pipe'] })
     this.#listen()
   }
 
@@ -67,10 +71,10 @@ export class NetlinkMonitorProcess {
    * the monitor's receive buffer, or with undefined if the monitor has exited. Calls made while an update is in flight
    * are combined into one further update.
    */
-  order(): Promise<number | undefined> {
-    this.#next ??= Promise.withResolvers()
-    const { promise } = this.#next
-    if (!this.#pending) this.#sendConfig()
+  updateConfig(): Promise<number | undefined> {
+    this.#queuedUpdate ??= Promise.withResolvers()
+    const { promise } = this.#queuedUpdate
+    if (!this.#pendingUpdate) this.#sendConfig()
     return promise
   }
 
@@ -91,7 +95,7 @@ export class NetlinkMonitorProcess {
     stdin?.on('error', () => undefined)
     stdout?.on('data', (bytes: Buffer) => this.#receive(bytes))
     stderr?.setEncoding('utf8').on('data', (text: string) => {
-      tail = `${tail}${text}`.slice(-stderrMax)
+      tail = `${tail}${text}`.slice(-stderrTailLength)
     })
     // Save the error message for the `close` handler. `close` is emitted even after a failed spawn, but does not say
     // what went wrong.
@@ -99,38 +103,39 @@ export class NetlinkMonitorProcess {
       tail = error.message
     })
     this.#process.on('close', (code, signal) => {
-      this.#handlers.ended({ code, signal, stderr: tail })
-      this.#pending?.resolve(undefined)
-      this.#next?.resolve(undefined)
+      this.#handlers.onExit({ code, signal, stderr: tail })
+      this.#pendingUpdate?.resolve(undefined)
+      this.#queuedUpdate?.resolve(undefined)
     })
   }
 
   #sendConfig(): void {
-    this.#pending = this.#next
-    this.#next = undefined
-    this.#process.stdin?.write(this.#handlers.order())
+    this.#pendingUpdate = this.#queuedUpdate
+    this.#queuedUpdate = undefined
+    this.#process.stdin?.write(this.#handlers.encodeConfig())
   }
 
   #receive(bytes: Buffer): void {
-    const data = this.#part.length === 0 ? bytes : Buffer.concat([this.#part, bytes])
-    const end = endOfWhole(data)
-    this.#part = data.subarray(end)
+    const data =
+      this.#partialMessage.length === 0 ? bytes : Buffer.concat([this.#partialMessage, bytes])
+    const end = endOfCompleteMessages(data)
+    this.#partialMessage = data.subarray(end)
     walkMessages(data.subarray(0, end), (message) => {
-      if (message.type === messageType.done) this.#acknowledged(message.port)
-      else if (message.type === messageType.overrun) this.#handlers.overrun()
-      else this.#handlers.message(message)
+      if (message.type === messageType.done) this.#handleAck(message.port)
+      else if (message.type === messageType.overrun) this.#handlers.onOverrun()
+      else this.#handlers.onMessage(message)
     })
-    this.#handlers.rest()
+    this.#handlers.onChunkEnd()
   }
 
-  #acknowledged(receiveBytes: number): void {
-    this.#pending?.resolve(receiveBytes)
-    this.#pending = undefined
-    if (this.#next) this.#sendConfig()
+  #handleAck(receiveBytes: number): void {
+    this.#pendingUpdate?.resolve(receiveBytes)
+    this.#pendingUpdate = undefined
+    if (this.#queuedUpdate) this.#sendConfig()
   }
 }
 
-function endOfWhole(data: Buffer): number {
+function endOfCompleteMessages(data: Buffer): number {
   let end = 0
   while (end + netlinkHeaderLength <= data.length) {
     const next = end + ((data.readUInt32LE(end) + 3) & ~3)

@@ -10,7 +10,7 @@ import { messageFlag, messageType, netlinkHeaderLength } from './rtnetlink.ts'
  * The maximum number of queued notifications, about 2 MiB in total. At this limit all of them are dropped and reported
  * as lost, because rereading the kernel's state is cheaper than processing them.
  */
-const waitingMax = 16_384
+const queueSizeMax = 16_384
 
 export interface KernelNotification {
   /** The netlink sequence number of the last route write that the agent made before this notification. */
@@ -24,26 +24,26 @@ export interface NotificationBatch {
   /** The monitor process has seen the agent's own route writes up to this netlink sequence number. */
   readonly seq: number
   /** The number of changes to routes that do not concern the agent. */
-  readonly foreign: number
+  readonly foreignCount: number
   /** The notifications, in the order in which the kernel sent them. */
   readonly notifications: readonly KernelNotification[]
 }
 
 export class KernelNotificationQueue {
   /** The pending notification for each kernel object, oldest first. */
-  readonly #waiting = new Map<string, KernelNotification>()
+  readonly #pending = new Map<string, KernelNotification>()
   /** The last known state of each link. */
-  readonly #links = new Map<number, string>()
+  readonly #linkStates = new Map<number, string>()
   #lost = false
-  #foreign = 0
+  #foreignCount = 0
   #seq = 0
-  #seqTaken = 0
+  #lastTakenSeq = 0
 
   /**
    * Treats the agent's own route writes up to sequence number `seq` as if their kernel notifications had arrived. Call
    * it when those notifications will never come.
    */
-  skipOwn(seq: number): void {
+  skipOwnWritesUpTo(seq: number): void {
     // Advance only if `seq` is newer. `| 0` keeps the comparison correct when the 32-bit numbers wrap around.
     if (((seq - this.#seq) | 0) > 0) this.#seq = seq
   }
@@ -52,8 +52,8 @@ export class KernelNotificationQueue {
    * Discards the pending notifications and the known link states, which are unreliable after notifications were lost.
    */
   clear(): void {
-    this.#waiting.clear()
-    this.#links.clear()
+    this.#pending.clear()
+    this.#linkStates.clear()
   }
 
   offer(message: NetlinkMessage): void {
@@ -75,32 +75,37 @@ export class KernelNotificationQueue {
       case messageType.delNetconf:
         // For the message types above, the agent needs to know only that a change happened, not its details. Keep just
         // one message per type.
-        return this.#keep(`type ${message.type}`, message)
+        return this.#enqueue(`type ${message.type}`, message)
       case messageType.noop:
-        this.#foreign += message.seq
+        this.#foreignCount += message.seq
     }
   }
 
-  get hasNews(): boolean {
-    return this.#lost || this.#waiting.size > 0 || this.#foreign > 0 || this.#seq !== this.#seqTaken
+  get hasPending(): boolean {
+    return (
+      this.#lost ||
+      this.#pending.size > 0 ||
+      this.#foreignCount > 0 ||
+      this.#seq !== this.#lastTakenSeq
+    )
   }
 
   /**
    * Empties the queue and returns its notifications. The result also says whether any were lost, and counts the route
    * changes that did not concern the agent.
    */
-  take(): NotificationBatch {
-    const news: NotificationBatch = {
+  takeBatch(): NotificationBatch {
+    const batch: NotificationBatch = {
       lost: this.#lost,
       seq: this.#seq,
-      foreign: this.#foreign,
-      notifications: [...this.#waiting.values()],
+      foreignCount: this.#foreignCount,
+      notifications: [...this.#pending.values()],
     }
     this.#lost = false
-    this.#foreign = 0
-    this.#seqTaken = this.#seq
-    this.#waiting.clear()
-    return news
+    this.#foreignCount = 0
+    this.#lastTakenSeq = this.#seq
+    this.#pending.clear()
+    return batch
   }
 
   #offerRoute(message: NetlinkMessage): void {
@@ -112,15 +117,16 @@ export class KernelNotificationQueue {
     }
     const facts = decodeRouteMessage(message)
     if (facts === undefined) return
-    const { family, length, metric, protocol, type, oif, table, destinationAt, gatewayAt } = facts
+    const { family, length, metric, protocol, type, oif, table, destinationOffset, gatewayOffset } =
+      facts
     const bytes = family === 4 ? 4 : 16
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
-    const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
-    if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
+    const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationOffset)}/${textAt(gatewayOffset)}`
+    if ((message.flags & messageFlag.replace) === 0) return this.#enqueue(identity, message)
     // Store a "route replaced" notification under a separate key. The queue keeps only the latest notification per
     // key, so a later one about the new route would otherwise hide the replacement.
-    this.#waiting.delete(identity)
-    this.#keep(`${identity}=`, message)
+    this.#pending.delete(identity)
+    this.#enqueue(`${identity}=`, message)
   }
 
   #offerLink(message: NetlinkMessage): void {
@@ -129,33 +135,37 @@ export class KernelNotificationQueue {
     const { ifindex, removed, up, carrier, name, master, mtu } = link
     const state = removed ? 'removed' : up ? (carrier ? 'up' : 'up, no carrier') : 'down'
     const known = `${state} ${name} ${master} ${mtu}`
-    if (this.#links.get(ifindex) === known) return
-    if (removed) this.#links.delete(ifindex)
-    else this.#links.set(ifindex, known)
+    if (this.#linkStates.get(ifindex) === known) return
+    if (removed) this.#linkStates.delete(ifindex)
+    else this.#linkStates.set(ifindex, known)
     // Keep the latest message for each link state. A link loses its routes when it goes down, so a later "up" must not
     // hide the "down".
-    this.#keep(`link ${ifindex} ${state}`, message)
+    this.#enqueue(`link ${ifindex} ${state}`, message)
   }
 
   #offerAddress(message: NetlinkMessage): void {
     const facts = decodeAddressMessage(message)
     if (facts === undefined) return
-    const { ifindex, length, family, addressAt, removed } = facts
-    const text = message.data.toString('hex', addressAt, addressAt + (family === 4 ? 4 : 16))
+    const { ifindex, length, family, addressOffset, removed } = facts
+    const text = message.data.toString(
+      'hex',
+      addressOffset,
+      addressOffset + (family === 4 ? 4 : 16),
+    )
     // Include `removed` in the key, so that re-adding an address does not overwrite the queued notification of its
     // removal. The agent must see the removal, because it may also have deleted routes.
-    this.#keep(`address ${ifindex} ${text}/${length} ${removed}`, message)
+    this.#enqueue(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 
-  #keep(identity: string, { data, start, end }: NetlinkMessage): void {
+  #enqueue(key: string, { data, start, end }: NetlinkMessage): void {
     if (this.#lost) return
-    this.#waiting.delete(identity)
-    if (this.#waiting.size >= waitingMax) {
-      this.#waiting.clear()
+    this.#pending.delete(key)
+    if (this.#pending.size >= queueSizeMax) {
+      this.#pending.clear()
       this.#lost = true
       return
     }
     // Copy the message, so that it does not keep the much larger datagram buffer alive.
-    this.#waiting.set(identity, { seq: this.#seq, bytes: Buffer.from(data.subarray(start, end)) })
+    this.#pending.set(key, { seq: this.#seq, bytes: Buffer.from(data.subarray(start, end)) })
   }
 }

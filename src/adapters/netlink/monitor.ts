@@ -18,18 +18,18 @@ import {
 import { KernelNotificationQueue, type NotificationBatch } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
-  /** Returns the monitor's configuration (`order`) and the sequence number of the agent's last route write (`seq`). */
-  readonly setup: () => {
-    readonly order: Omit<NetlinkMonitorConfig, 'readsRoutes'>
+  /** Returns the monitor's configuration (`config`) and the sequence number of the agent's last route write (`seq`). */
+  readonly currentSetup: () => {
+    readonly config: Omit<NetlinkMonitorConfig, 'readsRoutes'>
     readonly seq: number
   }
-  /** Called when notifications are pending. It is not called again until `take` has been called. */
-  readonly news: (take: () => NotificationBatch) => void
+  /** Called when notifications are pending. It is not called again until `takeBatch` has been called. */
+  readonly onNotifications: (takeBatch: () => NotificationBatch) => void
   /**
    * Called once the monitor process is running. The monitor reports every change after the agent's route write with
-   * sequence number `seq`. If earlier notifications may have been lost, `missed` gives the reason.
+   * sequence number `seq`. If earlier notifications may have been lost, `lossReason` gives the reason.
    */
-  readonly ready: (seq: number, missed: string | undefined) => void
+  readonly onReady: (seq: number, lossReason: string | undefined) => void
   readonly report: (report: ProblemReport) => void
 }
 
@@ -51,34 +51,34 @@ export function nativeMonitorPath(): string {
 const bytesPerNotification = 1_664
 
 /** The crash count is reset once the monitor process has run for this long. */
-const lastingMs = 10_000
+const stableUptimeMs = 10_000
 /**
  * The monitor process can crash when its receive buffer overruns. After more than this many crashes in a row, the
  * agent reports a problem. It clears the problem once a restarted monitor stays up.
  */
 const crashesTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
-const pauseMsMax = 100
+const pauseAckTimeoutMs = 100
 
 export class KernelMonitor {
   #program: string
   /** True once any monitor process has started successfully. */
-  #hasRead = false
+  #hasEverStarted = false
   readonly #handlers: MonitorHandlers
   readonly #queue = new KernelNotificationQueue()
-  #reader: NetlinkMonitorProcess | undefined
+  #process: NetlinkMonitorProcess | undefined
   /**
-   * The promise for the latest configuration update sent to the monitor process. It is stored so that `handlers.ready`
+   * The promise for the latest configuration update sent to the monitor process. It is stored so that `handlers.onReady`
    * is called only once, even if several callers await the same update.
    */
-  #beginning: Promise<unknown> | undefined
+  #latestConfigUpdate: Promise<unknown> | undefined
   #isAnnounced = false
   #readsRoutes = true
   #isPausing = false
   /** How many notifications fit into the receive buffer. 0 until the monitor is ready. */
   #capacity = 0
   #crashes = 0
-  #reported = false
+  #isProblemReported = false
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
@@ -107,8 +107,8 @@ export class KernelMonitor {
    * Sends the updated list of watched prefixes to the monitor. Resolves when the monitor has applied the list or has
    * exited. After an exit the agent rereads all routes, so no change is missed.
    */
-  async watch(): Promise<void> {
-    await this.#reader?.order()
+  async updateWatchedPrefixes(): Promise<void> {
+    await this.#process?.updateConfig()
   }
 
   /**
@@ -122,10 +122,10 @@ export class KernelMonitor {
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false
-    const paused = this.#reader?.order().then(() => {
+    const paused = this.#process?.updateConfig().then(() => {
       this.#isPausing = false
     })
-    await Promise.race([paused, sleep(pauseMsMax, undefined, { ref: false })])
+    await Promise.race([paused, sleep(pauseAckTimeoutMs, undefined, { ref: false })])
     return true
   }
 
@@ -133,106 +133,106 @@ export class KernelMonitor {
     this.#readsRoutes = true
     // Tell the monitor process to report route changes again. Skip this if the process is not running (`#capacity` is
     // 0), because a new process reports them by default.
-    if (this.#capacity > 0) void this.#begin(reason)
+    if (this.#capacity > 0) void this.#configureAndSignalReady(reason)
   }
 
   async stop(): Promise<void> {
     clearTimeout(this.#timer)
     this.#isStopped = true
-    await this.#reader?.kill()
+    await this.#process?.kill()
   }
 
-  #spawn(missed: string | undefined): Promise<void> {
+  #spawn(lossReason: string | undefined): Promise<void> {
     this.#queue.clear()
     this.#readsRoutes = true
     const handlers: NetlinkMonitorCallbacks = {
-      order: () =>
+      encodeConfig: () =>
         encodeNetlinkMonitorConfig({
-          ...this.#handlers.setup().order,
+          ...this.#handlers.currentSetup().config,
           readsRoutes: this.#readsRoutes,
         }),
-      message: (message) => this.#queue.offer(message),
-      rest: () => this.#announce(),
-      overrun: () => {
+      onMessage: (message) => this.#queue.offer(message),
+      onChunkEnd: () => this.#announcePending(),
+      onOverrun: () => {
         this.#queue.clear()
-        void this.#begin('receive overrun')
+        void this.#configureAndSignalReady('receive overrun')
       },
-      ended: (end) => this.#readerEnded(end),
+      onExit: (end) => this.#handleExit(end),
     }
     try {
-      this.#reader = new NetlinkMonitorProcess(this.#program, handlers)
+      this.#process = new NetlinkMonitorProcess(this.#program, handlers)
     } catch (thrown) {
       // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
-      this.#readerEnded({ code: null, signal: null, stderr: errorMessageOf(thrown) })
+      this.#handleExit({ code: null, signal: null, stderr: errorMessageOf(thrown) })
     }
-    return this.#begin(missed)
+    return this.#configureAndSignalReady(lossReason)
   }
 
   /**
-   * Sends the monitor process its configuration, waits until the process has applied it, and calls the `ready`
-   * handler. If netlink notifications may have been lost, `missed` gives the reason.
+   * Sends the monitor process its configuration, waits until the process has applied it, and calls the `onReady`
+   * handler. If netlink notifications may have been lost, `lossReason` gives the reason.
    */
-  async #begin(missed: string | undefined): Promise<void> {
-    const { seq } = this.#handlers.setup()
-    const order = this.#reader?.order()
-    // If an earlier call is waiting for the same configuration update, leave it to that call to invoke `ready`. This
+  async #configureAndSignalReady(lossReason: string | undefined): Promise<void> {
+    const { seq } = this.#handlers.currentSetup()
+    const update = this.#process?.updateConfig()
+    // If an earlier call is waiting for the same configuration update, leave it to that call to invoke `onReady`. This
     // way, the agent rereads the kernel's state only once after a burst of buffer overruns.
-    if (order === this.#beginning) return void (await order)
-    this.#beginning = order
-    const receiveBytes = await order
+    if (update === this.#latestConfigUpdate) return void (await update)
+    this.#latestConfigUpdate = update
+    const receiveBytes = await update
     if (receiveBytes === undefined || this.#isStopped) return
-    this.#hasRead = true
-    this.#queue.skipOwn(seq)
+    this.#hasEverStarted = true
+    this.#queue.skipOwnWritesUpTo(seq)
     this.#capacity = Math.floor(receiveBytes / bytesPerNotification)
-    this.#handlers.ready(seq, missed)
-    if (this.#crashes <= crashesTolerated) this.#endProblem()
+    this.#handlers.onReady(seq, lossReason)
+    if (this.#crashes <= crashesTolerated) this.#clearProblem()
     clearTimeout(this.#timer)
     if (this.#crashes === 0) return
     this.#timer = setTimeout(() => {
       this.#crashes = 0
-      this.#endProblem()
-    }, lastingMs).unref()
+      this.#clearProblem()
+    }, stableUptimeMs).unref()
   }
 
-  #announce(): void {
-    if (this.#isAnnounced || this.#isStopped || !this.#queue.hasNews) return
+  #announcePending(): void {
+    if (this.#isAnnounced || this.#isStopped || !this.#queue.hasPending) return
     this.#isAnnounced = true
-    this.#handlers.news(() => {
+    this.#handlers.onNotifications(() => {
       this.#isAnnounced = false
-      return this.#queue.take()
+      return this.#queue.takeBatch()
     })
   }
 
-  #readerEnded(end: MonitorExitStatus): void {
-    this.#reader = undefined
+  #handleExit(end: MonitorExitStatus): void {
+    this.#process = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
     if (this.#isStopped) return
-    if (!this.#hasRead && this.#program !== '') {
+    if (!this.#hasEverStarted && this.#program !== '') {
       // Fall back to Node: the native monitor cannot run here, for example on a `noexec` mount.
       this.#program = ''
-      void this.#spawn(causeOf(end))
+      void this.#spawn(describeExit(end))
       return
     }
     this.#crashes += 1
     // SIGABRT means that the receive buffer overran. The Node monitor's netlink library aborts for no other reason.
     const isOverrun = end.signal === 'SIGABRT'
-    const missed = isOverrun ? 'receive overrun' : `the monitor ended: ${causeOf(end)}`
+    const lossReason = isOverrun ? 'receive overrun' : `the monitor ended: ${describeExit(end)}`
     if (!isOverrun || this.#crashes > crashesTolerated) {
-      this.#reported = true
-      this.#reportProblem(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
+      this.#isProblemReported = true
+      this.#reportProblem(isOverrun ? 'receive overruns, one after the other' : describeExit(end))
     }
-    this.#timer = setTimeout(() => this.#spawn(missed), restartDelayMs(this.#crashes))
+    this.#timer = setTimeout(() => this.#spawn(lossReason), restartDelayMs(this.#crashes))
   }
 
-  #endProblem(): void {
-    if (!this.#reported) return
-    this.#reported = false
+  #clearProblem(): void {
+    if (!this.#isProblemReported) return
+    this.#isProblemReported = false
     this.#reportProblem('')
   }
 
   #reportProblem(reason: string): void {
-    const active = this.#reported
+    const active = this.#isProblemReported
     this.#handlers.report({ code: 'monitor-died', subject: 'kernel monitor', reason, active })
   }
 }
@@ -241,11 +241,11 @@ export class KernelMonitor {
  * The delay before restarting a crashed monitor. The first restart is immediate, to recover quickly from a one-off
  * receive buffer overrun.
  */
-const restartDelayMs = (deaths: number): number =>
-  deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
+const restartDelayMs = (crashes: number): number =>
+  crashes === 1 ? 0 : backoffMs(restartBackoff, crashes - 1)
 
-function causeOf({ code, signal, stderr }: MonitorExitStatus): string {
+function describeExit({ code, signal, stderr }: MonitorExitStatus): string {
   const how = signal === null ? `exit code ${code}` : signal
-  const words = stderr.trim().split('\n')[0]
-  return words ? `${how} (${words})` : how
+  const firstLine = stderr.trim().split('\n')[0]
+  return firstLine ? `${how} (${firstLine})` : how
 }

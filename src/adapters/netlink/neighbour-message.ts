@@ -55,8 +55,8 @@ export function decodeNeighbourMessage(
 }
 
 /** The 1-based index of `proxy_arp` among the IPv4 device settings (linux/ip.h). */
-const settingProxyArp = 3
-const inetConfiguration = 1
+const proxyArpSettingIndex = 3
+const inetConfAttribute = 1
 
 /** Switches proxy ARP on or off. Uses netlink, because /proc/sys may be read-only in a container. */
 export function encodeProxyArpSetting(
@@ -67,8 +67,8 @@ export function encodeProxyArpSetting(
   writer.header('any', ifindex, 0, 0)
   writer.attributeNested(rt.linkAttribute.familySettings, () => {
     writer.attributeNested(rt.familyNumber[4], () => {
-      writer.attributeNested(inetConfiguration, () => {
-        writer.attributeU32(settingProxyArp, on ? 1 : 0)
+      writer.attributeNested(inetConfAttribute, () => {
+        writer.attributeU32(proxyArpSettingIndex, on ? 1 : 0)
       })
     })
   })

@@ -19,7 +19,7 @@ import { neighbourState } from './rtnetlink.ts'
  * waits 5 s after a stale neighbour entry is used and then sends three solicitations.
  */
 const probeTimeoutMs = 12_000
-const everyMs = 1_000
+const pollIntervalMs = 1_000
 /**
  * A neighbour is reported as not responding if its MAC address stays unresolved for this long. We do not wait for the
  * kernel's FAILED state, because any further packet restarts the resolution.
@@ -29,7 +29,7 @@ const unresolvedMsMax = 4_000
  * Probe packets go to UDP port 9 (discard). Their only purpose is to make the kernel resolve the neighbour's MAC
  * address.
  */
-const port = 9
+const discardPort = 9
 /**
  * The send buffer size, enough for about 500 packets. Packets stay in the buffer until their neighbour is resolved, and
  * a full buffer would block further probes.
@@ -43,45 +43,47 @@ const sendBufferBytes = 212_992
 const scanWaitsMs = [5, 10, 500]
 
 export function probeNeighbours(
-  questions: readonly NeighbourQuery[],
+  queries: readonly NeighbourQuery[],
   reader: KernelReader,
 ): Promise<NeighbourProbeResults> {
-  return withSenders(questions, reader, (askable) => ask(askable, reader))
+  return withSenders(queries, reader, (askable) => probeUntilDecided(askable, reader))
 }
 
 export function scanBridgeNeighbours(
-  questions: readonly NeighbourQuery[],
+  queries: readonly NeighbourQuery[],
   reader: KernelReader,
   bridge: { readonly ifindex: number; forget(addresses: readonly Address[]): Promise<void> },
 ): Promise<NeighbourScanResult> {
-  return withSenders(questions, reader, async (askable) => {
+  return withSenders(queries, reader, async (solicitations) => {
     const ports = (await reader.links()).filter(
       ({ master, carrier, kind }) =>
         master === bridge.ifindex && carrier && ['veth', 'tun'].includes(kind),
     )
     const silentPorts = new Set(ports.map(({ ifindex }) => ifindex))
-    const open = new Set(askable)
+    const unresolved = new Set(solicitations)
     const read = async (): Promise<void> => {
-      const find = await neighboursBy(reader)
-      for (const question of open) {
+      const find = await snapshotNeighbours(reader)
+      for (const question of unresolved) {
         const port = find(question)?.port
         if (port === undefined) continue
-        open.delete(question)
+        unresolved.delete(question)
         silentPorts.delete(port)
       }
       // Delete the unresolved neighbour entries. The kernel would wait a second before retrying them, and they fill up
       // the neighbour table.
-      await bridge.forget([...open].map(({ address }) => address))
+      await bridge.forget([...unresolved].map(({ address }) => address))
     }
     await read()
     for (const waitMs of scanWaitsMs) {
-      if (open.size === 0) break
-      await Promise.all([...open].map(sendProbe))
+      if (unresolved.size === 0) break
+      await Promise.all([...unresolved].map(sendProbe))
       await sleep(waitMs)
       await read()
       if (silentPorts.size === 0) break
     }
-    const answering = askable.filter((each) => !open.has(each)).map(({ address }) => address)
+    const answering = solicitations
+      .filter((each) => !unresolved.has(each))
+      .map(({ address }) => address)
     return { answering, silentPorts: [...silentPorts] }
   })
 }
@@ -95,7 +97,7 @@ export async function solicitNeighbours(
   waitMs: number,
 ): Promise<void> {
   const socket = createSocket(addresses[0]?.family === 6 ? 'udp6' : 'udp4').on('error', () => {})
-  for (const { text } of addresses) socket.send(Buffer.alloc(1), port, text)
+  for (const { text } of addresses) socket.send(Buffer.alloc(1), discardPort, text)
   await sleep(waitMs)
   socket.close()
 }
@@ -105,7 +107,7 @@ export async function solicitNeighbours(
  * usable yet.
  */
 async function withSenders<T>(
-  questions: readonly NeighbourQuery[],
+  queries: readonly NeighbourQuery[],
   reader: KernelReader,
   use: (askable: readonly Solicitation[]) => Promise<T>,
 ): Promise<T> {
@@ -113,16 +115,16 @@ async function withSenders<T>(
   const senders = new Map<string, Sender>()
   try {
     for (const { address, ifindex } of held) {
-      if (senders.has(address.text) || !questions.some(({ from }) => from.text === address.text))
+      if (senders.has(address.text) || !queries.some(({ from }) => from.text === address.text))
         continue
-      const socket = await bound(address)
+      const socket = await bindSocket(address)
       if (socket) senders.set(address.text, { socket, ifindex })
     }
-    const askable = questions.flatMap(({ address, from }): Solicitation[] => {
+    const solicitations = queries.flatMap(({ address, from }): Solicitation[] => {
       const sender = senders.get(from.text)
       return sender ? [{ ...sender, address }] : []
     })
-    return await use(askable)
+    return await use(solicitations)
   } finally {
     for (const { socket } of senders.values()) socket.close()
   }
@@ -138,39 +140,43 @@ interface Solicitation extends Sender {
   readonly address: Address
 }
 
-async function ask(
+async function probeUntilDecided(
   questions: readonly Solicitation[],
   reader: KernelReader,
 ): Promise<NeighbourProbeResults> {
   const found: Record<'silent' | 'answers', Address[]> = { silent: [], answers: [] }
-  let open = questions
+  let undecided = questions
   let idle = questions
   const unresolvedSince = new Map<Solicitation, number>()
-  for (let waitedMs = 0; open.length > 0 && waitedMs < probeTimeoutMs; waitedMs += everyMs) {
+  for (
+    let waitedMs = 0;
+    undecided.length > 0 && waitedMs < probeTimeoutMs;
+    waitedMs += pollIntervalMs
+  ) {
     await Promise.all(idle.map(sendProbe))
-    await sleep(everyMs)
-    const find = await neighboursBy(reader)
-    const evaluated = open.map((question) => {
+    await sleep(pollIntervalMs)
+    const find = await snapshotNeighbours(reader)
+    const evaluated = undecided.map((question) => {
       const neighbour = find(question)
       const since = unresolvedSince.get(question) ?? waitedMs
       if (neighbour?.state === neighbourState.incomplete) unresolvedSince.set(question, since)
       else unresolvedSince.delete(question)
       const isOverdue = unresolvedSince.has(question) && waitedMs - since >= unresolvedMsMax
-      return { question, verdict: isOverdue ? 'silent' : verdictOf(neighbour) }
+      return { question, verdict: isOverdue ? 'silent' : resolutionStateOf(neighbour) }
     })
     for (const { question, verdict } of evaluated) {
       if (verdict === 'answers' || verdict === 'silent') found[verdict].push(question.address)
     }
-    const having = (...verdicts: readonly Verdict[]): Solicitation[] =>
+    const having = (...verdicts: readonly ResolutionState[]): Solicitation[] =>
       evaluated.flatMap(({ question, verdict }) => (verdicts.includes(verdict) ? [question] : []))
-    open = having('asking', 'idle')
+    undecided = having('asking', 'idle')
     idle = having('idle')
   }
   return { silent: found.silent, answering: found.answers }
 }
 
 /** Binds a UDP socket to an address. Resolves with undefined if the address is not available. */
-function bound({ family, text }: Address): Promise<Socket | undefined> {
+function bindSocket({ family, text }: Address): Promise<Socket | undefined> {
   return new Promise((resolve, reject) => {
     const socket = createSocket(family === 4 ? 'udp4' : 'udp6')
     const failed = (error: NodeJS.ErrnoException) => {
@@ -191,7 +197,7 @@ function bound({ family, text }: Address): Promise<Socket | undefined> {
 
 function sendProbe({ socket, address }: Solicitation): Promise<void> {
   return new Promise((resolve) => {
-    socket.send(Buffer.alloc(1), port, address.text, () => resolve())
+    socket.send(Buffer.alloc(1), discardPort, address.text, () => resolve())
   })
 }
 
@@ -199,9 +205,9 @@ function sendProbe({ socket, address }: Solicitation): Promise<void> {
  * The state of a neighbour's ARP/NDP resolution. `asking` means that it is in progress, and `idle` that it will start
  * with the next packet.
  */
-type Verdict = 'answers' | 'silent' | 'asking' | 'idle'
+type ResolutionState = 'answers' | 'silent' | 'asking' | 'idle'
 
-const askingStates = neighbourState.incomplete | neighbourState.delay | neighbourState.probe
+const resolvingStates = neighbourState.incomplete | neighbourState.delay | neighbourState.probe
 
 interface Neighbour {
   readonly state: number
@@ -213,7 +219,7 @@ interface Neighbour {
  * Reads the neighbour table and the bridges' forwarding tables. Returns a function that looks up an address's
  * neighbour state and bridge port in that snapshot.
  */
-async function neighboursBy(
+async function snapshotNeighbours(
   reader: KernelReader,
 ): Promise<(solicitation: Solicitation) => Neighbour | undefined> {
   const neighbours = [...(await reader.neighbours(4)), ...(await reader.neighbours(6))]
@@ -226,9 +232,9 @@ async function neighboursBy(
   }
 }
 
-function verdictOf(neighbour: Neighbour | undefined): Verdict {
+function resolutionStateOf(neighbour: Neighbour | undefined): ResolutionState {
   const { state = 0, port } = neighbour ?? {}
   if (port !== undefined || (state & neighbourState.reachable) !== 0) return 'answers'
   if ((state & neighbourState.failed) !== 0) return 'silent'
-  return (state & askingStates) !== 0 ? 'asking' : 'idle'
+  return (state & resolvingStates) !== 0 ? 'asking' : 'idle'
 }

@@ -29,7 +29,7 @@ const familyNames: ReadonlyMap<number, string> = new Map([
  * The receive buffer size, which fits the notifications of a transaction with 100,000 prefixes. The kernel uses the
  * memory only while notifications are unread.
  */
-const receiveBytesDefault = 32 * 1024 * 1024
+const defaultReceiveBufferBytes = 32 * 1024 * 1024
 const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
 /**
  * How long the monitor process may take to respond before it is restarted. The first response gets more time, because
@@ -39,7 +39,7 @@ const timeoutsMs = { running: 1_000, starting: 5_000 } as const
 
 export class NftablesListener implements NftListener {
   readonly #handlers: NftChangeHandlers
-  readonly #order = Buffer.alloc(4)
+  readonly #encodedConfig = Buffer.alloc(4)
   #program: string
   #monitor: NetlinkMonitorProcess | undefined
   #socket: NetlinkRequestSocket | undefined
@@ -52,10 +52,10 @@ export class NftablesListener implements NftListener {
    * counted. Each loss stores a new object. If `catchUp` finds a different object after counting, more notifications
    * were lost in the meantime.
    */
-  #loss: object | undefined = {}
+  #lossMarker: object | undefined = {}
   #hasAnswered = false
   #hasWorked = false
-  #deaths = 0
+  #crashes = 0
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
@@ -65,9 +65,9 @@ export class NftablesListener implements NftListener {
    */
   constructor(
     handlers: NftChangeHandlers,
-    { program = nativeMonitorPath(), receiveBytes = receiveBytesDefault } = {},
+    { program = nativeMonitorPath(), receiveBytes = defaultReceiveBufferBytes } = {},
   ) {
-    this.#order.writeUInt32LE(receiveBytes)
+    this.#encodedConfig.writeUInt32LE(receiveBytes)
     this.#handlers = handlers
     this.#program = program
     this.#spawn()
@@ -76,15 +76,15 @@ export class NftablesListener implements NftListener {
   async catchUp(): Promise<boolean> {
     const monitor = this.#monitor
     const isListening = monitor !== undefined && (await this.#drain(monitor))
-    const loss = this.#loss
+    const loss = this.#lossMarker
     if (!loss) return true
     const generation = await this.#readGeneration()
     if (generation === undefined) {
       this.#generation = 'unknown'
       return false
     }
-    this.#advance(generation)
-    if (isListening && this.#loss === loss) this.#loss = undefined
+    this.#advanceGeneration(generation)
+    if (isListening && this.#lossMarker === loss) this.#lossMarker = undefined
     return true
   }
 
@@ -97,19 +97,19 @@ export class NftablesListener implements NftListener {
   #spawn(): void {
     this.#hasAnswered = false
     const handlers = {
-      order: () => this.#order,
-      message: (message: NetlinkMessage) => this.#receive(message),
-      rest: () => {},
-      overrun: () => this.#lose(),
-      ended: () => this.#ended(),
+      encodeConfig: () => this.#encodedConfig,
+      onMessage: (message: NetlinkMessage) => this.#receive(message),
+      onChunkEnd: () => {},
+      onOverrun: () => this.#handleLostNotifications(),
+      onExit: () => this.#handleExit(),
     }
     try {
       this.#monitor = new NetlinkMonitorProcess(this.#program, handlers, 'nftables')
     } catch {
       // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
-      return this.#ended()
+      return this.#handleExit()
     }
-    this.#lose()
+    this.#handleLostNotifications()
   }
 
   /**
@@ -124,53 +124,53 @@ export class NftablesListener implements NftListener {
       () => setImmediate(() => isWaiting && void monitor.kill()),
       timeoutsMs[this.#hasAnswered ? 'running' : 'starting'],
     )
-    const answer = await monitor.order()
+    const answer = await monitor.updateConfig()
     isWaiting = false
     clearTimeout(timer)
     if (answer === undefined) return false
     this.#hasAnswered = true
     this.#hasWorked = true
-    this.#deaths = 0
+    this.#crashes = 0
     return true
   }
 
-  #ended(): void {
+  #handleExit(): void {
     this.#monitor = undefined
-    this.#loss = {}
+    this.#lossMarker = {}
     if (this.#isStopped) return
     // If the native monitor program has never worked, for example on a `noexec` mount, use the Node.js implementation
     // instead.
     if (!this.#hasWorked) this.#program = ''
-    this.#deaths += 1
-    this.#timer = setTimeout(() => this.#spawn(), backoffMs(restartBackoff, this.#deaths))
+    this.#crashes += 1
+    this.#timer = setTimeout(() => this.#spawn(), backoffMs(restartBackoff, this.#crashes))
   }
 
-  #lose(): void {
-    this.#loss = {}
+  #handleLostNotifications(): void {
+    this.#lossMarker = {}
     this.#changes.clear()
     void this.catchUp()
   }
 
   #receive(message: NetlinkMessage): void {
     if (message.type !== messageType.newGeneration) {
-      const change = changeIn(message)
-      return void this.#changes.set(`${change.of} ${change.table} ${change.set}`, change)
+      const change = decodeChange(message)
+      return void this.#changes.set(`${change.objectKind} ${change.table} ${change.set}`, change)
     }
-    const generation = generationIn(message)
+    const generation = decodeGeneration(message)
     const changes = [...this.#changes.values()]
-    const isWhole = !this.#loss && generation === Number(this.#generation) + 1
+    const isComplete = !this.#lossMarker && generation === Number(this.#generation) + 1
     this.#changes.clear()
-    this.#loss = undefined
-    if (!isWhole) return this.#advance(generation)
+    this.#lossMarker = undefined
+    if (!isComplete) return this.#advanceGeneration(generation)
     this.#generation = generation
-    this.#handlers.committed(changes)
+    this.#handlers.onCommit(changes)
   }
 
   /**
-   * Catches up to the ruleset's `generation` number. Any transactions that were skipped are reported to the `missed`
+   * Catches up to the ruleset's `generation` number. Any transactions that were skipped are reported to the `onMissed`
    * handler.
    */
-  #advance(generation: number): void {
+  #advanceGeneration(generation: number): void {
     const last = this.#generation
     // Each nftables transaction increments the generation number, so the difference is the number of missed
     // transactions (`| 0` handles wraparound).
@@ -180,7 +180,7 @@ export class NftablesListener implements NftListener {
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation
-    if (last !== 'none yet') this.#handlers.missed(count)
+    if (last !== 'none yet') this.#handlers.onMissed(count)
   }
 
   /** Reads the current generation number. Returns undefined if the kernel has no nftables or access is denied. */
@@ -195,7 +195,7 @@ export class NftablesListener implements NftListener {
           writer.u32(0)
         },
         (message) => {
-          if (message.type === messageType.newGeneration) generation = generationIn(message)
+          if (message.type === messageType.newGeneration) generation = decodeGeneration(message)
         },
       )
       return generation
@@ -205,30 +205,31 @@ export class NftablesListener implements NftListener {
   }
 }
 
-const attributesOf = ({ start, end }: NetlinkMessage) => ({
+const attributeRangeOf = ({ start, end }: NetlinkMessage) => ({
   from: start + netlinkHeaderLength + 4,
   end,
 })
 
-function generationIn(message: NetlinkMessage): number {
+function decodeGeneration(message: NetlinkMessage): number {
   let generation = 0
-  walkAttributes(message.view, attributesOf(message), (type, at) => {
+  walkAttributes(message.view, attributeRangeOf(message), (type, at) => {
     if (type === attribute.generation) generation = message.view.getUint32(at)
   })
   return generation
 }
 
-function changeIn(message: NetlinkMessage): NftChange {
+function decodeChange(message: NetlinkMessage): NftChange {
   const { data, view, start } = message
   const family = view.getUint8(start + netlinkHeaderLength)
   let name = ''
   let set = ''
-  let of: NftChange['of'] = elementTypes.has(message.type) ? 'elements' : 'other'
-  walkAttributes(view, attributesOf(message), (type, at, end) => {
+  let objectKind: NftChange['objectKind'] = elementTypes.has(message.type) ? 'elements' : 'other'
+  walkAttributes(view, attributeRangeOf(message), (type, at, end) => {
     if (type === attribute.table) name = data.toString('utf8', at, end - 1)
     if (type === attribute.set && setTypes.has(message.type))
       set = data.toString('utf8', at, end - 1)
-    if (type === attribute.chainHook && message.type === messageType.newChain) of = 'base chain'
+    if (type === attribute.chainHook && message.type === messageType.newChain)
+      objectKind = 'base chain'
   })
-  return { table: `${familyNames.get(family) ?? family} ${name}`, of, set }
+  return { table: `${familyNames.get(family) ?? family} ${name}`, objectKind, set }
 }

@@ -13,28 +13,28 @@ import { RelevantRouteFilter } from './scope.ts'
  * The monitor does not report the agent's own route writes one by one. It sends one short summary for up to this many
  * writes.
  */
-const ownHeldMax = 64
+const ownWritesPerSummaryMax = 64
 
 export class NotificationFilter {
   #ownPort = 0
   #filter: RelevantRouteFilter | undefined
-  #own: Buffer | undefined
-  #ownHeld = 0
-  #foreign = 0
+  #pendingSummary: Buffer | undefined
+  #heldOwnWrites = 0
+  #foreignCount = 0
 
-  set order({ ownPort, scope, watched }: NetlinkMonitorConfig) {
+  set config({ ownPort, scope, watched }: NetlinkMonitorConfig) {
     this.#ownPort = ownPort
     this.#filter = new RelevantRouteFilter(scope)
     for (const key of watched) this.#filter.watch(key)
   }
 
-  get hasForeign(): boolean {
-    return this.#foreign > 0
+  get hasForeignChanges(): boolean {
+    return this.#foreignCount > 0
   }
 
-  takeForeign(): number {
-    const foreign = this.#foreign
-    this.#foreign = 0
+  takeForeignCount(): number {
+    const foreign = this.#foreignCount
+    this.#foreignCount = 0
     return foreign
   }
 
@@ -46,26 +46,26 @@ export class NotificationFilter {
     const { data, type, start, end } = message
     const isRoute = type === messageType.newRoute || type === messageType.delRoute
     if (isRoute && message.port === this.#ownPort) {
-      this.#own = headerOf(message)
-      this.#ownHeld += 1
-      return this.#ownHeld < ownHeldMax ? [] : this.#takeOwn()
+      this.#pendingSummary = headerOf(message)
+      this.#heldOwnWrites += 1
+      return this.#heldOwnWrites < ownWritesPerSummaryMax ? [] : this.#takeSummary()
     }
-    if (isRoute && !this.#concerns(message)) return []
-    return [...this.#takeOwn(), whole(data.subarray(start, end))]
+    if (isRoute && !this.#admitOrCountRoute(message)) return []
+    return [...this.#takeSummary(), copyPadded(data.subarray(start, end))]
   }
 
-  #takeOwn(): Buffer[] {
-    const own = this.#own
-    this.#own = undefined
-    this.#ownHeld = 0
+  #takeSummary(): Buffer[] {
+    const own = this.#pendingSummary
+    this.#pendingSummary = undefined
+    this.#heldOwnWrites = 0
     return own ? [own] : []
   }
 
-  #concerns(message: NetlinkMessage): boolean {
+  #admitOrCountRoute(message: NetlinkMessage): boolean {
     const facts = decodeRouteMessage(message)
     if (facts === undefined) return false
-    if (this.#filter?.admits(facts)) return true
-    if (!isLinkLocal(facts)) this.#foreign += 1
+    if (this.#filter?.isRelevant(facts)) return true
+    if (!isLinkLocal(facts)) this.#foreignCount += 1
     return false
   }
 }
@@ -87,7 +87,7 @@ const headerOf = ({ type, seq, port }: NetlinkMessage): Buffer =>
  * Copies a message and pads it to a multiple of 4 bytes. Also corrects the length field, in case the message was
  * truncated.
  */
-function whole(message: Buffer): Buffer {
+function copyPadded(message: Buffer): Buffer {
   const bytes = Buffer.alloc((message.length + 3) & ~3)
   message.copy(bytes)
   bytes.writeUInt32LE(message.length, 0)
@@ -98,8 +98,8 @@ function whole(message: Buffer): Buffer {
  * True for an IPv6 link-local route. Notifications about these routes are ignored, because every container's interface
  * has one. The agent learns of the changes that matter from address notifications instead.
  */
-const isLinkLocal = ({ family, destinationAt, message }: DecodedRouteMessage): boolean =>
+const isLinkLocal = ({ family, destinationOffset, message }: DecodedRouteMessage): boolean =>
   family === 6 &&
-  destinationAt !== 0 &&
-  message.data[destinationAt] === 0xfe &&
-  ((message.data[destinationAt + 1] ?? 0) & 0xc0) === 0x80
+  destinationOffset !== 0 &&
+  message.data[destinationOffset] === 0xfe &&
+  ((message.data[destinationOffset + 1] ?? 0) & 0xc0) === 0x80

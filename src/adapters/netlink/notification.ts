@@ -11,7 +11,7 @@ import { decodeRouteMessage } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
 import type { RelevantRouteFilter } from './scope.ts'
 
-interface Notified {
+interface SequencedChange {
   readonly change: KernelChange
   /** The netlink sequence number of the last route write that the agent made before `change` happened. */
   readonly seq: number
@@ -22,41 +22,41 @@ interface NotificationDeps {
   readonly filter: RelevantRouteFilter
   /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
-  linkSeen(link: LinkDetails): void
+  onLink(link: LinkDetails): void
 }
 
 export function decodeNotifications(
   notifications: readonly KernelNotification[],
-  vocabulary: NotificationDeps,
-): Notified[] {
-  const notified: Notified[] = []
+  deps: NotificationDeps,
+): SequencedChange[] {
+  const notified: SequencedChange[] = []
   for (const { seq, bytes } of notifications) {
     walkMessages(bytes, (message) => {
-      const change = changeOf(message, vocabulary)
+      const change = decodeChange(message, deps)
       if (change) notified.push({ change, seq })
     })
   }
   return notified
 }
 
-function changeOf(
+function decodeChange(
   message: NetlinkMessage,
-  { interner, filter, protocol, linkSeen }: NotificationDeps,
+  { interner, filter, protocol, onLink }: NotificationDeps,
 ): KernelChange | undefined {
   const facts = decodeRouteMessage(message)
   if (facts) {
     // If the route is irrelevant to us, only count the change. The monitor process cannot filter out all irrelevant
     // routes itself. It does not know which routing tables the policy rules use, so it passes on routes from every
     // table.
-    if (!filter.admits(facts)) return { type: 'foreign-routes-changed', count: 1 }
+    if (!filter.isRelevant(facts)) return { type: 'foreign-routes-changed', count: 1 }
     const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }
   }
-  const bare = bareChanges.get(message.type)
+  const bare = changeByMessageType.get(message.type)
   if (bare) return bare
   const link = decodeLinkMessage(message)
   if (link) {
-    linkSeen(link)
+    onLink(link)
     const { ifindex, name } = link
     return link.removed
       ? { type: 'link-removed', ifindex, name }
@@ -69,7 +69,7 @@ function changeOf(
 }
 
 /** Notifications that need no decoding: the message type alone determines the change to report. */
-const bareChanges: ReadonlyMap<number, KernelChange> = new Map([
+const changeByMessageType: ReadonlyMap<number, KernelChange> = new Map([
   [messageType.newRule, { type: 'rules-changed' }],
   [messageType.delRule, { type: 'rules-changed' }],
   [messageType.newNexthop, { type: 'nexthop-objects-changed' }],

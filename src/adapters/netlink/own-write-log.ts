@@ -11,56 +11,57 @@ import type { RouteWriteOutcome } from './route-writer.ts'
  * The maximum number of route writes in the log. Beyond that, the oldest are dropped. The log grows this large only
  * while the netlink monitor is paused.
  */
-const resultsMax = 65_536
+const maxLoggedWrites = 65_536
 
-type Writes = Pick<RouteWriteOutcome, 'firstSeq' | 'results'>
+type WriteBatch = Pick<RouteWriteOutcome, 'firstSeq' | 'results'>
 
-interface Entry extends Writes {
+interface LoggedBatch extends WriteBatch {
   readonly lastSeq: number
   /** The last successful write for each route key. Built lazily, because it is rarely needed. */
-  index: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
+  lastWriteByRouteKey: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
 }
 
 export class LogOfOwnRouteWrites {
-  #entries: Entry[] = []
-  #count = 0
+  #entries: LoggedBatch[] = []
+  #writeCount = 0
   /** The sequence number of the last write that was dropped from this log before its kernel notification arrived. */
-  #forgotten: number | undefined
+  #lastEvictedSeq: number | undefined
 
-  record({ firstSeq, results }: Writes): void {
+  record({ firstSeq, results }: WriteBatch): void {
     const lastSeq = (firstSeq + results.length - 1) >>> 0
-    this.#entries.push({ firstSeq, results, lastSeq, index: undefined })
-    this.#count += results.length
-    while (this.#count > resultsMax && this.#entries.length > 1) this.#forget()
+    this.#entries.push({ firstSeq, results, lastSeq, lastWriteByRouteKey: undefined })
+    this.#writeCount += results.length
+    while (this.#writeCount > maxLoggedWrites && this.#entries.length > 1) this.#evictOldest()
   }
 
   /**
    * Called when the kernel's notification of our write number `seq` arrives. Drops the log entries up to that write.
    */
-  seen(seq: number): void {
-    while (this.#entries[0] && !isBefore(seq, this.#entries[0].lastSeq)) this.#drop()
-    if (this.#forgotten !== undefined && !isBefore(seq, this.#forgotten))
-      this.#forgotten = undefined
+  acknowledgeUpTo(seq: number): void {
+    while (this.#entries[0] && !isSeqBefore(seq, this.#entries[0].lastSeq))
+      this.#removeOldestEntry()
+    if (this.#lastEvictedSeq !== undefined && !isSeqBefore(seq, this.#lastEvictedSeq))
+      this.#lastEvictedSeq = undefined
   }
 
   /**
    * Empties this log of the agent's route writes. Used when the kernel's notifications of those writes may have been
    * lost.
    */
-  distrust(): void {
-    while (this.#entries.length > 0) this.#forget()
+  invalidate(): void {
+    while (this.#entries.length > 0) this.#evictOldest()
   }
 
-  get unseen(): number {
-    return this.#count
+  get unacknowledgedCount(): number {
+    return this.#writeCount
   }
 
   /**
    * True if this log still holds every write after sequence number `seq`. Only then is the result of `supersedes`
    * reliable.
    */
-  knowsSince(seq: number): boolean {
-    return this.#forgotten === undefined || !isBefore(seq, this.#forgotten)
+  hasAllWritesSince(seq: number): boolean {
+    return this.#lastEvictedSeq === undefined || !isSeqBefore(seq, this.#lastEvictedSeq)
   }
 
   /**
@@ -73,25 +74,28 @@ export class LogOfOwnRouteWrites {
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {
-      if (!isBefore(seq, entry.lastSeq)) continue
-      entry.index ??= indexOf(entry)
-      const write = entry.index.get(routeKeyString(route))
-      if (write && isBefore(seq, write.seq) && (write.added || route.owned)) return true
+      if (!isSeqBefore(seq, entry.lastSeq)) continue
+      entry.lastWriteByRouteKey ??= indexWritesByRouteKey(entry)
+      const write = entry.lastWriteByRouteKey.get(routeKeyString(route))
+      if (write && isSeqBefore(seq, write.seq) && (write.added || route.owned)) return true
     }
     return false
   }
 
-  #forget(): void {
-    this.#forgotten = this.#entries[0]?.lastSeq
-    this.#drop()
+  #evictOldest(): void {
+    this.#lastEvictedSeq = this.#entries[0]?.lastSeq
+    this.#removeOldestEntry()
   }
 
-  #drop(): void {
-    this.#count -= this.#entries.shift()?.results.length ?? 0
+  #removeOldestEntry(): void {
+    this.#writeCount -= this.#entries.shift()?.results.length ?? 0
   }
 }
 
-function indexOf({ firstSeq, results }: Writes): Exclude<Entry['index'], undefined> {
+function indexWritesByRouteKey({
+  firstSeq,
+  results,
+}: WriteBatch): Exclude<LoggedBatch['lastWriteByRouteKey'], undefined> {
   const index = new Map<string, { seq: number; added: boolean }>()
   for (const [position, { change, outcome }] of results.entries()) {
     if (outcome !== 'done') continue
@@ -102,4 +106,4 @@ function indexOf({ firstSeq, results }: Writes): Exclude<Entry['index'], undefin
 }
 
 /** Compares 32-bit sequence numbers, allowing for wraparound. */
-const isBefore = (a: number, b: number): boolean => ((a - b) | 0) < 0
+const isSeqBefore = (a: number, b: number): boolean => ((a - b) | 0) < 0

@@ -10,12 +10,12 @@ import { dumpLinks } from './reader.ts'
 import type { NetlinkRequestSocket } from './socket.ts'
 
 /** How long MAC addresses are cached. They seldom change, and reading a hundred takes 10 ms. */
-const rereadMs = 60_000
+const macCacheTtlMs = 60_000
 /**
  * On a host with at most this many network links, skip the link cache and read all links from the kernel. Reading so
  * few takes only about a millisecond.
  */
-const dumpedMax = 64
+const maxLinksToSkipCache = 64
 
 export interface BridgePortSnapshot {
   /** All links of the host. */
@@ -35,7 +35,7 @@ export interface BridgePortQuery {
    * True if the bridge port's details are safe to cache, which is the case once its container has an address lease.
    * Until then, the container runtime may still be configuring the port.
    */
-  isSettled(port: LinkDetails, mac: string): boolean
+  isSafeToCache(port: LinkDetails, mac: string): boolean
   /**
    * The MAC addresses of containers that should be attached to the bridge. If one of them is not found, the link cache
    * may be stale, so all links are read from the kernel again.
@@ -50,80 +50,81 @@ export interface BridgePortReaderDeps extends LinkCache {
 export class BridgePortReader {
   readonly #socket: NetlinkRequestSocket
   readonly #deps: BridgePortReaderDeps
-  #macs = new Map<number, string>()
-  #readAt = Number.NEGATIVE_INFINITY
+  #cachedMacs = new Map<number, string>()
+  #cacheClearedAt = Number.NEGATIVE_INFINITY
 
   constructor(socket: NetlinkRequestSocket, deps: BridgePortReaderDeps) {
     this.#socket = socket
     this.#deps = deps
   }
 
-  async read(question: BridgePortQuery): Promise<BridgePortSnapshot> {
+  async read(query: BridgePortQuery): Promise<BridgePortSnapshot> {
     const now = this.#deps.clock.now()
-    if (now >= this.#readAt + rereadMs) {
-      this.#macs = new Map()
-      this.#readAt = now
+    if (now >= this.#cacheClearedAt + macCacheTtlMs) {
+      this.#cachedMacs = new Map()
+      this.#cacheClearedAt = now
     }
-    const known = await this.#knownLinks(question)
-    const found = known && (await this.#portsAmong(known, question))
-    const present = new Set(question.expectedMacs.length > 0 ? found?.macs.values() : [])
-    if (found?.bridge && question.expectedMacs.every((mac) => present.has(mac))) return found
-    return this.#portsAmong(await dumpLinks(this.#socket), question)
+    const known = await this.#refreshCachedLinks(query)
+    const found = known && (await this.#buildSnapshot(known, query))
+    const present = new Set(query.expectedMacs.length > 0 ? found?.macs.values() : [])
+    if (found?.bridge && query.expectedMacs.every((mac) => present.has(mac))) return found
+    return this.#buildSnapshot(await dumpLinks(this.#socket), query)
   }
 
   /**
    * Returns the cached links, after refreshing those that may have changed. Returns undefined if the caller should
    * read all links from the kernel instead, because the cache is unavailable or would save no time.
    */
-  async #knownLinks(question: BridgePortQuery): Promise<LinkDetails[] | undefined> {
+  async #refreshCachedLinks(query: BridgePortQuery): Promise<LinkDetails[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
-    const others = links.filter((link) => !this.#isSettled(link, question))
-    if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
+    const linksToReread = links.filter((link) => !this.#isCacheValidFor(link, query))
+    if (links.length <= maxLinksToSkipCache || 2 * linksToReread.length > links.length)
+      return undefined
     // Reread every link that is not known to belong to a container with an address lease. Its cached details may be
     // stale, because the kernel sends no notification when a veth's other end moves into a container.
-    const fresh = await this.#ask(others, ({ ifindex }) => ({ ifindex }))
-    const unsettled = new Set(others)
+    const fresh = await this.#queryLinks(linksToReread, ({ ifindex }) => ({ ifindex }))
+    const unsettled = new Set(linksToReread)
     return links
       .map((link) => (unsettled.has(link) ? fresh.get(link.ifindex) : link))
       .filter((link) => link !== undefined)
   }
 
-  async #portsAmong(
+  async #buildSnapshot(
     links: readonly LinkDetails[],
-    question: BridgePortQuery,
+    query: BridgePortQuery,
   ): Promise<BridgePortSnapshot> {
-    const bridge = links.find(({ name, kind }) => name === question.bridge && kind === 'bridge')
+    const bridge = links.find(({ name, kind }) => name === query.bridge && kind === 'bridge')
     const ports = links.filter(({ master }) => master === bridge?.ifindex)
-    const macs = new Map<number, string>()
+    const cachedMacs = new Map<number, string>()
     const unread: LinkDetails[] = []
     for (const port of ports) {
-      const mac = this.#macs.get(port.ifindex)
-      if (mac !== undefined && question.isSettled(port, mac)) macs.set(port.ifindex, mac)
+      const mac = this.#cachedMacs.get(port.ifindex)
+      if (mac !== undefined && query.isSafeToCache(port, mac)) cachedMacs.set(port.ifindex, mac)
       else if (port.peer) unread.push(port)
     }
-    for (const [ifindex, peer] of await this.#ask(unread, ({ peer }) => peer))
-      macs.set(ifindex, formatMac(peer.mac))
-    this.#macs = macs
-    return { links, bridge, ports, macs }
+    for (const [ifindex, peer] of await this.#queryLinks(unread, ({ peer }) => peer))
+      cachedMacs.set(ifindex, formatMac(peer.mac))
+    this.#cachedMacs = cachedMacs
+    return { links, bridge, ports, macs: cachedMacs }
   }
 
-  #isSettled(link: LinkDetails, question: BridgePortQuery): boolean {
-    const mac = this.#macs.get(link.ifindex)
-    return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
+  #isCacheValidFor(link: LinkDetails, query: BridgePortQuery): boolean {
+    const mac = this.#cachedMacs.get(link.ifindex)
+    return mac !== undefined && link.peer !== undefined && query.isSafeToCache(link, mac)
   }
 
   /**
-   * Queries the kernel once for each entry of `links`. `subjectOf` chooses which link to ask about. Each answer is
+   * Queries the kernel once for each entry of `links`. `selectLinkToQuery` chooses which link to ask about. Each answer is
    * keyed by the interface index of the entry in `links`.
    */
-  async #ask(
+  async #queryLinks(
     links: readonly LinkDetails[],
-    subjectOf: (link: LinkDetails) => Parameters<typeof encodeLinkQuery>[1],
+    selectLinkToQuery: (link: LinkDetails) => Parameters<typeof encodeLinkQuery>[1],
   ): Promise<Map<number, LinkDetails>> {
     const answers = new Map<number, LinkDetails>()
     await this.#socket.requestEach(
       links,
-      (writer, link) => encodeLinkQuery(writer, subjectOf(link)),
+      (writer, link) => encodeLinkQuery(writer, selectLinkToQuery(link)),
       (message, { ifindex }) => {
         const answer = decodeLinkMessage(message)
         if (answer) answers.set(ifindex, answer)

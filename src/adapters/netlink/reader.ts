@@ -39,9 +39,9 @@ import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './socket
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
   /** True unless the address is temporary, deprecated, tentative or a duplicate. */
-  readonly lasting: boolean
+  readonly isStable: boolean
   /** True if the address comes from a router advertisement. */
-  readonly isLearned: boolean
+  readonly isFromRouterAdvertisement: boolean
   /** The address's protocol tag (IFA_PROTO), which identifies who added it. 0 if the kernel does not report it. */
   readonly protocol: number
 }
@@ -57,14 +57,14 @@ type RouteEntry =
   | { readonly type: 'none'; readonly error: string }
   | { readonly type: 'entry'; readonly route: KernelRoute; readonly isDown: boolean }
 
-const nowhere: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined }
+const noRouteResult: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined }
 
 export class KernelReader {
   readonly #socket: NetlinkRequestSocket
   readonly #filter: RelevantRouteFilter
   readonly #interner: AddressInterner
   readonly #protocol: number
-  readonly #names = new Map<number, string>()
+  readonly #linkNamesByIndex = new Map<number, string>()
 
   constructor(
     socket: NetlinkRequestSocket,
@@ -83,33 +83,33 @@ export class KernelReader {
   /** Dumps the routes that concern the agent, from every routing table that a policy rule currently refers to. */
   async routes(): Promise<KernelRoute[]> {
     this.#filter.tables = new Set(
-      await this.#dumpBoth(rt.messageType.getRule, [0, 0], decodeTableIdFromIpRule),
+      await this.#dumpBothFamilies(rt.messageType.getRule, [0, 0], decodeTableIdFromIpRule),
     )
-    return this.#dumpBoth(rt.messageType.getRoute, [0, 0], (message, family) => {
+    return this.#dumpBothFamilies(rt.messageType.getRoute, [0, 0], (message, family) => {
       const facts = decodeRouteMessage(message)
       // Check the family, because a kernel without IPv6 answers an IPv6 dump with IPv4 routes.
-      if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
+      if (facts?.family !== family || !this.#filter.isRelevant(facts)) return undefined
       return this.#interner.route(facts, this.#filter)
     })
   }
 
   async links(): Promise<LinkDetails[]> {
     const links = await dumpLinks(this.#socket)
-    this.#names.clear()
-    for (const { ifindex, name } of links) this.#names.set(ifindex, name)
+    this.#linkNamesByIndex.clear()
+    for (const { ifindex, name } of links) this.#linkNamesByIndex.set(ifindex, name)
     return links
   }
 
   addresses(): Promise<KernelAddress[]> {
-    return this.#dumpBoth(rt.messageType.getAddress, [0], (message, family) => {
+    return this.#dumpBothFamilies(rt.messageType.getAddress, [0], (message, family) => {
       const facts = decodeAddressMessage(message)
       if (facts?.family !== family) return undefined
       return {
         ...this.#interner.hostAddress(facts, this.#protocol),
         protocol: facts.protocol,
         scope: scopeOf(facts.scope),
-        lasting: (facts.flags & unstableFlags[family]) === 0,
-        isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
+        isStable: (facts.flags & unstableAddressFlags[family]) === 0,
+        isFromRouterAdvertisement: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
       }
     })
   }
@@ -119,7 +119,7 @@ export class KernelReader {
   }
 
   /** Returns the IPv6 routes that the kernel learned from router advertisements. Covers all routing tables. */
-  learned(): Promise<RouterAdvertisedRoute[]> {
+  routerAdvertisedRoutes(): Promise<RouterAdvertisedRoute[]> {
     return dumpObjects(
       this.#socket,
       encoderForDumpRequest(rt.messageType.getRoute, 6, 0, 0),
@@ -128,7 +128,7 @@ export class KernelReader {
   }
 
   /** Returns the proxy NDP entries of all links. */
-  proxied(): Promise<DecodedNeighbourMessage[]> {
+  proxyNdpEntries(): Promise<DecodedNeighbourMessage[]> {
     const proxies = encoderForDumpRequest(rt.messageType.getNeighbour, 6, 0, proxyNeighbourFlagMask)
     return dumpObjects(this.#socket, proxies, (message) => decodeNeighbourMessage(message, 6))
   }
@@ -136,7 +136,9 @@ export class KernelReader {
   /** Looks up the route to each destination. The results are in the same order. */
   async lookUp(destinations: readonly Address[]): Promise<RouteLookupResult[]> {
     const queries = destinations.map((destination) => ({ destination }))
-    return this.#ask(queries, 'route', nowhere, (message) => this.#readLookup(message))
+    return this.#queryRoutes(queries, 'route', noRouteResult, (message) =>
+      this.#decodeLookupResult(message),
+    )
   }
 
   async lookUpNextHops(questions: readonly NextHopQuery[]): Promise<NextHopAnswer[]> {
@@ -144,54 +146,59 @@ export class KernelReader {
       destination: nextHop,
       oif: ifindex,
     }))
-    const lookups = await this.#ask(queries, 'route', nowhere, (message) =>
-      this.#readLookup(message),
+    const lookups = await this.#queryRoutes(queries, 'route', noRouteResult, (message) =>
+      this.#decodeLookupResult(message),
     )
     return questions.map((question, index) => {
-      const { type, ifindex } = lookups[index] ?? nowhere
+      const { type, ifindex } = lookups[index] ?? noRouteResult
       // Discard the result for a link-local address if the query named no interface, because the kernel then picks an
       // arbitrary link.
       const { nextHop } = question
-      const isAnywhere = nextHop.family === 6 && isLinkLocal(nextHop) && question.ifindex === 0
-      return { question, ifindex: type === 'link' && !isAnywhere ? ifindex : undefined }
+      const isLinkAmbiguous = nextHop.family === 6 && isLinkLocal(nextHop) && question.ifindex === 0
+      return { question, ifindex: type === 'link' && !isLinkAmbiguous ? ifindex : undefined }
     })
   }
 
-  async lookUpUsage(questions: readonly EffectiveRouteQuery[]): Promise<EffectiveRouteResult[]> {
+  async lookUpEffectiveRoutes(
+    questions: readonly EffectiveRouteQuery[],
+  ): Promise<EffectiveRouteResult[]> {
     const none = { type: 'none', error: 'ENETUNREACH' } as const
-    const entries = await this.#ask<RouteEntry>(questions, 'entry', none, (message) =>
-      this.#readEntry(message),
+    const entries = await this.#queryRoutes<RouteEntry>(questions, 'entry', none, (message) =>
+      this.#decodeTableEntry(message),
     )
     return questions.map((question, index) => ({
       question,
-      use: useOf(question, entries[index] ?? none, (ifindex) => this.#nameOf(ifindex)),
+      use: classifyEffectiveRoute(question, entries[index] ?? none, (ifindex) =>
+        this.#linkNameOf(ifindex),
+      ),
     }))
   }
 
   /**
-   * Performs route lookups, and returns the results in order. `read` decodes each response. If it returns undefined,
+   * Performs route lookups, and returns the results in order. `decode` decodes each response. If it returns undefined,
    * the result is the fallback value `none`.
    */
-  async #ask<T>(
-    questions: readonly Omit<RouteQuery, 'answer'>[],
-    answer: RouteQuery['answer'],
-    none: T,
-    read: (message: NetlinkMessage) => T | undefined,
+  async #queryRoutes<T>(
+    questions: readonly Omit<RouteQuery, 'resultKind'>[],
+    resultKind: RouteQuery['resultKind'],
+    fallback: T,
+    decode: (message: NetlinkMessage) => T | undefined,
   ): Promise<T[]> {
-    const found: T[] = new Array(questions.length).fill(none)
-    let shortage: string | undefined
+    const found: T[] = new Array(questions.length).fill(fallback)
+    let outOfMemoryError: string | undefined
     await this.#socket.requestEach(
       [...questions.entries()],
-      (writer, [, question]) => encodeRouteLookup(writer, { ...question, answer }),
+      (writer, [, question]) => encodeRouteLookup(writer, { ...question, resultKind }),
       (message, [place]) => {
         const failure = kernelErrorOf(message)
-        if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
-        const one = read(message)
+        if (failure === 'ENOMEM' || failure === 'ENOBUFS') outOfMemoryError = failure
+        const one = decode(message)
         if (one !== undefined) found[place] = one
       },
     )
     // Throw if the kernel ran out of memory. Otherwise the caller would mistake the missing result for "no route".
-    if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
+    if (outOfMemoryError)
+      throw new NetlinkError(outOfMemoryError, 'the kernel cannot look up a route')
     return found
   }
 
@@ -199,20 +206,24 @@ export class KernelReader {
    * Decodes the kernel's reply to a route lookup. Returns undefined for an error reply, which the caller treats as "no
    * route".
    */
-  #readLookup(message: NetlinkMessage): RouteLookupResult | undefined {
+  #decodeLookupResult(message: NetlinkMessage): RouteLookupResult | undefined {
     const facts = decodeRouteLookupReply(message)
     if (facts === undefined) return undefined
-    const { family, type, oif, gatewayAt, plain, preferredSourceAt } = facts
+    const { family, type, oif, gatewayOffset, hasSimpleNextHop, preferredSourceOffset } = facts
     const source =
-      preferredSourceAt === 0
+      preferredSourceOffset === 0
         ? undefined
-        : this.#interner.address(message.data, family, preferredSourceAt)
+        : this.#interner.address(message.data, family, preferredSourceOffset)
     if (type === rt.routeType.local) return { type: 'own', ifindex: oif, source }
-    if (type !== rt.routeType.unicast || oif === 0 || oif === rt.loopbackIndex) return nowhere
-    return { type: gatewayAt === 0 && plain ? 'link' : 'gateway', ifindex: oif, source }
+    if (type !== rt.routeType.unicast || oif === 0 || oif === rt.loopbackIndex) return noRouteResult
+    return {
+      type: gatewayOffset === 0 && hasSimpleNextHop ? 'link' : 'gateway',
+      ifindex: oif,
+      source,
+    }
   }
 
-  #readEntry(message: NetlinkMessage): RouteEntry | undefined {
+  #decodeTableEntry(message: NetlinkMessage): RouteEntry | undefined {
     const failure = kernelErrorOf(message)
     if (failure !== undefined) return { type: 'none', error: failure }
     const facts = decodeRouteLookupReply(message)
@@ -224,24 +235,24 @@ export class KernelReader {
     }
   }
 
-  #nameOf(ifindex: number): string {
-    return this.#names.get(ifindex) ?? `if${ifindex}`
+  #linkNameOf(ifindex: number): string {
+    return this.#linkNamesByIndex.get(ifindex) ?? `if${ifindex}`
   }
 
   /**
-   * Sends a netlink dump request of the given `type` for IPv4 and then for IPv6, and joins the results. `rest` holds
+   * Sends a netlink dump request of the given `type` for IPv4 and then for IPv6, and joins the results. `headerWords` holds
    * the 32-bit words that follow the address family in the request header.
    */
-  async #dumpBoth<T>(
+  async #dumpBothFamilies<T>(
     type: number,
-    rest: readonly number[],
+    headerWords: readonly number[],
     read: (message: NetlinkMessage, family: Family) => T | undefined,
   ): Promise<T[]> {
-    const of = (family: Family) =>
-      dumpObjects(this.#socket, encoderForDumpRequest(type, family, ...rest), (message) =>
+    const dumpFamily = (family: Family) =>
+      dumpObjects(this.#socket, encoderForDumpRequest(type, family, ...headerWords), (message) =>
         read(message, family),
       )
-    return (await of(4)).concat(await of(6))
+    return (await dumpFamily(4)).concat(await dumpFamily(6))
   }
 }
 
@@ -262,7 +273,7 @@ export const dumpNeighbours = (
     },
   )
 
-function useOf(
+function classifyEffectiveRoute(
   { key }: EffectiveRouteQuery,
   entry: RouteEntry,
   nameOf: (ifindex: number) => string,
@@ -285,7 +296,7 @@ function scopeOf(scope: number): KernelAddress['scope'] {
  * The flags that mark an address as unstable. The IPv4 mask omits `temporary`, because the same bit means "secondary"
  * in IPv4.
  */
-const unstableFlags = {
+const unstableAddressFlags = {
   4: rt.addressFlag.deprecated,
   6:
     rt.addressFlag.temporary |

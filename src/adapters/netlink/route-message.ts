@@ -21,9 +21,9 @@ export interface DecodedRouteMessage {
   /**
    * The offset of the destination address in `message.data`. 0 if the message has none, as for the prefix 0.0.0.0/0.
    */
-  readonly destinationAt: number
-  readonly gatewayAt: number
-  readonly preferredSourceAt: number
+  readonly destinationOffset: number
+  readonly gatewayOffset: number
+  readonly preferredSourceOffset: number
   readonly oif: number
   /** The route's MTU, or 0 if it has none. */
   readonly mtu: number
@@ -31,7 +31,7 @@ export interface DecodedRouteMessage {
    * True unless the route uses multipath, a nexthop object, tunnel encapsulation, or a gateway of another address
    * family.
    */
-  readonly plain: boolean
+  readonly hasSimpleNextHop: boolean
   /** The RTNH_F_* flags, which show for example that the next hop's link is down. */
   readonly flags: number
   /** The id of the route's nexthop object, or 0 for none. */
@@ -39,10 +39,10 @@ export interface DecodedRouteMessage {
   /**
    * For a tunnel route, the byte range of its encapsulation attributes. `wrapped` is the outer packet's address family.
    */
-  readonly wrapping: { readonly from: number; readonly end: number } | undefined
+  readonly encapsulationRange: { readonly from: number; readonly end: number } | undefined
   readonly wrapped: 4 | 6 | undefined
   /** For a multipath route, the byte range of its next hops in `message.data`. */
-  readonly multipath: { readonly from: number; readonly end: number } | undefined
+  readonly multipathRange: { readonly from: number; readonly end: number } | undefined
 }
 
 /**
@@ -60,7 +60,7 @@ export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage
   if (family === undefined || rt.ignoredRouteTypes.has(type)) return undefined
   if (view.getUint8(at + 2) !== 0 || view.getUint8(at + 3) !== 0) return undefined
   if ((view.getUint32(at + 8, true) & rt.clonedRouteFlag) !== 0) return undefined
-  return readFacts(message, family)
+  return decodeRouteFields(message, family)
 }
 
 /** Decodes the response to a route lookup. Unlike `decodeRouteMessage`, it accepts cloned routes and every route type. */
@@ -69,10 +69,10 @@ export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMes
   const at = message.start + rt.netlinkHeaderLength
   if (at + routeHeaderBytes > message.end) return undefined
   const family = rt.familyOf(message.view.getUint8(at))
-  return family && readFacts(message, family)
+  return family && decodeRouteFields(message, family)
 }
 
-function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage {
+function decodeRouteFields(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage {
   const { view } = message
   const at = message.start + rt.netlinkHeaderLength
   const facts: { -readonly [Key in keyof DecodedRouteMessage]: DecodedRouteMessage[Key] } = {
@@ -84,34 +84,34 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
     protocol: view.getUint8(at + 5),
     type: view.getUint8(at + 7),
     metric: 0,
-    destinationAt: 0,
-    gatewayAt: 0,
-    preferredSourceAt: 0,
+    destinationOffset: 0,
+    gatewayOffset: 0,
+    preferredSourceOffset: 0,
     oif: 0,
     mtu: 0,
-    plain: true,
+    hasSimpleNextHop: true,
     flags: view.getUint32(at + 8, true),
     nextHopId: 0,
-    wrapping: undefined,
+    encapsulationRange: undefined,
     wrapped: undefined,
-    multipath: undefined,
+    multipathRange: undefined,
   }
   walkAttributes(view, { from: at + routeHeaderBytes, end: message.end }, (type, value, end) => {
     switch (type) {
       case rt.routeAttribute.destination:
-        facts.destinationAt = value
+        facts.destinationOffset = value
         break
       case rt.routeAttribute.oif:
         facts.oif = view.getUint32(value, true)
         break
       case rt.routeAttribute.gateway:
-        facts.gatewayAt = value
+        facts.gatewayOffset = value
         break
       case rt.routeAttribute.priority:
         facts.metric = view.getUint32(value, true)
         break
       case rt.routeAttribute.preferredSource:
-        facts.preferredSourceAt = value
+        facts.preferredSourceOffset = value
         break
       case rt.routeAttribute.table:
         facts.table = view.getUint32(value, true)
@@ -122,12 +122,12 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
         })
         break
       case rt.routeAttribute.multipath:
-        facts.multipath = { from: value, end }
-        facts.plain = false
+        facts.multipathRange = { from: value, end }
+        facts.hasSimpleNextHop = false
         break
       case rt.routeAttribute.nextHopId:
         facts.nextHopId = view.getUint32(value, true)
-        facts.plain = false
+        facts.hasSimpleNextHop = false
         break
       case rt.routeAttribute.encapsulationType:
         facts.wrapped = ([4, 6] as const).find(
@@ -135,11 +135,11 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
         )
         break
       case rt.routeAttribute.encapsulation:
-        facts.wrapping = { from: value, end }
-        facts.plain = false
+        facts.encapsulationRange = { from: value, end }
+        facts.hasSimpleNextHop = false
         break
       case rt.routeAttribute.via:
-        facts.plain = false
+        facts.hasSimpleNextHop = false
         break
     }
   })
@@ -170,7 +170,7 @@ export function decodeRouterAdvertisedRoute(
   walkAttributes(view, { from: at + routeHeaderBytes, end: message.end }, (type, from, end) => {
     // The expiry time is the third 32-bit word of struct rta_cacheinfo.
     if (type === rt.routeAttribute.cacheInfo) expires = view.getInt32(from + 8, true) !== 0
-    if (identifying.has(type)) {
+    if (identifyingAttributes.has(type)) {
       attributes.push({ type, value: Uint8Array.from(data.subarray(from, end)) })
     }
   })
@@ -179,7 +179,7 @@ export function decodeRouterAdvertisedRoute(
   return { ifindex: facts.oif, header, attributes }
 }
 
-const identifying: ReadonlySet<number> = new Set([
+const identifyingAttributes: ReadonlySet<number> = new Set([
   rt.routeAttribute.destination,
   rt.routeAttribute.oif,
   rt.routeAttribute.gateway,
@@ -197,10 +197,16 @@ export function encodeRemovalOfAdvertisedRoute(
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
-export function offsetsOfMultipathGateways({ message, multipath }: DecodedRouteMessage): number[] {
+export function offsetsOfMultipathGateways({
+  message,
+  multipathRange,
+}: DecodedRouteMessage): number[] {
   const { view } = message
   const found: number[] = []
-  for (let at = multipath?.from ?? 0; at + nextHopHeaderBytes <= (multipath?.end ?? 0); ) {
+  for (
+    let at = multipathRange?.from ?? 0;
+    at + nextHopHeaderBytes <= (multipathRange?.end ?? 0);
+  ) {
     const length = view.getUint16(at, true)
     if (length < nextHopHeaderBytes) break
     walkAttributes(view, { from: at + nextHopHeaderBytes, end: at + length }, (type, value) => {
@@ -287,8 +293,8 @@ function writeTunnel(
   writer.attributeNested(rt.routeAttribute.encapsulation, () => {
     // The tunnel id is a 64-bit number in network byte order.
     writer.attributeBytes(attribute.id, Uint8Array.of(0, 0, 0, 0, 0, 0, id >> 8, id))
-    writer.attributeAddress(attribute.far, family, far.value)
-    writer.attributeAddress(attribute.near, family, near.value)
+    writer.attributeAddress(attribute.destination, family, far.value)
+    writer.attributeAddress(attribute.source, family, near.value)
     writer.attributeBytes(attribute.ttl, Uint8Array.of(tunnelTtl))
     if (family === 6) writer.attributeU16(attribute.flags, rt.udpChecksumFlag)
   })
@@ -307,26 +313,30 @@ export interface RouteQuery {
   /** Restricts the lookup to the outgoing interface with this index. If absent or 0, any interface may be used. */
   readonly oif?: number
   /** What to return: `entry` for the matching table entry, or `route` for the resolved route to this destination. */
-  readonly answer: 'route' | 'entry'
+  readonly resultKind: 'route' | 'entry'
   /**
    * If set, the lookup simulates a packet that arrives from the address `from` on the interface `ifindex`. The
    * kernel's checks for incoming packets then apply.
    */
-  readonly input?: { readonly from: Address; readonly ifindex: number }
+  readonly incomingPacket?: { readonly from: Address; readonly ifindex: number }
 }
 
-export function encodeRouteLookup(writer: MessageWriter, question: RouteQuery): void {
-  const { destination, oif, answer, input } = question
+export function encodeRouteLookup(writer: MessageWriter, query: RouteQuery): void {
+  const { destination, oif, resultKind, incomingPacket } = query
   const bits = addressBits(destination.family)
   writer.begin(rt.messageType.getRoute)
-  writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
+  writer.u8(rt.familyNumber[destination.family], bits, incomingPacket ? bits : 0, 0)
   writer.u32(0)
-  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.flagToIncludeTableIdInReply : 0)
+  writer.u32(resultKind === 'entry' ? rt.fibMatchFlag | rt.flagToIncludeTableIdInReply : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)
   if (oif) writer.attributeU32(rt.routeAttribute.oif, oif)
-  if (input) {
-    writer.attributeAddress(rt.routeAttribute.source, input.from.family, input.from.value)
-    writer.attributeU32(rt.routeAttribute.iif, input.ifindex)
+  if (incomingPacket) {
+    writer.attributeAddress(
+      rt.routeAttribute.source,
+      incomingPacket.from.family,
+      incomingPacket.from.value,
+    )
+    writer.attributeU32(rt.routeAttribute.iif, incomingPacket.ifindex)
   }
 }
 

@@ -10,8 +10,8 @@ import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './socket
  * message. Reserve double that size, because the buffer must never overrun.
  */
 const bufferBytesPerChange = 1_664
-const chunkSizeMax = 256
-const messageBytesMax = 204
+const maxChangesPerChunk = 256
+const maxRouteMessageBytes = 204
 
 /**
  * The results of writing a list of route changes to the kernel. The change at index `i` was sent with the netlink
@@ -21,7 +21,7 @@ export interface RouteWriteOutcome {
   readonly firstSeq: number
   readonly results: readonly RouteChangeResult[]
   /** Maps the index of each failed change to the kernel's error. */
-  readonly failures: ReadonlyMap<number, string>
+  readonly errorsByIndex: ReadonlyMap<number, string>
 }
 
 interface Chunk {
@@ -42,32 +42,35 @@ export class NetlinkRouteWriter {
   constructor(socket: NetlinkRequestSocket, scope: { table: number; protocol: number }) {
     this.#socket = socket
     this.#scope = scope
-    this.#chunkSize = Math.min(chunkSizeMax, Math.floor(socket.receiveBytes / bufferBytesPerChange))
-    this.#writer = new MessageWriter(this.#chunkSize * messageBytesMax)
+    this.#chunkSize = Math.min(
+      maxChangesPerChunk,
+      Math.floor(socket.receiveBufferBytes / bufferBytesPerChange),
+    )
+    this.#writer = new MessageWriter(this.#chunkSize * maxRouteMessageBytes)
   }
 
   /** Applies the changes. Calls must not overlap: wait for one to resolve before making the next. */
   async write(changes: readonly RouteChange[]): Promise<RouteWriteOutcome> {
-    const firstSeq = this.#socket.reserve(changes.length)
-    const failures = new Map<number, string>()
+    const firstSeq = this.#socket.reserveSequenceNumbers(changes.length)
+    const errorsByIndex = new Map<number, string>()
     for (let from = 0; from < changes.length; from += this.#chunkSize) {
       const end = Math.min(from + this.#chunkSize, changes.length)
-      await this.#writeChunk({ changes, from, end, firstSeq, failures })
+      await this.#writeChunk({ changes, from, end, firstSeq, failures: errorsByIndex })
     }
-    const results = changes.map((change, index) => resultOf(change, failures.get(index)))
-    return { firstSeq, results, failures }
+    const results = changes.map((change, index) => resultOf(change, errorsByIndex.get(index)))
+    return { firstSeq, results, errorsByIndex }
   }
 
   async #writeChunk(chunk: Chunk): Promise<void> {
     const { from, end, firstSeq, failures } = chunk
-    const lastSeq = this.#encode(chunk)
+    const lastSeq = this.#encodeChunk(chunk)
     if (lastSeq === undefined) return
     try {
       await this.#socket.exchange({
         bytes: this.#writer.bytes,
         firstSeq: (firstSeq + from) >>> 0,
         lastSeq,
-        visit: (message) => {
+        onResponse: (message) => {
           const failure = kernelErrorOf(message)
           if (failure !== undefined) failures.set((message.seq - firstSeq) >>> 0, failure)
         },
@@ -86,7 +89,7 @@ export class NetlinkRouteWriter {
    * Encodes a chunk of route changes as netlink messages. Returns the last message's sequence number, or undefined if
    * no change could be encoded.
    */
-  #encode({ changes, from, end, firstSeq, failures }: Chunk): number | undefined {
+  #encodeChunk({ changes, from, end, firstSeq, failures }: Chunk): number | undefined {
     this.#writer.clear()
     let lastSeq: number | undefined
     for (let index = from; index < end; index += 1) {
@@ -100,7 +103,7 @@ export class NetlinkRouteWriter {
       this.#writer.seq = lastSeq
       encodeRouteChange(this.#writer, change, this.#scope)
     }
-    if (lastSeq !== undefined) this.#writer.acknowledgeLast()
+    if (lastSeq !== undefined) this.#writer.requestAckForLast()
     return lastSeq
   }
 }
@@ -116,11 +119,11 @@ function outcomeOf(change: RouteChange, error: string): RouteChangeResult['outco
   if (error === 'EPERM') return 'forbidden'
   if (change.type === 'remove') return error === 'ESRCH' ? 'absent' : 'failed'
   if (error === 'EEXIST') return 'exists'
-  return change.target.type === 'via' && offLink.has(error) ? 'not-on-link' : 'failed'
+  return change.target.type === 'via' && offLinkGatewayErrors.has(error) ? 'not-on-link' : 'failed'
 }
 
 /** The errors that mean that a gateway is not on-link. IPv4 returns EINVAL for a local or broadcast address. */
-const offLink: ReadonlySet<string> = new Set([
+const offLinkGatewayErrors: ReadonlySet<string> = new Set([
   'ENETUNREACH',
   'EHOSTUNREACH',
   'ENODEV',

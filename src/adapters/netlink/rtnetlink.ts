@@ -109,7 +109,13 @@ export const routeMetricAttribute = { lock: 1, mtu: 2 } as const
  * The attributes of a route's tunnel encapsulation. IPv4 and IPv6 tunnels use the same numbers, and differ only in
  * address length.
  */
-export const encapsulationAttribute = { id: 1, far: 2, near: 3, ttl: 4, flags: 6 } as const
+export const encapsulationAttribute = {
+  id: 1,
+  destination: 2,
+  source: 3,
+  ttl: 4,
+  flags: 6,
+} as const
 /** The encapsulation type for each address family of the outer packet. */
 export const encapsulationType = { 4: 2, 6: 4 } as const
 /** The flag that enables UDP checksums, in network byte order. IPv6 drops UDP packets without a checksum. */

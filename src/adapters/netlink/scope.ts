@@ -25,7 +25,7 @@ export const serializeRoutesOfInterest = ({
 }: RoutesOfInterest): SerializedRoutesOfInterest => ({
   table,
   protocol,
-  interest: interest.map(bytePrefix),
+  interest: interest.map(serializePrefix),
 })
 
 /**
@@ -33,7 +33,7 @@ export const serializeRoutesOfInterest = ({
  * limit, the oldest prefix stops being watched. If a route to that prefix is later removed, the agent does not notice
  * until it next rereads all routes.
  */
-const watchedMax = 4_096
+const maxWatchedPrefixes = 4_096
 
 export class RelevantRouteFilter {
   readonly #scope: SerializedRoutesOfInterest
@@ -46,7 +46,7 @@ export class RelevantRouteFilter {
    * Prefixes outside `#scope` whose routes are reported anyway. A prefix is added when another program's route
    * prevents us from writing ours.
    */
-  readonly #watched = new Set<string>()
+  readonly #watchedPrefixKeys = new Set<string>()
 
   constructor(scope: SerializedRoutesOfInterest) {
     this.#scope = scope
@@ -56,16 +56,21 @@ export class RelevantRouteFilter {
     this.#tables = tables
   }
 
-  admits(facts: DecodedRouteMessage): boolean {
+  isRelevant(facts: DecodedRouteMessage): boolean {
     if (this.isOwned(facts)) return true
-    const isLedTo = facts.table === this.#scope.table || (this.#tables?.has(facts.table) ?? true)
-    if (!isLedTo) return false
+    const isTableInScope =
+      facts.table === this.#scope.table || (this.#tables?.has(facts.table) ?? true)
+    if (!isTableInScope) return false
     const { data } = facts.message
-    const { family, length, destinationAt } = facts
+    const { family, length, destinationOffset } = facts
     for (const prefix of this.#scope.interest) {
-      if (prefix.family === family && isInside(prefix, data, destinationAt, length)) return true
+      if (
+        prefix.family === family &&
+        containsEncodedPrefix(prefix, data, destinationOffset, length)
+      )
+        return true
     }
-    return this.#watched.size > 0 && this.#watched.has(watchKeyOf(facts))
+    return this.#watchedPrefixKeys.size > 0 && this.#watchedPrefixKeys.has(routeToMapKey(facts))
   }
 
   isOwned(facts: DecodedRouteMessage): boolean {
@@ -73,7 +78,7 @@ export class RelevantRouteFilter {
   }
 
   /** Returns the id of the route's routing table. Returns undefined for the agent's own table. */
-  otherTable({ table }: DecodedRouteMessage): number | undefined {
+  foreignTableId({ table }: DecodedRouteMessage): number | undefined {
     return table === this.#scope.table ? undefined : table
   }
 
@@ -82,20 +87,21 @@ export class RelevantRouteFilter {
    * was already being watched.
    */
   watch(key: string): boolean {
-    if (this.#watched.has(key)) return false
-    const [oldest] = this.#watched
-    if (this.#watched.size >= watchedMax && oldest !== undefined) this.#watched.delete(oldest)
-    this.#watched.add(key)
+    if (this.#watchedPrefixKeys.has(key)) return false
+    const [oldest] = this.#watchedPrefixKeys
+    if (this.#watchedPrefixKeys.size >= maxWatchedPrefixes && oldest !== undefined)
+      this.#watchedPrefixKeys.delete(oldest)
+    this.#watchedPrefixKeys.add(key)
     return true
   }
 
-  get watched(): readonly string[] {
-    return [...this.#watched]
+  get watchedPrefixKeys(): readonly string[] {
+    return [...this.#watchedPrefixKeys]
   }
 }
 
 export function prefixToMapKey(prefix: Prefix): string {
-  return textOf(Buffer.from(bytesOf(prefix)), prefix.length)
+  return formatMapKey(Buffer.from(networkAddressBytes(prefix)), prefix.length)
 }
 
 export function prefixFromMapKey(key: string): SerializedPrefix {
@@ -105,37 +111,48 @@ export function prefixFromMapKey(key: string): SerializedPrefix {
 }
 
 export const serializedPrefixToMapKey = ({ bytes, length }: SerializedPrefix): string =>
-  textOf(Buffer.from(bytes), length)
+  formatMapKey(Buffer.from(bytes), length)
 
-function watchKeyOf({ message, family, length, destinationAt }: DecodedRouteMessage): string {
+function routeToMapKey({
+  message,
+  family,
+  length,
+  destinationOffset,
+}: DecodedRouteMessage): string {
   const bytes = family === 4 ? 4 : 16
-  const address = destinationAt === 0 ? Buffer.alloc(bytes) : message.data
-  return textOf(address.subarray(destinationAt, destinationAt + bytes), length)
+  const address = destinationOffset === 0 ? Buffer.alloc(bytes) : message.data
+  return formatMapKey(address.subarray(destinationOffset, destinationOffset + bytes), length)
 }
 
-const textOf = (address: Buffer, length: number): string => `${address.toString('hex')}/${length}`
+const formatMapKey = (address: Buffer, length: number): string =>
+  `${address.toString('hex')}/${length}`
 
-/** Whether the prefix at offset `at` of `data` lies inside `outer` or equals it. */
-function isInside(outer: SerializedPrefix, data: Buffer, at: number, length: number): boolean {
+/** Whether the prefix at offset `offset` of `data` lies inside `outer` or equals it. */
+function containsEncodedPrefix(
+  outer: SerializedPrefix,
+  data: Buffer,
+  offset: number,
+  length: number,
+): boolean {
   if (length < outer.length) return false
-  if (at === 0) return outer.length === 0
-  const whole = outer.length >> 3
-  for (let index = 0; index < whole; index += 1) {
-    if (data[at + index] !== outer.bytes[index]) return false
+  if (offset === 0) return outer.length === 0
+  const wholeBytes = outer.length >> 3
+  for (let index = 0; index < wholeBytes; index += 1) {
+    if (data[offset + index] !== outer.bytes[index]) return false
   }
-  const rest = outer.length & 7
-  if (rest === 0) return true
-  const difference = (data[at + whole] ?? 0) ^ (outer.bytes[whole] ?? 0)
-  return difference >> (8 - rest) === 0
+  const remainingBits = outer.length & 7
+  if (remainingBits === 0) return true
+  const difference = (data[offset + wholeBytes] ?? 0) ^ (outer.bytes[wholeBytes] ?? 0)
+  return difference >> (8 - remainingBits) === 0
 }
 
-const bytePrefix = (prefix: Prefix): SerializedPrefix => ({
+const serializePrefix = (prefix: Prefix): SerializedPrefix => ({
   family: prefix.family,
   length: prefix.length,
-  bytes: bytesOf(prefix),
+  bytes: networkAddressBytes(prefix),
 })
 
-function bytesOf({ family, first }: Prefix): number[] {
+function networkAddressBytes({ family, first }: Prefix): number[] {
   const bytes: number[] = []
   for (let shift = family === 4 ? 24n : 120n; shift >= 0n; shift -= 8n) {
     bytes.push(Number((first >> shift) & 0xffn))

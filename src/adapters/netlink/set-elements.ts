@@ -10,13 +10,13 @@ import type { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
 const familyNumber = { inet: 1, arp: 3 } as const
-const getElements = 0xa0d
+const getElementsMessageType = 0xa0d
 const attribute = { table: 1, set: 2, elements: 3, key: 1, expiration: 5 } as const
 
 interface SetElement {
   readonly key: Buffer
   /** The time until the element expires. */
-  readonly leftMs: number
+  readonly expiresInMs: number
 }
 
 /** Rejects with ENOENT if the set is missing. */
@@ -27,35 +27,35 @@ export async function dumpSetElements(
   const batches = await dumpObjects(
     socket,
     (writer) => {
-      writer.begin(getElements, messageFlag.dump)
+      writer.begin(getElementsMessageType, messageFlag.dump)
       writer.u8(familyNumber[family], 0, 0, 0)
       writer.attributeText(attribute.table, table)
       writer.attributeText(attribute.set, set)
     },
-    elementsIn,
+    decodeSetElements,
   )
   return batches.flat()
 }
 
-function elementsIn(message: NetlinkMessage): SetElement[] {
+function decodeSetElements(message: NetlinkMessage): SetElement[] {
   const { view, start, end } = message
   const found: SetElement[] = []
   walkAttributes(view, { from: start + netlinkHeaderLength + 4, end }, (type, from, until) => {
     if (type !== attribute.elements) return
     walkAttributes(view, { from, end: until }, (_, at, elementEnd) => {
-      found.push(elementAt(message, { from: at, end: elementEnd }))
+      found.push(decodeSetElement(message, { from: at, end: elementEnd }))
     })
   })
   return found
 }
 
-function elementAt(
+function decodeSetElement(
   { view, data }: NetlinkMessage,
-  place: Record<'from' | 'end', number>,
+  byteRange: Record<'from' | 'end', number>,
 ): SetElement {
-  const element = { key: Buffer.alloc(0), leftMs: 0 }
-  walkAttributes(view, place, (type, from, end) => {
-    if (type === attribute.expiration) element.leftMs = Number(view.getBigUint64(from))
+  const element = { key: Buffer.alloc(0), expiresInMs: 0 }
+  walkAttributes(view, byteRange, (type, from, end) => {
+    if (type === attribute.expiration) element.expiresInMs = Number(view.getBigUint64(from))
     if (type !== attribute.key) return
     walkAttributes(view, { from, end }, (_, at, until) => {
       element.key = Buffer.from(data.subarray(at, until))

@@ -16,7 +16,7 @@ import {
 import { messageType, rtnetlinkSocketProtocol } from './rtnetlink.ts'
 
 /** The receive buffer size to request. The kernel silently caps it at twice net.core.rmem_max. */
-const receiveBytesWanted = 4 * 1024 * 1024
+const requestedReceiveBufferBytes = 4 * 1024 * 1024
 
 /**
  * The number of requests sent together. Their responses must all fit in the receive buffer. Each response may take two
@@ -47,10 +47,10 @@ export interface NetlinkRequestBatch {
   /** The sequence number of the last request. Its acknowledgement, error or end-of-dump message completes the batch. */
   readonly lastSeq: number
   /** Called for every answer, including the last one. */
-  readonly visit: (message: NetlinkMessage) => void
+  readonly onResponse: (message: NetlinkMessage) => void
 }
 
-interface Pending extends NetlinkRequestBatch {
+interface PendingBatch extends NetlinkRequestBatch {
   readonly resolve: () => void
   readonly reject: (error: Error) => void
 }
@@ -62,52 +62,52 @@ interface Pending extends NetlinkRequestBatch {
  *   batch's responses well below the smallest buffer size.
  */
 export class NetlinkRequestSocket {
-  readonly #messageBytes: number
+  readonly #maxMessageBytes: number
   readonly #timeoutMs: number
   readonly #protocol: number
   #socket: RawNetlinkSocket
   #seq = 0
-  #current: Pending | undefined
+  #activeBatch: PendingBatch | undefined
   /**
    * Request batches that have not been sent yet. The queue needs no limit, because each caller waits for one batch to
    * finish before adding another.
    */
-  readonly #waiting: Pending[] = []
-  #timer: NodeJS.Timeout | undefined
-  #answered = false
-  #renewing = false
+  readonly #queuedBatches: PendingBatch[] = []
+  #responseTimer: NodeJS.Timeout | undefined
+  #hasReceivedResponse = false
+  #isReopening = false
   #closed = false
 
   constructor(
-    messageBytes: number,
+    maxMessageBytes: number,
     { timeoutMs = defaultTimeoutMs, protocol = rtnetlinkSocketProtocol } = {},
   ) {
     this.#protocol = protocol
-    this.#messageBytes = messageBytes
+    this.#maxMessageBytes = maxMessageBytes
     this.#timeoutMs = timeoutMs
     this.#socket = this.#open()
-    this.port = this.#socket.address().port
+    this.portId = this.#socket.address().port
   }
 
   /**
-   * Sends one request. If the kernel returns an error, rejects with a NetlinkError. The `failing` argument becomes the
+   * Sends one request. If the kernel returns an error, rejects with a NetlinkError. The `errorPrefix` argument becomes the
    * start of the error message.
    */
-  async perform(failing: string, write: NetlinkRequestEncoder): Promise<void> {
+  async requestOrThrow(errorPrefix: string, write: NetlinkRequestEncoder): Promise<void> {
     let failure: string | undefined
     await this.request(write, (message) => {
       failure = kernelErrorOf(message)
     })
-    if (failure !== undefined) throw new NetlinkError(failure, failing)
+    if (failure !== undefined) throw new NetlinkError(failure, errorPrefix)
   }
 
   /**
    * The socket's netlink port id. It stays the same when the socket is reopened, because it identifies our own writes
    * in notifications.
    */
-  readonly port: number
+  readonly portId: number
 
-  get receiveBytes(): number {
+  get receiveBufferBytes(): number {
     return this.#socket.getRecvBufferSize()
   }
 
@@ -116,44 +116,47 @@ export class NetlinkRequestSocket {
   }
 
   /** Reserves `count` consecutive sequence numbers and returns the first. Wraps after 2^32. */
-  reserve(count: number): number {
+  reserveSequenceNumbers(count: number): number {
     const first = (this.#seq + 1) >>> 0
     this.#seq = (this.#seq + count) >>> 0
     return first
   }
 
-  request(write: NetlinkRequestEncoder, visit?: (message: NetlinkMessage) => void): Promise<void> {
-    return this.requestEach([undefined], write, visit)
+  request(
+    write: NetlinkRequestEncoder,
+    onResponse?: (message: NetlinkMessage) => void,
+  ): Promise<void> {
+    return this.requestEach([undefined], write, onResponse)
   }
 
-  /** Sends one request per item, and calls `visit` with each response. A successful write may get no response. */
+  /** Sends one request per item, and calls `onResponse` with each response. A successful write may get no response. */
   async requestEach<T>(
     items: readonly T[],
     write: (writer: MessageWriter, item: T) => void,
-    visit?: (message: NetlinkMessage, item: T) => void,
+    onResponse?: (message: NetlinkMessage, item: T) => void,
   ): Promise<void> {
     for (const chunk of chunksOf(items, requestsPerExchange)) {
-      const firstSeq = this.reserve(chunk.length)
+      const firstSeq = this.reserveSequenceNumbers(chunk.length)
       const writer = new MessageWriter(chunk.length * 64)
       for (const [place, item] of chunk.entries()) {
         writer.seq = (firstSeq + place) >>> 0
         write(writer, item)
       }
-      writer.acknowledgeLast()
+      writer.requestAckForLast()
       await this.exchange({
         bytes: writer.bytes,
         firstSeq,
         lastSeq: writer.seq,
-        visit: (message) => visit?.(message, chunk[(message.seq - firstSeq) >>> 0] as T),
+        onResponse: (message) => onResponse?.(message, chunk[(message.seq - firstSeq) >>> 0] as T),
       })
     }
   }
 
   exchange(exchange: NetlinkRequestBatch): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (this.#closed) return reject(canceled())
-      this.#waiting.push({ ...exchange, resolve, reject })
-      this.#next()
+      if (this.#closed) return reject(socketClosedError())
+      this.#queuedBatches.push({ ...exchange, resolve, reject })
+      this.#sendNextBatch()
     })
   }
 
@@ -161,23 +164,23 @@ export class NetlinkRequestSocket {
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
-    for (const pending of this.#waiting.splice(0)) pending.reject(canceled())
-    this.#finish(canceled())
-    await outsideListeners()
+    for (const pending of this.#queuedBatches.splice(0)) pending.reject(socketClosedError())
+    this.#finishActiveBatch(socketClosedError())
+    await waitForListenersToReturn()
     this.#socket.close()
   }
 
   #open(localPort?: number): RawNetlinkSocket {
     const socket = new RawNetlinkSocket(this.#protocol, {
       messagePeeking: false,
-      msgBufferSize: this.#messageBytes,
-      recvBufferSize: receiveBytesWanted,
+      msgBufferSize: this.#maxMessageBytes,
+      recvBufferSize: requestedReceiveBufferBytes,
       sendBufferSize: 0,
       ...(localPort === undefined ? {} : { localPort }),
     })
     socket.on('message', (data, sender) => {
       // Port 0 is the kernel. Messages from other processes are ignored.
-      if (sender.port === 0) this.#receive(data)
+      if (sender.port === 0) this.#handleDatagram(data)
     })
     socket.on('truncatedMessage', () => {
       this.#reopen(new NetlinkError('EMSGSIZE', 'an answer was longer than the buffer'))
@@ -188,63 +191,65 @@ export class NetlinkRequestSocket {
     return socket
   }
 
-  #next(): void {
-    if (this.#current) return
-    const pending = this.#waiting.shift()
+  #sendNextBatch(): void {
+    if (this.#activeBatch) return
+    const pending = this.#queuedBatches.shift()
     if (!pending) return
-    this.#current = pending
+    this.#activeBatch = pending
     try {
       this.#socket.send(pending.bytes, undefined, (error) => {
-        if (error && this.#current === pending) {
-          this.#finish(new NetlinkError(error.code, 'cannot send to the kernel'))
+        if (error && this.#activeBatch === pending) {
+          this.#finishActiveBatch(new NetlinkError(error.code, 'cannot send to the kernel'))
         }
       })
     } catch (thrown) {
       return this.#reopen(toError(thrown))
     }
-    this.#wait()
+    this.#startResponseTimeout()
   }
 
-  #receive(data: Buffer): void {
-    const pending = this.#current
-    if (!pending || this.#renewing) return
-    this.#answered = true
+  #handleDatagram(data: Buffer): void {
+    const pending = this.#activeBatch
+    if (!pending || this.#isReopening) return
+    this.#hasReceivedResponse = true
     let ended = false
     try {
       walkMessages(data, (message) => {
         // Skip a message whose sequence number is outside the current batch. It is a late response to a batch that has
         // already failed.
-        if (offset(pending, message.seq) > offset(pending, pending.lastSeq)) return
-        pending.visit(message)
-        const closing = message.type === messageType.error || message.type === messageType.done
-        if (closing && message.seq === pending.lastSeq) ended = true
+        if (positionInBatch(pending, message.seq) > positionInBatch(pending, pending.lastSeq))
+          return
+        pending.onResponse(message)
+        const isFinalMessage =
+          message.type === messageType.error || message.type === messageType.done
+        if (isFinalMessage && message.seq === pending.lastSeq) ended = true
       })
     } catch (thrown) {
       return this.#reopen(toError(thrown))
     }
-    if (ended) this.#finish()
+    if (ended) this.#finishActiveBatch()
   }
 
-  #finish(error?: Error): void {
-    clearTimeout(this.#timer)
-    const pending = this.#current
-    this.#current = undefined
+  #finishActiveBatch(error?: Error): void {
+    clearTimeout(this.#responseTimer)
+    const pending = this.#activeBatch
+    this.#activeBatch = undefined
     if (error) pending?.reject(error)
     else pending?.resolve()
-    if (!this.#closed) this.#next()
+    if (!this.#closed) this.#sendNextBatch()
   }
 
   /**
    * Starts the response timeout. The request fails only after two timeout periods without a response. One is not
    * enough: if this process was suspended, the first timer can fire before a waiting response is read.
    */
-  #wait(): void {
-    this.#answered = false
-    clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => {
-      if (this.#answered) return this.#wait()
-      this.#timer = setTimeout(() => {
-        if (this.#answered) return this.#wait()
+  #startResponseTimeout(): void {
+    this.#hasReceivedResponse = false
+    clearTimeout(this.#responseTimer)
+    this.#responseTimer = setTimeout(() => {
+      if (this.#hasReceivedResponse) return this.#startResponseTimeout()
+      this.#responseTimer = setTimeout(() => {
+        if (this.#hasReceivedResponse) return this.#startResponseTimeout()
         this.#reopen(new NetlinkError('ETIMEDOUT', 'no answer from the kernel'))
       }, this.#timeoutMs)
     }, this.#timeoutMs)
@@ -255,18 +260,18 @@ export class NetlinkRequestSocket {
    * the failed dump, and would refuse another dump on the old socket.
    */
   #reopen(error: Error): void {
-    if (this.#renewing) return
-    this.#renewing = true
-    clearTimeout(this.#timer)
-    outsideListeners()
+    if (this.#isReopening) return
+    this.#isReopening = true
+    clearTimeout(this.#responseTimer)
+    waitForListenersToReturn()
       .then(() => {
-        this.#renewing = false
+        this.#isReopening = false
         if (this.#closed) return
         this.#socket.close()
-        this.#socket = this.#open(this.port)
-        this.#finish(error)
+        this.#socket = this.#open(this.portId)
+        this.#finishActiveBatch(error)
       })
-      .catch((thrown: unknown) => this.#finish(toError(thrown)))
+      .catch((thrown: unknown) => this.#finishActiveBatch(toError(thrown)))
   }
 }
 
@@ -283,8 +288,11 @@ export const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
   ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
 ]
 
-const offset = ({ firstSeq }: NetlinkRequestBatch, seq: number): number => (seq - firstSeq) >>> 0
+const positionInBatch = ({ firstSeq }: NetlinkRequestBatch, seq: number): number =>
+  (seq - firstSeq) >>> 0
 
-const canceled = (): NetlinkError => new NetlinkError('ECANCELED', 'the netlink socket is closed')
+const socketClosedError = (): NetlinkError =>
+  new NetlinkError('ECANCELED', 'the netlink socket is closed')
 
-const outsideListeners = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+const waitForListenersToReturn = (): Promise<void> =>
+  new Promise((resolve) => setImmediate(resolve))

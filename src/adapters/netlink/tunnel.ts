@@ -56,19 +56,19 @@ export async function bringUpTunnelDevice(
       change: { up: true, mtu },
     })
   }
-  await readdress(editor, ifindex, wanted)
+  await updateDeviceAddresses(editor, ifindex, wanted)
 }
 
 /**
  * Updates the device's addresses. Adds before it removes, because a link that loses its last IPv4 address also loses
  * all its routes.
  */
-async function readdress(
+async function updateDeviceAddresses(
   editor: LinkEditor,
   ifindex: number,
   { gateways, trialAddresses }: DesiredTunnelState,
 ): Promise<void> {
-  const held = (await editor.addresses()).flatMap(({ address, ...one }) =>
+  const currentAddresses = (await editor.addresses()).flatMap(({ address, ...one }) =>
     one.ifindex === ifindex && one.length === addressBits(address.family) ? address : [],
   )
   const write = (action: 'add' | 'remove', address: Address): Promise<void> => {
@@ -83,12 +83,14 @@ async function readdress(
     })
   }
   const wanted = [...gateways, ...trialAddresses]
-  for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
+  for (const address of wanted)
+    if (!includesAddress(currentAddresses, address)) await write('add', address)
   // Remove the broadcast route of each trial address, so that the agent can send from it. A trial address is the first
   // address of a subnet, and is the source of probes that test alternative paths to a peer. Only Linux before 5.14
   // treats it as a broadcast address and creates this route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }
-  for (const address of held) if (!includesAddress(wanted, address)) await write('remove', address)
+  for (const address of currentAddresses)
+    if (!includesAddress(wanted, address)) await write('remove', address)
 }

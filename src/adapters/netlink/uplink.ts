@@ -26,7 +26,7 @@ export interface UplinkOptions {
   /** The name of the container bridge, or an empty string if there is none. */
   readonly bridge: string
   /** Resolves the seeds (bootstrap peers) to their current addresses. Returns none if that fails. */
-  readonly seedAddresses: () => Promise<readonly Address[]>
+  readonly resolveSeedAddresses: () => Promise<readonly Address[]>
 }
 
 interface HostNetwork {
@@ -36,7 +36,7 @@ interface HostNetwork {
   readonly reader: KernelReader
 }
 
-interface Found {
+interface UplinkCandidate {
   readonly ifindex: number
   /** The preferred source address on this interface, if known. */
   readonly source: Address | undefined
@@ -46,13 +46,13 @@ interface Found {
  * Stand-ins for an arbitrary Internet address: a route lookup for them finds the default route. They come from the
  * ranges reserved for documentation (RFC 5737, 3849).
  */
-const anywhere: readonly Address[] = [
+const sampleInternetAddresses: readonly Address[] = [
   address(4, 0xc0000201n),
   address(6, 0x20010db8000000000000000000000001n),
 ]
 
 /** Kinds of virtual interfaces that do not themselves lead to a LAN. */
-const virtualKinds: ReadonlySet<string> = new Set([
+const virtualLinkKinds: ReadonlySet<string> = new Set([
   'bridge',
   'dummy',
   'ifb',
@@ -81,7 +81,7 @@ export async function locateUplink(
   reader: KernelReader,
   subnets: readonly Prefix[],
 ): Promise<Uplink> {
-  const seeds = await options.seedAddresses().catch((): readonly Address[] => [])
+  const seeds = await options.resolveSeedAddresses().catch((): readonly Address[] => [])
   const links = await reader.links()
   // Exclude container-side addresses: those that the agent added as gateways for containers, and any inside this node's
   // subnets.
@@ -89,27 +89,28 @@ export async function locateUplink(
     ({ address: own, owned }) => !owned && !subnets.some((subnet) => containsAddress(subnet, own)),
   )
   const host = { links, addresses, seeds, reader }
-  const found = await find(options, host)
+  const found = await pickUplinkInterface(options, host)
   const ifindex = found && 'ifindex' in found ? found.ifindex : 0
   const source = found && 'ifindex' in found ? found.source : undefined
   const nextHops: Address[] = []
   for (const family of [4, 6] as const) {
     const nextHop =
       options.nextHops.find((hop) => hop.family === family) ??
-      lastingSource(host, source, family) ??
-      addressAt(host, ifindex, family)
+      sourceAddressIfStable(host, source, family) ??
+      pickInterfaceAddress(host, ifindex, family)
     if (nextHop) nextHops.push(nextHop)
   }
   const { name = '', mtu = 0, kind = '' } = links.find((link) => link.ifindex === ifindex) ?? {}
   // Advertise no alternate addresses if the operator chose the uplink, or if the uplink is a VPN. In both cases,
   // traffic must stay on the uplink's network.
-  const isChosen = options.interface !== undefined || options.nextHops.length > 0 || isVpn(kind)
+  const mustStayOnUplink =
+    options.interface !== undefined || options.nextHops.length > 0 || isVpn(kind)
   const uplink = {
     ifindex,
     name,
     nextHops,
     mtu,
-    alternates: isChosen ? [] : alternatesOf(host, nextHops),
+    alternates: mustStayOnUplink ? [] : findAlternateAddresses(host, nextHops),
   }
   if (nextHops.length > 0) return uplink
   return { ...uplink, lack: found && !('ifindex' in found) ? found : { type: 'none' } }
@@ -119,21 +120,24 @@ export async function locateUplink(
  * Returns further addresses at which peers may reach this host. Skips addresses on container networks. Also skips
  * secondary /32 and /128 addresses, which usually move between hosts.
  */
-function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Address[]): Address[] {
-  const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
+function findAlternateAddresses(
+  { links, addresses }: HostNetwork,
+  nextHops: readonly Address[],
+): Address[] {
+  const usable = addresses.filter(({ ifindex, address: own, length, scope, isStable }) => {
     const link = links.find((one) => one.ifindex === ifindex)
-    if (!link?.up || scope !== 'global' || !lasting || isLinkLocal(own)) return false
+    if (!link?.up || scope !== 'global' || !isStable || isLinkLocal(own)) return false
     const isLan = link.kind === 'veth' || isLanLink(link) || isLanBridge(link, links)
     const isOnly = !addresses.some(
       (one) =>
         one.ifindex === ifindex &&
         one.address.family === own.family &&
         one.scope === 'global' &&
-        !isSame(own, one.address),
+        !isSameAddress(own, one.address),
     )
     return (
       (isVpn(link.kind) || (isLan && (length < addressBits(own.family) || isOnly))) &&
-      !nextHops.some((hop) => isSame(hop, own))
+      !nextHops.some((hop) => isSameAddress(hop, own))
     )
   })
   return usable.slice(0, recordLimits.alternates).map((held) => held.address)
@@ -149,21 +153,26 @@ const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
  * 4. The interface of the default route.
  * 5. The only interface with a global address.
  */
-async function find(
+async function pickUplinkInterface(
   options: UplinkOptions,
   host: HostNetwork,
-): Promise<Found | MissingUplinkReason | undefined> {
+): Promise<UplinkCandidate | MissingUplinkReason | undefined> {
   const holder = host.addresses.find(
-    (held) => options.nextHops.some((hop) => isSame(hop, held.address)) && !isLoopback(held),
+    (held) => options.nextHops.some((hop) => isSameAddress(hop, held.address)) && !isLoopback(held),
   )
   if (holder) return { ifindex: holder.ifindex, source: undefined }
-  if (options.interface !== undefined) return named(options.interface, host)
+  if (options.interface !== undefined) return findInterfaceByName(options.interface, host)
   return (
-    (await towards(host.seeds, host)) ?? (await towards(anywhere, host)) ?? onlyOne(options, host)
+    (await findInterfaceLeadingTo(host.seeds, host)) ??
+    (await findInterfaceLeadingTo(sampleInternetAddresses, host)) ??
+    findOnlyUsableInterface(options, host)
   )
 }
 
-function named(wanted: string, { links }: HostNetwork): Found | MissingUplinkReason {
+function findInterfaceByName(
+  wanted: string,
+  { links }: HostNetwork,
+): UplinkCandidate | MissingUplinkReason {
   const link = links.find(
     ({ name, alternativeNames }) => name === wanted || alternativeNames.includes(wanted),
   )
@@ -174,54 +183,59 @@ function named(wanted: string, { links }: HostNetwork): Found | MissingUplinkRea
   return { type: 'absent', wanted, names }
 }
 
-async function towards(
+async function findInterfaceLeadingTo(
   destinations: readonly Address[],
   host: HostNetwork,
-): Promise<Found | undefined> {
-  const sought = destinations.filter((destination) => !isUnroutable(destination))
-  const lookups = await host.reader.lookUp(sought)
+): Promise<UplinkCandidate | undefined> {
+  const routableDestinations = destinations.filter((destination) => !isUnroutable(destination))
+  const lookups = await host.reader.lookUp(routableDestinations)
   for (const [index, { type, ifindex, source }] of lookups.entries()) {
-    const leads = type === 'link' || type === 'gateway'
+    const hasRoute = type === 'link' || type === 'gateway'
     // Skip an interface without a usable address, such as the container bridge. Other hosts cannot reach this host
     // there.
-    if (leads && !hasAddress(ifindex, host)) continue
-    if (leads) return { ifindex, source }
+    if (hasRoute && !hasRoutableAddress(ifindex, host)) continue
+    if (hasRoute) return { ifindex, source }
     // The seed (bootstrap peer) may be this host itself. If so, choose the interface that has the seed's address,
     // because other hosts reach us there.
-    const own = host.addresses.find((held) => isSame(held.address, sought[index]))
+    const own = host.addresses.find((held) =>
+      isSameAddress(held.address, routableDestinations[index]),
+    )
     if (own && !isLoopback(own)) {
-      return { ifindex: own.ifindex, source: firstOfNetwork(own, host).address }
+      return { ifindex: own.ifindex, source: firstStableAddressInNetwork(own, host).address }
     }
   }
   return undefined
 }
 
 /**
- * Returns the host's first stable address in the same network as `named`. `named` itself is only the fallback, because
+ * Returns the host's first stable address in the same network as `seedAddress`. `seedAddress` itself is only the fallback, because
  * it may be a floating address that moves to another host.
  */
-const firstOfNetwork = (named: KernelAddress, { addresses }: HostNetwork): KernelAddress =>
+const firstStableAddressInNetwork = (
+  seedAddress: KernelAddress,
+  { addresses }: HostNetwork,
+): KernelAddress =>
   addresses.find(
-    ({ ifindex, address: own, length, lasting }) =>
-      ifindex === named.ifindex &&
-      own.family === named.address.family &&
-      lasting &&
+    ({ ifindex, address: own, length, isStable }) =>
+      ifindex === seedAddress.ifindex &&
+      own.family === seedAddress.address.family &&
+      isStable &&
       length < addressBits(own.family) &&
-      containsAddress(prefix(own.family, own.value, length), named.address),
-  ) ?? named
+      containsAddress(prefix(own.family, own.value, length), seedAddress.address),
+  ) ?? seedAddress
 
-const hasAddress = (ifindex: number, { addresses }: HostNetwork): boolean =>
+const hasRoutableAddress = (ifindex: number, { addresses }: HostNetwork): boolean =>
   addresses.some((held) => held.ifindex === ifindex && !isUnroutable(held.address))
 
 /**
  * Picks the only interface that has a global address. This is the fallback for a host without usable routes, as on an
  * isolated switch.
  */
-function onlyOne(
+function findOnlyUsableInterface(
   options: UplinkOptions,
   host: HostNetwork,
-): Found | MissingUplinkReason | undefined {
-  const able = host.links.filter(
+): UplinkCandidate | MissingUplinkReason | undefined {
+  const usableLinks = host.links.filter(
     ({ ifindex, up, name }) =>
       up &&
       name !== options.bridge &&
@@ -229,8 +243,8 @@ function onlyOne(
         (held) => held.ifindex === ifindex && held.scope === 'global' && !isLoopback(held),
       ),
   )
-  const lans = able.filter(({ kind }) => !virtualKinds.has(kind))
-  const bridges = able.filter((link) => isLanBridge(link, host.links))
+  const lans = usableLinks.filter(({ kind }) => !virtualLinkKinds.has(kind))
+  const bridges = usableLinks.filter((link) => isLanBridge(link, host.links))
   const candidates = [...lans, ...bridges]
   const [only] = candidates
   if (only === undefined) return undefined
@@ -247,31 +261,31 @@ export const isLanBridge = (
 
 /** True for an interface that leads to a LAN. A veth does not count, because its other end may be a container. */
 const isLanLink = ({ ifindex, kind }: LinkDetails): boolean =>
-  ifindex !== loopbackIndex && kind !== 'veth' && !virtualKinds.has(kind)
+  ifindex !== loopbackIndex && kind !== 'veth' && !virtualLinkKinds.has(kind)
 
 /**
  * Returns the names of the interfaces that may lead to routers rather than containers. The known uplink, whose
- * interface index is `located`, is always included.
+ * interface index is `uplinkIfindex`, is always included.
  */
 export const possibleUplinkNames = (
   links: readonly LinkDetails[],
-  located: number,
+  uplinkIfindex: number,
 ): readonly string[] =>
   links
-    .filter((link) => link.ifindex === located || isLanLink(link) || isLanBridge(link, links))
+    .filter((link) => link.ifindex === uplinkIfindex || isLanLink(link) || isLanBridge(link, links))
     .map(({ name }) => name)
 
 /**
  * Returns `source`, the source address that the kernel chose, if it is stable. IPv6 privacy addresses, for example, are
  * not.
  */
-function lastingSource(
+function sourceAddressIfStable(
   host: HostNetwork,
   source: Address | undefined,
   family: 4 | 6,
 ): Address | undefined {
   if (source?.family !== family) return undefined
-  return host.addresses.some((held) => held.lasting && isSame(held.address, source))
+  return host.addresses.some((held) => held.isStable && isSameAddress(held.address, source))
     ? source
     : undefined
 }
@@ -280,17 +294,21 @@ function lastingSource(
  * Picks an address of the interface. Prefers a permanent global address, then any global address, and then, for IPv6
  * only, a link-local one.
  */
-function addressAt(host: HostNetwork, ifindex: number, family: 4 | 6): Address | undefined {
+function pickInterfaceAddress(
+  host: HostNetwork,
+  ifindex: number,
+  family: 4 | 6,
+): Address | undefined {
   const held = host.addresses.filter(
     (one) => one.ifindex === ifindex && one.address.family === family && !isUnroutable(one.address),
   )
   const global = held.filter((one) => one.scope === 'global' && !isLinkLocal(one.address))
   const best =
-    global.find((one) => one.lasting) ?? global[0] ?? (family === 6 ? held[0] : undefined)
+    global.find((one) => one.isStable) ?? global[0] ?? (family === 6 ? held[0] : undefined)
   return best?.address
 }
 
 const isLoopback = (held: KernelAddress): boolean => held.ifindex === loopbackIndex
 
-const isSame = (a: Address, b: Address | undefined): boolean =>
+const isSameAddress = (a: Address, b: Address | undefined): boolean =>
   b !== undefined && compareAddresses(a, b) === 0

@@ -19,7 +19,7 @@ import {
 import { parseCredentialFileLines } from '../../wire/files/credentials.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 
-interface Settings {
+interface AdmissionSettings {
   readonly name: string
   readonly cluster: string
   readonly clusterKey: string | undefined
@@ -39,24 +39,25 @@ export async function loadAdmissionConfig({
   keys,
   stored,
 }: {
-  config: Settings
+  config: AdmissionSettings
   keys: KeyPair
   stored: OwnNodeState
 }): Promise<AdmissionConfig | string> {
   const { operatorKeys, clusterKey, listen } = config
-  const read = createCredentialVerifier(
+  const verifyCredential = createCredentialVerifier(
     operatorKeys.flatMap((text) => parseOperatorKey(text) ?? []),
   )
   const mode = operatorKeys.length > 0 ? 'signed' : clusterKey !== undefined ? 'key' : 'open'
-  const certificate = (await certificateIn(config)) ?? (await selfCertified(config, keys, stored))
+  const certificate =
+    (await readCertificateFile(config)) ?? (await certificateFromJoinToken(config, keys, stored))
   if (typeof certificate === 'string') return certificate
-  return { mode, read, listen, ...(certificate ? { certificate } : {}) }
+  return { mode, verifyCredential, listen, ...(certificate ? { certificate } : {}) }
 }
 
-async function certificateIn({
+async function readCertificateFile({
   certificateFile: path,
-}: Settings): Promise<Uint8Array | string | undefined> {
-  const text = await contentsOf(path)
+}: AdmissionSettings): Promise<Uint8Array | string | undefined> {
+  const text = await readCredentialFile(path)
   if (text === undefined) return undefined
   const [certificate] = parseCredentials(text) ?? []
   return (
@@ -65,13 +66,13 @@ async function certificateIn({
 }
 
 /** Creates a certificate from the join token, unless the node has already stored a certificate. */
-async function selfCertified(
-  { joinToken, joinTokenFile, name, cluster }: Settings,
+async function certificateFromJoinToken(
+  { joinToken, joinTokenFile, name, cluster }: AdmissionSettings,
   keys: KeyPair,
   stored: OwnNodeState,
 ): Promise<Uint8Array | string | undefined> {
   if (stored.certificate) return undefined
-  const text = joinToken ?? (await contentsOf(joinTokenFile))
+  const text = joinToken ?? (await readCredentialFile(joinTokenFile))
   if (text === undefined) return undefined
   const where = joinToken === undefined ? joinTokenFile : 'joinToken'
   const token = parseJoinToken(text)
@@ -90,7 +91,7 @@ async function selfCertified(
  * Reads an optional credential file. Returns undefined if no path is set or the file does not exist. Rejects on other
  * errors.
  */
-async function contentsOf(path: string | undefined): Promise<string | undefined> {
+async function readCredentialFile(path: string | undefined): Promise<string | undefined> {
   const bytes = path === undefined ? undefined : await readFile(path).catch(ignoreMissingFile)
   return bytes && parseCredentialFileLines(bytes).join('\n')
 }

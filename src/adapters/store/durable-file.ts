@@ -12,18 +12,18 @@ import { pidFromTemporaryFileName } from './state-files.ts'
 import { unreadableFileError, unwritableFileError } from './store-error.ts'
 
 export class DurableFile {
-  readonly #place: FileLocation
-  readonly #reserve: ReservedDiskSpace | undefined
+  readonly #location: FileLocation
+  readonly #reservedSpace: ReservedDiskSpace | undefined
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
   readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
   /**
-   * `reserve` is space set aside in case the disk fills up. If a write fails, the space is freed and the write is
+   * `reservedSpace` is space set aside in case the disk fills up. If a write fails, the space is freed and the write is
    * retried once.
    */
-  constructor(place: FileLocation, reserve?: ReservedDiskSpace) {
-    this.#place = place
-    this.#reserve = reserve
+  constructor(location: FileLocation, reservedSpace?: ReservedDiskSpace) {
+    this.#location = location
+    this.#reservedSpace = reservedSpace
   }
 
   /**
@@ -37,13 +37,13 @@ export class DurableFile {
 
   async #write(contents: Uint8Array): Promise<void> {
     try {
-      await replaceFile(this.#place, contents)
+      await replaceFile(this.#location, contents)
     } catch (error) {
-      if (!this.#reserve) throw error
-      await this.#reserve.release()
-      await replaceFile(this.#place, contents)
+      if (!this.#reservedSpace) throw error
+      await this.#reservedSpace.release()
+      await replaceFile(this.#location, contents)
     }
-    await this.#reserve?.make()
+    await this.#reservedSpace?.reserve()
   }
 }
 
@@ -52,44 +52,51 @@ export interface FileLocation {
   readonly name: string
 }
 
-export const pathOf = (place: FileLocation): string => join(place.directory, place.name)
+export const pathOf = (location: FileLocation): string => join(location.directory, location.name)
 
 /** Returns undefined if the file does not exist. On any other error, rejects with a StoreError. */
-export const readIfPresent = (place: FileLocation): Promise<Buffer | undefined> =>
-  ifPresent(pathOf(place), (path) => readFile(path))
+export const readIfPresent = (location: FileLocation): Promise<Buffer | undefined> =>
+  readUnlessMissing(pathOf(location), (path) => readFile(path))
 
 /** Creates a file atomically and durably. Returns false if the file already exists. */
-export async function createStateFile(place: FileLocation, contents: Uint8Array): Promise<boolean> {
-  const temporary = temporaryPathOf(place)
+export async function createStateFile(
+  location: FileLocation,
+  contents: Uint8Array,
+): Promise<boolean> {
+  const temporary = temporaryPathOf(location)
   try {
     await writeDurably(temporary, contents)
-    await link(temporary, pathOf(place))
+    await link(temporary, pathOf(location))
     await rm(temporary)
-    await syncDirectory(place.directory)
+    await syncDirectory(location.directory)
     return true
   } catch (thrown) {
     // EEXIST and ENOENT can both mean that another process created the file first. We get ENOENT if that process also
     // removed our temporary file.
-    const isSecond = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
-    await discard(temporary)
-    if (isSecond && (await readIfPresent(place))) return false
-    throw unwritableFileError(pathOf(place), thrown)
+    const mayHaveLostRace = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
+    await removeIgnoringErrors(temporary)
+    if (mayHaveLostRace && (await readIfPresent(location))) return false
+    throw unwritableFileError(pathOf(location), thrown)
   }
 }
 
 /** Removes temporary files of dead processes. */
 export async function removeStaleTemporaryFiles(directory: string): Promise<void> {
   for (const name of await listDirectory(directory)) {
-    const writer = pidFromTemporaryFileName(name)
-    if (writer && !isRunning(writer)) await discard(join(directory, name))
+    const writerPid = pidFromTemporaryFileName(name)
+    if (writerPid && !isWriterStillRunning(writerPid))
+      await removeIgnoringErrors(join(directory, name))
   }
 }
 
 /** Lists a directory. A missing directory counts as empty. On any other error, rejects with a StoreError. */
 export const listDirectory = async (directory: string): Promise<readonly string[]> =>
-  (await ifPresent(directory, (path) => readdir(path))) ?? []
+  (await readUnlessMissing(directory, (path) => readdir(path))) ?? []
 
-const ifPresent = <T>(path: string, read: (path: string) => Promise<T>): Promise<T | undefined> =>
+const readUnlessMissing = <T>(
+  path: string,
+  read: (path: string) => Promise<T>,
+): Promise<T | undefined> =>
   read(path).catch((thrown) => {
     if (errorCodeOf(thrown) === 'ENOENT') return undefined
     throw unreadableFileError(path, thrown)
@@ -100,15 +107,15 @@ export async function syncDirectory(directory: string): Promise<void> {
   await handle.sync()
 }
 
-async function replaceFile(place: FileLocation, contents: Uint8Array): Promise<void> {
-  const temporary = temporaryPathOf(place)
+async function replaceFile(location: FileLocation, contents: Uint8Array): Promise<void> {
+  const temporary = temporaryPathOf(location)
   try {
     await writeDurably(temporary, contents)
-    await rename(temporary, pathOf(place))
-    await syncDirectory(place.directory)
+    await rename(temporary, pathOf(location))
+    await syncDirectory(location.directory)
   } catch (thrown) {
-    await discard(temporary)
-    throw unwritableFileError(pathOf(place), thrown)
+    await removeIgnoringErrors(temporary)
+    throw unwritableFileError(pathOf(location), thrown)
   }
 }
 
@@ -120,17 +127,18 @@ async function writeDurably(path: string, contents: Uint8Array): Promise<void> {
 
 // Returns a temporary path for a file. It has a random part, because two agents in different containers may share both
 // the directory and their pid.
-export const temporaryPathOf = (place: FileLocation): string =>
-  `${pathOf(place)}.${randomBytes(4).toString('hex')}.${process.pid}.tmp`
+export const temporaryPathOf = (location: FileLocation): string =>
+  `${pathOf(location)}.${randomBytes(4).toString('hex')}.${process.pid}.tmp`
 
 /** Removes a file and ignores errors. A leftover temporary file is removed at a later start. */
-const discard = (path: string): Promise<void> => rm(path, { force: true }).catch(() => undefined)
+const removeIgnoringErrors = (path: string): Promise<void> =>
+  rm(path, { force: true }).catch(() => undefined)
 
 /**
  * True if the process that wrote a temporary file is still running. Returns false for our own pid: such a file was
  * left by a previous agent that had the same pid, as is common in containers.
  */
-function isRunning(pid: number): boolean {
+function isWriterStillRunning(pid: number): boolean {
   if (pid === process.pid) return false
   try {
     return process.kill(pid, 0)
@@ -143,12 +151,12 @@ function isRunning(pid: number): boolean {
  * The disk space to set aside for essential writes when the disk is full. It is twice the maximum size of the file
  * that holds this node's own state.
  */
-const reserveBytes = 262_144
+const reservedSpaceBytes = 262_144
 
 /** A placeholder file that is deleted when the disk is full, to make room for essential writes. */
 export class ReservedDiskSpace {
   readonly #path: string
-  #isThere = false
+  #isReserved = false
 
   constructor(directory: string) {
     this.#path = join(directory, 'reserve')
@@ -158,21 +166,21 @@ export class ReservedDiskSpace {
    * Reserves disk space by writing a filler file. If the disk is full, nothing is reserved and the caller can retry
    * later.
    */
-  async make(): Promise<void> {
-    if (this.#isThere) return
+  async reserve(): Promise<void> {
+    if (this.#isReserved) return
     const before = await stat(this.#path).catch(() => undefined)
     try {
       // Write random bytes, because some file systems store zeros without allocating space.
-      if (before?.size !== reserveBytes)
-        await writeFile(this.#path, randomBytes(reserveBytes), { mode: 0o600 })
-      this.#isThere = true
+      if (before?.size !== reservedSpaceBytes)
+        await writeFile(this.#path, randomBytes(reservedSpaceBytes), { mode: 0o600 })
+      this.#isReserved = true
     } catch {
       await this.release()
     }
   }
 
   async release(): Promise<void> {
-    this.#isThere = false
-    await discard(this.#path)
+    this.#isReserved = false
+    await removeIgnoringErrors(this.#path)
   }
 }

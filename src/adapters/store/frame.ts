@@ -42,7 +42,7 @@ export type StateFileDecodeResult =
        * - `newer-version`: the file's format version.
        * - `foreign-key`: the id of the node that wrote the file.
        */
-      readonly fact: string
+      readonly detail: string
     }
 
 // Every format version starts with this header. The checksum covers everything else, so an older agent can tell a newer
@@ -50,20 +50,20 @@ export type StateFileDecodeResult =
 //
 //     8 bytes magic | 4 bytes version | 4 bytes CRC-32 | msgpack [kind, owner, contents]
 const magic = Buffer.from('starling')
-const version = 1
-const versionAt = magic.length
-const checksumAt = versionAt + 4
-const bodyAt = checksumAt + 4
+const formatVersion = 1
+const versionOffset = magic.length
+const checksumOffset = versionOffset + 4
+const bodyOffset = checksumOffset + 4
 
 export function encodeStateFile(file: {
   readonly kind: StateFileKind
   readonly owner: NodeId
   readonly contents: unknown
 }): Uint8Array {
-  const framed = packWithHeader(Buffer.alloc(bodyAt), [file.kind, file.owner, file.contents])
+  const framed = packWithHeader(Buffer.alloc(bodyOffset), [file.kind, file.owner, file.contents])
   magic.copy(framed)
-  framed.writeUInt32BE(version, versionAt)
-  framed.writeUInt32BE(checksum(framed), checksumAt)
+  framed.writeUInt32BE(formatVersion, versionOffset)
+  framed.writeUInt32BE(checksum(framed), checksumOffset)
   return framed
 }
 
@@ -71,21 +71,21 @@ export function decodeStateFile(
   bytes: Buffer,
   expected: { readonly kind: StateFileKind; readonly owner: NodeId | 'any' },
 ): StateFileDecodeResult {
-  if (bytes.length < bodyAt) return damaged('too short')
-  if (!bytes.subarray(0, versionAt).equals(magic)) return damaged('not a starling file')
-  if (bytes.readUInt32BE(checksumAt) !== checksum(bytes)) return damaged('checksum')
-  const found = bytes.readUInt32BE(versionAt)
-  if (found > version) return { ok: false, code: 'newer-version', fact: `format ${found}` }
-  const fields = unpackQuietly(bytes.subarray(bodyAt))
-  if (!Array.isArray(fields) || fields.length < 3) return damaged('contents')
+  if (bytes.length < bodyOffset) return damagedResult('too short')
+  if (!bytes.subarray(0, versionOffset).equals(magic)) return damagedResult('not a starling file')
+  if (bytes.readUInt32BE(checksumOffset) !== checksum(bytes)) return damagedResult('checksum')
+  const found = bytes.readUInt32BE(versionOffset)
+  if (found > formatVersion) return { ok: false, code: 'newer-version', detail: `format ${found}` }
+  const fields = tryUnpack(bytes.subarray(bodyOffset))
+  if (!Array.isArray(fields) || fields.length < 3) return damagedResult('contents')
   const [kind, owner, contents] = fields as unknown[]
-  if (kind !== expected.kind) return damaged(`it is a file of another kind, ${String(kind)}`)
+  if (kind !== expected.kind) return damagedResult(`it is a file of another kind, ${String(kind)}`)
   return expected.owner === 'any' || owner === expected.owner
     ? { ok: true, contents }
-    : { ok: false, code: 'foreign-key', fact: String(owner) }
+    : { ok: false, code: 'foreign-key', detail: String(owner) }
 }
 
-function unpackQuietly(body: Uint8Array): unknown {
+function tryUnpack(body: Uint8Array): unknown {
   try {
     return unpack(body)
   } catch {
@@ -95,9 +95,13 @@ function unpackQuietly(body: Uint8Array): unknown {
 }
 
 const checksum = (framed: Buffer): number =>
-  crc32(framed.subarray(bodyAt), crc32(framed.subarray(0, checksumAt)))
+  crc32(framed.subarray(bodyOffset), crc32(framed.subarray(0, checksumOffset)))
 
-const damaged = (fact: string): StateFileDecodeResult => ({ ok: false, code: 'damaged', fact })
+const damagedResult = (detail: string): StateFileDecodeResult => ({
+  ok: false,
+  code: 'damaged',
+  detail,
+})
 
 /**
  * The limit on the node records and tombstones that are cached on disk. It fits the largest cluster that the settings
@@ -109,9 +113,9 @@ export const maxCachedNodeEntries = 81_920
  * The maximum number of gateway addresses (the host's own addresses on the container bridge) to store. Addresses that
  * the agent failed to remove from previous bridges count towards the limit.
  */
-const gatewaysMax = 64
+const maxStoredGateways = 64
 /** The maximum length of an interface name. */
-const nameMax = 15
+const maxInterfaceNameLength = 15
 
 /** Converts the node's own state to plain values. `decodeOwnState` is the inverse, and throws on invalid contents. */
 export const packOwnState = (own: OwnNodeState): unknown => ({
@@ -133,46 +137,50 @@ export const packOwnState = (own: OwnNodeState): unknown => ({
 export function decodeOwnState(contents: unknown): OwnNodeState {
   const fields = expectMap(contents, 'the own state')
   return {
-    entry: fields.entry === null ? undefined : entryFrom(fields.entry),
+    entry: fields.entry === null ? undefined : decodeOwnEntry(fields.entry),
     incarnation: expectNonNegativeInteger(fields.incarnation, 'incarnation'),
     announced: expectList(fields.announced, recordLimits.extras, 'announced', (text) =>
       expectCanonicalPrefix(text, 'an announced prefix'),
     ),
-    gateways: expectList(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
-    ...credentialsFrom(fields),
+    gateways: expectList(fields.gateways ?? [], maxStoredGateways, 'gateways', decodeGateway),
+    ...decodeStoredCredentials(fields),
     ...(fields.detours !== undefined && {
-      detours: expectList(fields.detours, maxCachedNodeEntries, 'detours', detourFrom),
+      detours: expectList(fields.detours, maxCachedNodeEntries, 'detours', decodeRelayChoice),
     }),
-    ...(fields.rotation !== undefined && { rotation: rotationFrom(fields.rotation) }),
+    ...(fields.rotation !== undefined && { rotation: decodeKeyRotation(fields.rotation) }),
     ...(fields.inEffect !== undefined && {
-      inEffect: expectList(fields.inEffect, recordLimits.staged, 'inEffect', shortText),
+      inEffect: expectList(fields.inEffect, recordLimits.staged, 'inEffect', expectShortString),
     }),
   }
 }
 
-function rotationFrom(value: unknown): KeyRotationProgress {
+function decodeKeyRotation(value: unknown): KeyRotationProgress {
   const { keyId, sharedKeyId, awaited } = expectMap(value, 'the rotation')
   return {
-    keyId: shortText(keyId),
-    sharedKeyId: shortText(sharedKeyId),
+    keyId: expectShortString(keyId),
+    sharedKeyId: expectShortString(sharedKeyId),
     awaited: expectList(awaited, maxCachedNodeEntries, 'awaited nodes', (each) => {
       const { tag, id, name } = expectMap(each, 'an awaited node')
-      return { tag: shortText(tag), id: shortText(id), name: shortText(name) }
+      return {
+        tag: expectShortString(tag),
+        id: expectShortString(id),
+        name: expectShortString(name),
+      }
     }),
   }
 }
 
-const shortText = (value: unknown): string => expectString(value, 64, 'a name')
+const expectShortString = (value: unknown): string => expectString(value, 64, 'a name')
 
 /**
  * Decodes the node's stored certificate and its other credentials (`papers`). Both fields are optional, because agent
  * versions without certificate support do not write them.
  */
-function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
+function decodeStoredCredentials({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array
   credentials?: readonly Uint8Array[]
 } {
-  const kept = expectList(papers, 2 * credentialLimits.kept, 'papers', (each) =>
+  const kept = expectList(papers, 2 * credentialLimits.stored, 'papers', (each) =>
     expectBytes(each, credentialLimits.bytes, 'a credential'),
   )
   return {
@@ -183,7 +191,7 @@ function credentialsFrom({ certificate = null, papers = [] }: Record<string, unk
   }
 }
 
-function detourFrom(value: unknown): StoredRelayChoice {
+function decodeRelayChoice(value: unknown): StoredRelayChoice {
   const [node, family, relay] = expectList(value, 3, 'a detour', (part) => part)
   return {
     node: expectString(node, 64, 'a node') as NodeId,
@@ -192,17 +200,17 @@ function detourFrom(value: unknown): StoredRelayChoice {
   }
 }
 
-function gatewayFrom(value: unknown): IpAddressOnInterface {
+function decodeGateway(value: unknown): IpAddressOnInterface {
   const [link, address, length] = expectList(value, 3, 'a gateway', (part) => part)
   return {
-    link: expectString(link, nameMax, 'a link'),
+    link: expectString(link, maxInterfaceNameLength, 'a link'),
     address: expectCanonicalAddress(address, 'a gateway'),
     length: expectNonNegativeInteger(length, 'a prefix length'),
   }
 }
 
-export const packCachedNodeEntries = (known: readonly SignedEntryWithTtl[]): unknown =>
-  known.slice(0, maxCachedNodeEntries).map(packSignedEntryWithTtl)
+export const packCachedNodeEntries = (entries: readonly SignedEntryWithTtl[]): unknown =>
+  entries.slice(0, maxCachedNodeEntries).map(packSignedEntryWithTtl)
 
 /**
  * Decodes the cached node records and tombstones. Any that this version cannot read are skipped, because their nodes
@@ -216,7 +224,7 @@ export function decodeCachedNodeEntries(contents: unknown): SignedEntryWithTtl[]
   ).filter((carried) => carried !== undefined)
 }
 
-function entryFrom(value: unknown) {
+function decodeOwnEntry(value: unknown) {
   const decoded = decodeEntry(expectBytes(value, recordLimits.envelopeBytes, 'the own entry'))
   return decoded.ok ? decoded.value : throwMalformed(`the own entry: ${decoded.reason}`)
 }

@@ -16,42 +16,42 @@ import { invalidContentError, StoreError, unwritableFileError } from './store-er
 
 /**
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
- * creates it and all get the same. `random` returns 32 bytes for a new key. Rejects with a StoreError on failure.
+ * creates it and all get the same. `generateSeed` returns 32 bytes for a new key. Rejects with a StoreError on failure.
  */
 export async function loadOrCreateIdentity(
   directory: string,
-  random: () => Uint8Array,
+  generateSeed: () => Uint8Array,
 ): Promise<KeyPair> {
-  const place: FileLocation = { directory, name: 'identity' }
+  const location: FileLocation = { directory, name: 'identity' }
   // List the state files before reading the identity. Otherwise another starting process could create both in between,
   // and we would see state without an identity.
   const state = (await listDirectory(directory)).filter(
     (name) => name === 'own' || name === 'known',
   )
-  const stored = await readIfPresent(place)
-  if (stored) return parse(stored.toString('latin1'), pathOf(place))
-  if (state.length > 0) throw missingIdentity(place, state)
-  const seed = random()
+  const stored = await readIfPresent(location)
+  if (stored) return parseIdentityFile(stored.toString('latin1'), pathOf(location))
+  if (state.length > 0) throw missingIdentityError(location, state)
+  const seed = generateSeed()
   invariant(seed.length === 32, 'an Ed25519 seed has 32 bytes')
   const keys = keyPairFromSeed(seed)
-  await makeDirectory(directory)
-  if (await createStateFile(place, Buffer.from(print(keys), 'latin1'))) return keys
-  const first = await readIfPresent(place)
-  if (!first) throw missingIdentity(place, [])
-  return parse(first.toString('latin1'), pathOf(place))
+  await createDirectoryDurably(directory)
+  if (await createStateFile(location, Buffer.from(formatIdentityFile(keys), 'latin1'))) return keys
+  const first = await readIfPresent(location)
+  if (!first) throw missingIdentityError(location, [])
+  return parseIdentityFile(first.toString('latin1'), pathOf(location))
 }
 
 /** Returns the stored identity, if any, and never creates one. Rejects with a StoreError on failure. */
 export async function readIdentity(directory: string): Promise<KeyPair | undefined> {
-  const place: FileLocation = { directory, name: 'identity' }
-  const stored = await readIfPresent(place)
-  return stored && parse(stored.toString('latin1'), pathOf(place))
+  const location: FileLocation = { directory, name: 'identity' }
+  const stored = await readIfPresent(location)
+  return stored && parseIdentityFile(stored.toString('latin1'), pathOf(location))
 }
 
 const version = 1
 
 /** Formats the identity file. The node id is derived from the private key's seed, so it doubles as a checksum. */
-const print = (keys: KeyPair): string =>
+const formatIdentityFile = (keys: KeyPair): string =>
   [
     `starling identity ${version}`,
     '# The private key of this node. Who has a copy is this node: never share or clone it.',
@@ -61,7 +61,7 @@ const print = (keys: KeyPair): string =>
     '',
   ].join('\n')
 
-function parse(text: string, file: string): KeyPair {
+function parseIdentityFile(text: string, file: string): KeyPair {
   const found = /^starling identity ([0-9]+)\n/.exec(text)?.[1]
   if (found === undefined) throw invalidContentError('damaged', file, 'not an identity file')
   if (Number(found) > version)
@@ -69,11 +69,12 @@ function parse(text: string, file: string): KeyPair {
   const seed = /^seed ([0-9a-f]{64})$/m.exec(text)?.[1]
   if (seed === undefined) throw invalidContentError('damaged', file, 'its key is incomplete')
   const keys = keyPairFromSeed(Buffer.from(seed, 'hex'))
-  if (print(keys) !== text) throw invalidContentError('damaged', file, 'key and id do not match')
+  if (formatIdentityFile(keys) !== text)
+    throw invalidContentError('damaged', file, 'key and id do not match')
   return keys
 }
 
-async function makeDirectory(directory: string): Promise<void> {
+async function createDirectoryDurably(directory: string): Promise<void> {
   try {
     const first = await mkdir(directory, { recursive: true, mode: 0o700 })
     if (first === undefined) return
@@ -87,10 +88,10 @@ async function makeDirectory(directory: string): Promise<void> {
   }
 }
 
-function missingIdentity(place: FileLocation, state: readonly string[]): StoreError {
-  const left = state.map((name) => pathOf({ ...place, name })).join(' and ')
+function missingIdentityError(location: FileLocation, state: readonly string[]): StoreError {
+  const left = state.map((name) => pathOf({ ...location, name })).join(' and ')
   return new StoreError('missing-identity', {
-    file: pathOf(place),
+    file: pathOf(location),
     what: left ? `is missing, but ${left} of a former run is there` : 'is missing',
     fix: left
       ? `restore the identity from a backup, or remove ${left} to start as a new node`

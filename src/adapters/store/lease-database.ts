@@ -25,10 +25,10 @@ import {
 import { errnoNameOrMessage, LeaseFileError, leaseFileError } from './store-error.ts'
 
 /** The SQLite application id: "STLG" in ASCII. */
-const application = 0x53_54_4c_47
-const format = 1
+const sqliteApplicationId = 0x53_54_4c_47
+const formatVersion = 1
 /** SQLite's busy timeout. With 0, opening fails at once if another process is using the file. */
-const busyMs = 0
+const busyTimeoutMs = 0
 
 const schema = `
   CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) STRICT, WITHOUT ROWID;
@@ -53,26 +53,26 @@ const schema = `
 
 export class LeaseDatabase {
   readonly #database: DatabaseSync
-  readonly #grant: StatementSync
-  readonly #release: StatementSync
-  readonly #forget: StatementSync
-  readonly #seen: StatementSync
+  readonly #upsertLease: StatementSync
+  readonly #markReleased: StatementSync
+  readonly #deleteLease: StatementSync
+  readonly #updateSeenBy: StatementSync
   readonly #setMeta: StatementSync
   readonly #deleteMeta: StatementSync
-  readonly #count: StatementSync
-  #batch: number
+  readonly #updateBatchNumber: StatementSync
+  #lastBatchNumber: number
 
   /**
    * Opens the lease database. A missing file is created, unless `setup.mustExist` is set. Throws a StoreError if the
    * file is required but missing, is damaged, or belongs to another node.
    */
-  static open(setup: LeaseDatabaseOptions): LeaseDatabase {
-    const { file, mustExist } = setup
-    const isThere = statSync(file, { throwIfNoEntry: false }) !== undefined
-    if (!isThere && mustExist) throw leaseFileError('missing', file, '')
+  static open(options: LeaseDatabaseOptions): LeaseDatabase {
+    const { file, mustExist } = options
+    const fileExists = statSync(file, { throwIfNoEntry: false }) !== undefined
+    if (!fileExists && mustExist) throw leaseFileError('missing', file, '')
     let database: DatabaseSync | undefined
     try {
-      if (!isThere) create(setup)
+      if (!fileExists) createDatabaseFile(options)
       database = connect(file)
       // If the file is empty, create the database again. Version 0.1 left an empty file if it was killed or ran out of
       // disk space while creating the database.
@@ -80,10 +80,10 @@ export class LeaseDatabase {
         database.close()
         database = undefined
         rmSync(file)
-        create(setup)
+        createDatabaseFile(options)
         database = connect(file)
       }
-      check(database, setup)
+      validateDatabase(database, options)
       return new LeaseDatabase(database)
     } catch (error) {
       database?.close()
@@ -93,46 +93,46 @@ export class LeaseDatabase {
 
   private constructor(database: DatabaseSync) {
     this.#database = database
-    this.#grant = database.prepare(
+    this.#upsertLease = database.prepare(
       'INSERT OR REPLACE INTO leases VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, NULL)',
     )
-    this.#release = database.prepare('UPDATE leases SET released_ms = ? WHERE address = ?')
-    this.#forget = database.prepare('DELETE FROM leases WHERE address = ?')
-    this.#seen = database.prepare('UPDATE leases SET seen_by = ? WHERE address = ?')
+    this.#markReleased = database.prepare('UPDATE leases SET released_ms = ? WHERE address = ?')
+    this.#deleteLease = database.prepare('DELETE FROM leases WHERE address = ?')
+    this.#updateSeenBy = database.prepare('UPDATE leases SET seen_by = ? WHERE address = ?')
     this.#setMeta = database.prepare('INSERT OR REPLACE INTO meta VALUES (?, ?)')
     this.#deleteMeta = database.prepare('DELETE FROM meta WHERE key = ?')
-    this.#count = database.prepare("UPDATE meta SET value = ? WHERE key = 'batch'")
-    this.#batch = Number(metaOf(database).get('batch'))
+    this.#updateBatchNumber = database.prepare("UPDATE meta SET value = ? WHERE key = 'batch'")
+    this.#lastBatchNumber = Number(readMetaTable(database).get('batch'))
   }
 
-  get batch(): number {
-    return this.#batch
+  get lastBatchNumber(): number {
+    return this.#lastBatchNumber
   }
 
   /**
    * Writes the changes and the number `batch` in one transaction. The write may have succeeded even if this throws. To
-   * find out, compare the batch number in the file with `batch`.
+   * find out, compare the batch number in the file with `batchNumber`.
    */
-  commit(changes: readonly LeaseChange[], batch: number): void {
+  commit(changes: readonly LeaseChange[], batchNumber: number): void {
     this.#database.exec('BEGIN IMMEDIATE')
     for (const change of changes) this.#apply(change)
-    this.#count.run(String(batch))
+    this.#updateBatchNumber.run(String(batchNumber))
     this.#database.exec('COMMIT')
-    this.#batch = batch
+    this.#lastBatchNumber = batchNumber
   }
 
   read(): StoredLeases {
     const rows = this.#database.prepare('SELECT * FROM leases ORDER BY released_ms, address').all()
     const leases: Lease[] = []
     const resting: ReleasedAddress[] = []
-    const meta = metaOf(this.#database)
+    const meta = readMetaTable(this.#database)
     for (const row of rows) {
       const plain = leaseFromRow(row)
       const lease =
         plain &&
         withStoredLeaseDetails(plain, {
-          names: meta.get(keyOf('names', plain)),
-          details: meta.get(keyOf('details', plain)),
+          names: meta.get(metaKeyOf('names', plain)),
+          details: meta.get(metaKeyOf('details', plain)),
         })
       if (!lease)
         throw leaseFileError(
@@ -159,7 +159,7 @@ export class LeaseDatabase {
       case 'grant': {
         const { address, subnet, attachment, name, sinceMs, witness, seenBy, mac } = change.lease
         const { door, network, id, ifname } = attachment
-        this.#grant.run(
+        this.#upsertLease.run(
           ...[address.text, subnet.text, door, network, id, ifname, name, sinceMs],
           ...[witness.bootId, witness.path, witness.inode, seenBy, mac],
         )
@@ -168,14 +168,14 @@ export class LeaseDatabase {
       case 'details':
         return this.#storeDetails(change.lease)
       case 'release':
-        this.#release.run(change.releasedAtMs, change.address.text)
+        this.#markReleased.run(change.releasedAtMs, change.address.text)
         return
       case 'seen':
-        this.#seen.run(change.by, change.address.text)
+        this.#updateSeenBy.run(change.by, change.address.text)
         return
       case 'forget':
-        this.#forget.run(change.address.text)
-        for (const kind of leaseDetailKinds) this.#deleteMeta.run(keyOf(kind, change))
+        this.#deleteLease.run(change.address.text)
+        for (const kind of leaseDetailKinds) this.#deleteMeta.run(metaKeyOf(kind, change))
         return
       default:
         return unreachable(change)
@@ -186,23 +186,25 @@ export class LeaseDatabase {
     const texts = serializeLeaseDetails(lease)
     for (const kind of leaseDetailKinds) {
       const text = texts[kind]
-      if (text) this.#setMeta.run(keyOf(kind, lease), text)
-      else this.#deleteMeta.run(keyOf(kind, lease))
+      if (text) this.#setMeta.run(metaKeyOf(kind, lease), text)
+      else this.#deleteMeta.run(metaKeyOf(kind, lease))
     }
   }
 }
 
-const keyOf = (kind: keyof SerializedLeaseDetails, { address }: Pick<Lease, 'address'>): string =>
-  `${kind} ${address.text}`
+const metaKeyOf = (
+  kind: keyof SerializedLeaseDetails,
+  { address }: Pick<Lease, 'address'>,
+): string => `${kind} ${address.text}`
 
 function connect(file: string): DatabaseSync {
-  const database = new DatabaseSync(file, { timeout: busyMs })
+  const database = new DatabaseSync(file, { timeout: busyTimeoutMs })
   try {
     // Set EXCLUSIVE locking before WAL mode. In that order SQLite needs no shared memory, and a second agent that opens
     // the file fails at once.
-    const message =
+    const pragmas =
       'PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;'
-    database.exec(message)
+    database.exec(pragmas)
     return database
   } catch (error) {
     database.close()
@@ -211,7 +213,7 @@ function connect(file: string): DatabaseSync {
 }
 
 /** Creates the database atomically: a crash leaves either the complete file or none. */
-function create({ file, owner }: LeaseDatabaseOptions): void {
+function createDatabaseFile({ file, owner }: LeaseDatabaseOptions): void {
   const directory = dirname(file)
   const temporary = temporaryPathOf({ directory, name: basename(file) })
   try {
@@ -219,7 +221,7 @@ function create({ file, owner }: LeaseDatabaseOptions): void {
     try {
       chmodSync(temporary, 0o600)
       database.exec(
-        `PRAGMA synchronous = FULL; BEGIN; PRAGMA application_id = ${application}; PRAGMA user_version = ${format};${schema}`,
+        `PRAGMA synchronous = FULL; BEGIN; PRAGMA application_id = ${sqliteApplicationId}; PRAGMA user_version = ${formatVersion};${schema}`,
       )
       const insert = database.prepare('INSERT INTO meta VALUES (?, ?)')
       insert.run('owner', owner)
@@ -241,21 +243,21 @@ function create({ file, owner }: LeaseDatabaseOptions): void {
 const isEmpty = (database: DatabaseSync): boolean =>
   database.prepare('SELECT 1 FROM sqlite_schema').get() === undefined
 
-function check(database: DatabaseSync, { file, owner }: LeaseDatabaseOptions): void {
+function validateDatabase(database: DatabaseSync, { file, owner }: LeaseDatabaseOptions): void {
   const pragma = (name: string) => Object.values(database.prepare(`PRAGMA ${name}`).get() ?? {})[0]
-  if (pragma('application_id') !== application) {
+  if (pragma('application_id') !== sqliteApplicationId) {
     throw leaseFileError('damaged', file, 'it is not a starling file')
   }
   const version = Number(pragma('user_version'))
-  if (version > format) throw leaseFileError('newer-version', file, `format ${version}`)
+  if (version > formatVersion) throw leaseFileError('newer-version', file, `format ${version}`)
   const found = pragma('quick_check')
   if (found !== 'ok') throw leaseFileError('damaged', file, String(found).split('\n')[0] ?? '')
-  const meta = metaOf(database)
+  const meta = readMetaTable(database)
   if (meta.get('owner') !== owner)
     throw leaseFileError('foreign-key', file, meta.get('owner') ?? '')
 }
 
-const metaOf = (database: DatabaseSync): ReadonlyMap<string, string> =>
+const readMetaTable = (database: DatabaseSync): ReadonlyMap<string, string> =>
   new Map(
     database
       .prepare('SELECT key, value FROM meta')
@@ -263,20 +265,20 @@ const metaOf = (database: DatabaseSync): ReadonlyMap<string, string> =>
       .map(({ key, value }) => [String(key), String(value)]),
   )
 
-const grantors: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies LeaseSource[]
+const leaseSources: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies LeaseSource[]
 
-const texts = [
+const textColumns = [
   ...['address', 'subnet', 'door', 'network', 'id', 'ifname', 'name'],
   ...['boot_id', 'netns_path', 'netns_inode', 'seen_by', 'mac'],
 ] as const
 
 /** Converts a database row to a lease. Returns undefined if the row is invalid. */
 export function leaseFromRow(row: Readonly<Record<string, unknown>>): Lease | undefined {
-  if (texts.some((column) => typeof row[column] !== 'string')) return undefined
-  const text = (column: (typeof texts)[number]) => row[column] as string
+  if (textColumns.some((column) => typeof row[column] !== 'string')) return undefined
+  const text = (column: (typeof textColumns)[number]) => row[column] as string
   const address = parseAddress(text('address'))
   const subnet = parsePrefix(text('subnet'))
-  if (!(address && subnet && grantors.includes(text('door')))) return undefined
+  if (!(address && subnet && leaseSources.includes(text('door')))) return undefined
   if (!Number.isSafeInteger(row.since_ms)) return undefined
   return {
     attachment: {
@@ -296,11 +298,11 @@ export function leaseFromRow(row: Readonly<Record<string, unknown>>): Lease | un
 }
 
 /** The SQLite codes that mean bad contents rather than a faulty disk: CORRUPT and NOTADB. */
-const corrupt = [11, 26]
+const corruptionErrorCodes = [11, 26]
 
 function sqliteError(file: string, error: unknown): LeaseFileError {
   const code = error instanceof Error && 'errcode' in error ? Number(error.errcode) & 0xff : 0
-  const kind = corrupt.includes(code) ? 'damaged' : 'unreadable'
+  const kind = corruptionErrorCodes.includes(code) ? 'damaged' : 'unreadable'
   return leaseFileError(kind, file, errnoNameOrMessage(error))
 }
 

@@ -54,7 +54,7 @@ export function withStoredLeaseDetails(
     ? parseObjectOrEmpty(details.slice(start.length))
     : {}
   const { port, former } = stored
-  const workload = completed({ ...lease, ...(naming && { naming }) }, stored.workload)
+  const workload = backfillWorkload({ ...lease, ...(naming && { naming }) }, stored.workload)
   return {
     ...lease,
     ...(naming && { naming }),
@@ -68,28 +68,31 @@ export function withStoredLeaseDetails(
  * Fills in the container metadata that version 0.2.0 did not store. It is recovered from the lease's name and DNS
  * names.
  */
-function completed(lease: Lease, stored: Workload | undefined): Workload | undefined {
+function backfillWorkload(lease: Lease, stored: Workload | undefined): Workload | undefined {
   const { naming, attachment } = lease
   const isCni = attachment.door === 'cni'
   if (stored?.name !== undefined || !(stored || (isCni && naming))) return stored
-  return { ...stored, ...((isCni && jobOf(lease)) || (naming && containerOf(naming))) }
+  return {
+    ...stored,
+    ...((isCni && inferNomadWorkload(lease)) || (naming && inferContainerWorkload(naming))),
+  }
 }
 
 /**
  * Works out which Nomad job and group a lease belongs to, from its name: NAMESPACE/JOB/GROUP. JOB and GROUP may
  * themselves contain slashes, so this tries every split, and picks one that yields the lease's DNS names.
  */
-function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
+function inferNomadWorkload({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
   const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)
-  const readings = parts.slice(1).map((_, at) => {
+  const candidates = parts.slice(1).map((_, at) => {
     const job = parts.slice(0, at + 1).join('/')
     const group = parts.slice(at + 1).join('/')
     return nomadWorkload({ namespace, job, group })
   })
-  return readings.findLast((each) => isEqual(nomadJobDnsNames(each), naming))
+  return candidates.findLast((each) => isEqual(nomadJobDnsNames(each), naming))
 }
 
-function containerOf({ names: [name = '', ...others], project }: DnsNames): Workload {
+function inferContainerWorkload({ names: [name = '', ...others], project }: DnsNames): Workload {
   const aliases = others.map((each) => (project ? each.slice(0, -project.length - 1) : each))
   return createWorkload({ name, aliases, project, ...(project && parseComposeName(name, aliases)) })
 }

@@ -12,12 +12,12 @@ import {
   type LeaseWorkerRequest,
 } from './lease-database.ts'
 
-const retryMs = 500
+const reopenRetryDelayMs = 500
 
-const setup = workerData as LeaseDatabaseOptions
+const databaseOptions = workerData as LeaseDatabaseOptions
 let database: LeaseDatabase | undefined
 /** True if no lease has ever been granted and the database file does not exist yet. */
-let isNew = false
+let isNewDatabase = false
 
 const send = (message: LeaseWorkerMessage): void => parentPort?.postMessage(message)
 
@@ -26,25 +26,31 @@ parentPort?.on('message', ({ type, changes }: LeaseWorkerRequest) => {
   void commit(changes, type === 'replace')
 })
 try {
-  database = LeaseDatabase.open(setup)
+  database = LeaseDatabase.open(databaseOptions)
   send({ type: 'opened', stored: database.read() })
 } catch (error) {
   database?.close()
   database = undefined
-  isNew = !(setup.mustExist || existsSync(setup.file))
-  if (isNew) send({ type: 'opened', stored: { leases: [], resting: [] } })
+  isNewDatabase = !(databaseOptions.mustExist || existsSync(databaseOptions.file))
+  if (isNewDatabase) send({ type: 'opened', stored: { leases: [], resting: [] } })
   else send({ type: 'unreadable', reason: errorMessageOf(error) })
 }
 
-async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<void> {
+async function commit(
+  changes: readonly LeaseChange[],
+  shouldReplaceDatabase: boolean,
+): Promise<void> {
   try {
-    if (anew) putAside(setup.file)
-    database ??= LeaseDatabase.open({ ...setup, mustExist: !(anew || isNew) })
-    isNew = false
+    if (shouldReplaceDatabase) moveDatabaseAside(databaseOptions.file)
+    database ??= LeaseDatabase.open({
+      ...databaseOptions,
+      mustExist: !(shouldReplaceDatabase || isNewDatabase),
+    })
+    isNewDatabase = false
   } catch (error) {
     return send({ type: 'committed', error: errorMessageOf(error) })
   }
-  const batch = database.batch + 1
+  const batch = database.lastBatchNumber + 1
   try {
     database.commit(changes, batch)
     send({ type: 'committed' })
@@ -53,29 +59,29 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     // neither SQLite's state nor the kernel's cache can be trusted.
     database.close()
     database = undefined
-    const isThere = (await readBatch(error)) === batch
-    send({ type: 'committed', error: isThere ? undefined : errorMessageOf(error) })
+    const wasCommitted = (await reopenAndReadBatchNumber(error)) === batch
+    send({ type: 'committed', error: wasCommitted ? undefined : errorMessageOf(error) })
   }
 }
 
 /**
  * Reopens the database, retrying until that succeeds. Returns the number of the last batch of writes that it contains.
  */
-async function readBatch(cause: unknown): Promise<number> {
+async function reopenAndReadBatchNumber(cause: unknown): Promise<number> {
   for (let isFirst = true; ; isFirst = false) {
     try {
-      database = LeaseDatabase.open({ ...setup, mustExist: true })
-      return database.batch
+      database = LeaseDatabase.open({ ...databaseOptions, mustExist: true })
+      return database.lastBatchNumber
     } catch (error) {
       if (isFirst)
         send({ type: 'stuck', reason: `${errorMessageOf(cause)}; ${errorMessageOf(error)}` })
-      await sleep(retryMs)
+      await sleep(reopenRetryDelayMs)
     }
   }
 }
 
 /** Renames an unreadable database to an unused name, together with its WAL and shared-memory files. */
-function putAside(file: string): void {
+function moveDatabaseAside(file: string): void {
   let number = 1
   while (existsSync(`${file}.unreadable-${number}`)) number += 1
   for (const suffix of ['', '-wal', '-shm']) {

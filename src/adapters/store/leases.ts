@@ -19,7 +19,7 @@ import type {
  * The script of the worker thread that runs the lease database. It has the same extension as this file: `.ts` in the
  * sources, `.js` when compiled.
  */
-const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
+const workerScriptUrl = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
 
 /**
  * The heap limits of the worker thread that runs the lease database. The heap must be large enough to load all leases
@@ -27,14 +27,14 @@ const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta
  */
 const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 2 }
 
-const closeMs = 2_000
+const closeTimeoutMs = 2_000
 
 export interface OpenedLeaseStore {
   /** The stored leases, or an error message with advice if they cannot be read. */
   readonly stored: StoredLeases | string
   readonly store: LeaseStore
   /** Sets the callback that receives storage problems. */
-  report(deliver: (report: ProblemReport) => void): void
+  setProblemListener(listener: (report: ProblemReport) => void): void
   close(): Promise<void>
 }
 
@@ -47,32 +47,32 @@ export async function openLeaseStore(
   owner: NodeId,
   mustExist: boolean,
 ): Promise<OpenedLeaseStore> {
-  const setup: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
-  const thread = new LeaseThread(setup)
+  const options: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
+  const thread = new LeaseThread(options)
   // The database's worker thread takes 20 MB of memory. If there is no lease file to read, do not start the thread
   // until the first write.
-  const isNew = !mustExist && !existsSync(setup.file)
+  const isNew = !mustExist && !existsSync(options.file)
   return {
     stored: isNew ? { leases: [], resting: [] } : await thread.start(),
     store: {
       commit: (changes) => thread.write({ type: 'commit', changes }),
       replace: (changes) => thread.write({ type: 'replace', changes }),
     },
-    report: (to) => {
-      thread.deliver = to
+    setProblemListener: (to) => {
+      thread.reportProblem = to
     },
     close: () => thread.close(),
   }
 }
 
 class LeaseThread {
-  deliver: (report: ProblemReport) => void = () => undefined
-  readonly #setup: LeaseDatabaseOptions
+  reportProblem: (report: ProblemReport) => void = () => undefined
+  readonly #options: LeaseDatabaseOptions
   #worker: Worker | undefined
-  #waiting: { resolve(): void; reject(error: Error): void } | undefined
+  #pendingWrite: { resolve(): void; reject(error: Error): void } | undefined
 
-  constructor(setup: LeaseDatabaseOptions) {
-    this.#setup = setup
+  constructor(options: LeaseDatabaseOptions) {
+    this.#options = options
   }
 
   /**
@@ -80,8 +80,8 @@ class LeaseThread {
    * read.
    */
   start(): Promise<StoredLeases | string> {
-    const worker = new Worker(program, {
-      workerData: this.#setup,
+    const worker = new Worker(workerScriptUrl, {
+      workerData: this.#options,
       resourceLimits,
       execArgv: ['--no-warnings'],
     })
@@ -92,15 +92,16 @@ class LeaseThread {
       worker.on('message', (message: LeaseWorkerMessage) => {
         if (message.type === 'opened') resolve(message.stored)
         else if (message.type === 'unreadable') resolve(message.reason)
-        else if (message.type === 'stuck') this.deliver(report(message.reason, true))
+        else if (message.type === 'stuck')
+          this.reportProblem(unwritableStoreReport(message.reason, true))
         else {
-          this.deliver(report('', false))
-          this.#settle(message.error)
+          this.reportProblem(unwritableStoreReport('', false))
+          this.#settlePendingWrite(message.error)
         }
       })
       worker.on('error', (error) => {
         resolve(`the thread that reads them failed: ${error.message}`)
-        this.#settle(error.message)
+        this.#settlePendingWrite(error.message)
       })
     })
   }
@@ -109,28 +110,28 @@ class LeaseThread {
     // Do not wait for the worker thread to start. If it fails to start, the promise below rejects.
     if (!this.#worker) void this.start()
     return new Promise((resolve, reject) => {
-      this.#waiting = { resolve, reject }
+      this.#pendingWrite = { resolve, reject }
       this.#worker?.postMessage(message)
     })
   }
 
   async close(): Promise<void> {
     if (!this.#worker) return
-    const written = this.#waiting ? once(this.#worker, 'message') : undefined
-    // Wait for a write in progress to finish, but only for `closeMs`, in case the disk hangs.
-    await Promise.race([written, sleep(closeMs, undefined, { ref: false })])
+    const written = this.#pendingWrite ? once(this.#worker, 'message') : undefined
+    // Wait for a write in progress to finish, but only for `closeTimeoutMs`, in case the disk hangs.
+    await Promise.race([written, sleep(closeTimeoutMs, undefined, { ref: false })])
     await this.#worker.terminate()
   }
 
-  #settle(error: string | undefined): void {
-    const waited = this.#waiting
-    this.#waiting = undefined
+  #settlePendingWrite(error: string | undefined): void {
+    const waited = this.#pendingWrite
+    this.#pendingWrite = undefined
     if (error === undefined) waited?.resolve()
     else waited?.reject(new Error(error))
   }
 }
 
-const report = (reason: string, active: boolean): ProblemReport => ({
+const unwritableStoreReport = (reason: string, active: boolean): ProblemReport => ({
   code: 'store-unwritable',
   subject: 'leases',
   reason,

@@ -53,12 +53,12 @@ export async function readContainerLists(
   for (const node of (await listDirectory(directory)).filter(isNodeId)) {
     const bytes = await readIfPresent({ directory, name: node })
     const unframed = bytes && decodeStateFile(bytes, { kind: 'lists', owner })
-    all.push({ node, lists: unframed?.ok ? listsFrom(unframed.contents) : [] })
+    all.push({ node, lists: unframed?.ok ? decodeListsOrEmpty(unframed.contents) : [] })
   }
   return all
 }
 
-function listsFrom(contents: unknown): StoredContainerLists['lists'] {
+function decodeListsOrEmpty(contents: unknown): StoredContainerLists['lists'] {
   try {
     return expectList(contents, replicatedListLimits.lists, 'lists', decodePagedList)
   } catch {

@@ -3,24 +3,28 @@
  * operator's files.
  */
 
-const names =
+const stateFileNamesPattern =
   /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
     .source
-const ofSqlite = '(?:-wal|-shm|-journal)?'
+const sqliteSuffixPattern = '(?:-wal|-shm|-journal)?'
 
 /** Matches a node id. Each file in the `lists` directory is named after one. */
-const nodeId = '12D3Koo\\w{45}'
+const nodeIdPattern = '12D3Koo\\w{45}'
 
-const temporary = new RegExp(`^(?:${names}|${nodeId})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${ofSqlite}$`)
-const lasting = new RegExp(
-  `^(?:${names}|leases(?:\\.unreadable-\\d+)?${ofSqlite}|\\.doctor-\\d+-\\d+)$`,
+const temporaryFilePattern = new RegExp(
+  `^(?:${stateFileNamesPattern}|${nodeIdPattern})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${sqliteSuffixPattern}$`,
+)
+const permanentFilePattern = new RegExp(
+  `^(?:${stateFileNamesPattern}|leases(?:\\.unreadable-\\d+)?${sqliteSuffixPattern}|\\.doctor-\\d+-\\d+)$`,
 )
 
-export const isStateFile = (name: string): boolean => lasting.test(name) || temporary.test(name)
+export const isStateFile = (name: string): boolean =>
+  permanentFilePattern.test(name) || temporaryFilePattern.test(name)
 
-const ofList = new RegExp(`^${nodeId}(?:\\.[0-9a-f.]+\\.tmp)?$`)
+const listFilePattern = new RegExp(`^${nodeIdPattern}(?:\\.[0-9a-f.]+\\.tmp)?$`)
 
-export const isContainerListFile = (name: string): boolean => ofList.test(name)
+export const isContainerListFile = (name: string): boolean => listFilePattern.test(name)
 
 /** Returns the pid of the process that created a temporary file, or NaN for any other file. */
-export const pidFromTemporaryFileName = (name: string): number => Number(temporary.exec(name)?.[1])
+export const pidFromTemporaryFileName = (name: string): number =>
+  Number(temporaryFilePattern.exec(name)?.[1])

@@ -23,26 +23,30 @@ export class StoreError extends CodedError<StoreErrorCode> {
   }
 }
 
-type ContentFault = 'damaged' | 'newer-version' | 'foreign-key'
+type ContentErrorCode = 'damaged' | 'newer-version' | 'foreign-key'
 
 /**
- * Builds the error for a file with unusable contents. `fact` is a detail for the message. Depending on `code`, it
+ * Builds the error for a file with unusable contents. `detail` is a detail for the message. Depending on `code`, it
  * gives the kind of damage, the format version or the node that owns the file.
  */
-export const invalidContentError = (code: ContentFault, file: string, fact: string): StoreError =>
+export const invalidContentError = (
+  code: ContentErrorCode,
+  file: string,
+  detail: string,
+): StoreError =>
   new StoreError(code, {
     file,
-    what: faults[code](fact),
-    fix: `${remedies[code]}, or ${removeToForget(file)}`,
+    what: contentErrorMessages[code](detail),
+    fix: `${contentErrorFixes[code]}, or ${fileRemovalAdvice(file)}`,
   })
 
-const faults: Readonly<Record<ContentFault, (fact: string) => string>> = {
+const contentErrorMessages: Readonly<Record<ContentErrorCode, (fact: string) => string>> = {
   damaged: (why) => `is damaged (${why})`,
   'newer-version': (version) => `was written by a newer starling (${version})`,
   'foreign-key': (owner) => `belongs to another identity (${owner})`,
 }
 
-const remedies: Readonly<Record<ContentFault, string>> = {
+const contentErrorFixes: Readonly<Record<ContentErrorCode, string>> = {
   damaged: 'restore it from a backup',
   'newer-version': 'run that version',
   'foreign-key': 'restore the identity file that it was written with',
@@ -61,9 +65,9 @@ export const unwritableFileError = (file: string, thrown: unknown): StoreError =
 export function leaseFileError(
   code: LeaseFileErrorCode,
   file: string,
-  fact: string,
+  detail: string,
 ): LeaseFileError {
-  return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseFixes[code]}`)
+  return new LeaseFileError(`${file} ${leaseProblems[code](detail)}: ${leaseFixes[code]}`)
 }
 
 export type LeaseFileErrorCode =
@@ -76,47 +80,47 @@ export type LeaseFileErrorCode =
 export class LeaseFileError extends Error {}
 
 const leaseProblems: Readonly<Record<LeaseFileErrorCode, (fact: string) => string>> = {
-  ...faults,
+  ...contentErrorMessages,
   missing: () => 'is gone, though addresses were granted',
   unreadable: (why) => `cannot be read (${why})`,
 }
 
-const rebuild =
+const rebuildLeasesAdvice =
   'restore it from a backup, or rebuild it from the running containers: starling ip adopt'
 
 const leaseFixes: Readonly<Record<LeaseFileErrorCode, string>> = {
-  damaged: rebuild,
+  damaged: rebuildLeasesAdvice,
   'newer-version': 'run that version',
-  'foreign-key': `it came with a copied state directory: ${rebuild}`,
-  missing: rebuild,
+  'foreign-key': `it came with a copied state directory: ${rebuildLeasesAdvice}`,
+  missing: rebuildLeasesAdvice,
   unreadable: 'check the permissions and the disk',
 }
 
 function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: unknown): StoreError {
   const name = errnoNameOrMessage(thrown)
   const what = `cannot be ${code === 'unreadable' ? 'read' : 'written'} (${name})`
-  return new StoreError(code, { file, what, fix: fixes.get(name) ?? 'check the disk' })
+  return new StoreError(code, { file, what, fix: fixesByErrno.get(name) ?? 'check the disk' })
 }
 
 /** Returns the system's name of an error, such as ENOSPC, or else its message. */
 export const errnoNameOrMessage = (thrown: unknown): string =>
   /^E[A-Z]+$/.test(errorCodeOf(thrown)) ? errorCodeOf(thrown) : errorMessageOf(thrown)
 
-const permissions = 'give the user that the agent runs as permission, or run it as root'
-const space = 'free space on its filesystem'
+const permissionAdvice = 'give the user that the agent runs as permission, or run it as root'
+const diskSpaceAdvice = 'free space on its filesystem'
 
-const fixes = new Map([
-  ['EACCES', permissions],
-  ['EPERM', permissions],
+const fixesByErrno = new Map([
+  ['EACCES', permissionAdvice],
+  ['EPERM', permissionAdvice],
   ['EROFS', 'mount its filesystem writable, or choose another state directory'],
-  ['ENOSPC', space],
-  ['EDQUOT', space],
+  ['ENOSPC', diskSpaceAdvice],
+  ['EDQUOT', diskSpaceAdvice],
   ['EISDIR', 'remove the directory that has its name'],
   ['ENOTDIR', 'move the file that is where a directory must be, or choose another state directory'],
   ['ENOENT', 'do not remove the state directory while the agent runs'],
 ])
 
-function removeToForget(file: string): string {
+function fileRemovalAdvice(file: string): string {
   return file.endsWith('/identity')
     ? 'remove the whole state directory to start as a new node'
     : `remove ${file}: the node keeps its identity and learns the rest from its peers`

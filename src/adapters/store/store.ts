@@ -38,7 +38,7 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
   await removeStaleTemporaryFiles(containerListsDirectory(directory))
   const own = new DurableFile({ directory, name: 'own' }, new ReservedDiskSpace(directory))
   const known = new DurableFile({ directory, name: 'known' })
-  const framed = (kind: StateFileKind, contents: unknown) =>
+  const encodeFile = (kind: StateFileKind, contents: unknown) =>
     encodeStateFile({ kind, owner: self, contents })
   return {
     load: async () => {
@@ -46,8 +46,9 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
       const lists = await readContainerLists(directory, self)
       return { ...stored, ...(lists.length > 0 && { lists }) }
     },
-    persistOwn: (state) => own.replace(() => framed('own', packOwnState(state))),
-    persistKnown: (entries) => known.replace(() => framed('known', packCachedNodeEntries(entries))),
+    persistOwnState: (state) => own.replace(() => encodeFile('own', packOwnState(state))),
+    persistKnownEntries: (entries) =>
+      known.replace(() => encodeFile('known', packCachedNodeEntries(entries))),
     persistLists: (lists) => writeContainerLists(directory, self, lists),
   }
 }
@@ -57,7 +58,7 @@ export async function readStoredState(
   directory: string,
   self: NodeId,
 ): Promise<Omit<StoredState, 'leases'>> {
-  const own = await read({ directory, name: 'own' }, self, decodeOwnState)
+  const own = await readStateFile({ directory, name: 'own' }, self, decodeOwnState)
   if (own?.entry && own.entry.body.origin !== self)
     throw invalidContentError(
       'foreign-key',
@@ -66,7 +67,7 @@ export async function readStoredState(
     )
   return {
     own: own ?? { entry: undefined, incarnation: 0, announced: [], gateways: [] },
-    known: (await read({ directory, name: 'known' }, self, decodeCachedNodeEntries)) ?? [],
+    known: (await readStateFile({ directory, name: 'known' }, self, decodeCachedNodeEntries)) ?? [],
   }
 }
 
@@ -86,7 +87,7 @@ export function readStoredPools(directory: string): readonly Pool[] {
     // - `probePort` is non-zero, which shows that the agent managed the container bridge. Otherwise containers got
     //   their addresses without the agent, and `used` says nothing about them.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
-    return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
+    return !record || (isUnused && !hasCachedPeers(directory)) ? [] : record.pools
   } catch {
     // Ignore all errors. A missing file is normal on a new host, and the agent reports any other failure when it opens
     // the store.
@@ -94,14 +95,14 @@ export function readStoredPools(directory: string): readonly Pool[] {
   }
 }
 
-function knowsOthers(directory: string): boolean {
+function hasCachedPeers(directory: string): boolean {
   const path = pathOf({ directory, name: 'known' })
   if (!existsSync(path)) return false
   const unframed = decodeStateFile(readFileSync(path), { kind: 'known', owner: 'any' })
   return !unframed.ok || !Array.isArray(unframed.contents) || unframed.contents.length > 0
 }
 
-async function read<T>(
+async function readStateFile<T>(
   place: FileLocation & { readonly name: StateFileKind },
   owner: NodeId,
   decode: (contents: unknown) => T,
@@ -109,7 +110,7 @@ async function read<T>(
   const bytes = await readIfPresent(place)
   if (!bytes) return undefined
   const unframed = decodeStateFile(bytes, { kind: place.name, owner })
-  if (!unframed.ok) throw invalidContentError(unframed.code, pathOf(place), unframed.fact)
+  if (!unframed.ok) throw invalidContentError(unframed.code, pathOf(place), unframed.detail)
   try {
     return decode(unframed.contents)
   } catch (thrown) {

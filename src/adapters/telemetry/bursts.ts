@@ -16,80 +16,85 @@ export interface SummaryOfSuppressedLogLines {
 }
 
 export interface LogBurstLimiter {
-  admit(note: LogNote, level: SeverityLevel): boolean
+  shouldLog(note: LogNote, level: SeverityLevel): boolean
   close(): void
 }
 
 /**
  * Creates a rate limiter for log lines. Each event code has an overall limit per time window, and a limit for each
- * subject. When a window ends, `summarise` reports how many lines were suppressed. Suppressed lines take no memory.
+ * subject. When a window ends, `onSummary` reports how many lines were suppressed. Suppressed lines take no memory.
  */
 export function createLogBurstLimiter(
   clock: Clock,
-  summarise: (summary: SummaryOfSuppressedLogLines) => void,
+  onSummary: (summary: SummaryOfSuppressedLogLines) => void,
 ): LogBurstLimiter {
-  const windows = new Map<LogNote['code'], Window>()
-  const end = (code: LogNote['code'], window: Window): void => {
-    window.cancel()
+  const windows = new Map<LogNote['code'], RateLimitWindow>()
+  const closeWindow = (code: LogNote['code'], window: RateLimitWindow): void => {
+    window.cancelTimer()
     windows.delete(code)
     if (window.suppressed > 0) {
-      summarise({ code, level: window.level, suppressed: window.suppressed, windowMs })
+      onSummary({ code, level: window.level, suppressed: window.suppressed, windowMs })
     }
   }
   return {
-    admit: (note, level) => {
+    shouldLog: (note, level) => {
       const { code } = note
       const now = clock.now()
       let window = windows.get(code)
       if (window && now >= window.endsAt) {
-        end(code, window)
+        closeWindow(code, window)
         window = undefined
       }
       if (!window) {
-        window = new Window(now + windowMs, level)
+        window = new RateLimitWindow(now + windowMs, level)
         windows.set(code, window)
       }
-      if (window.admit(subjectOf(note))) return true
+      if (window.tryCountLine(subjectOf(note))) return true
       if (window.suppressed === 0) {
         const opened = window
         // Start the timer at the first suppressed line. A time window in which nothing was suppressed needs no summary.
-        window.cancel = clock.schedule(window.endsAt, () => end(code, opened))
+        window.cancelTimer = clock.schedule(window.endsAt, () => closeWindow(code, opened))
         window.level = level
       }
       window.suppressed += 1
-      if (severity[level] > severity[window.level]) window.level = level
+      if (severityRank[level] > severityRank[window.level]) window.level = level
       return false
     },
     close: () => {
-      for (const [code, window] of windows) end(code, window)
+      for (const [code, window] of windows) closeWindow(code, window)
     },
   }
 }
 
 const windowMs = 10_000
-const linesPerSubject = 5
-const linesPerCode = 50
+const maxLinesPerSubject = 5
+const maxLinesPerCode = 50
 
-const severity: Readonly<Record<SeverityLevel, number>> = { debug: 0, info: 1, warn: 2, error: 3 }
+const severityRank: Readonly<Record<SeverityLevel, number>> = {
+  debug: 0,
+  info: 1,
+  warn: 2,
+  error: 3,
+}
 
-class Window {
+class RateLimitWindow {
   readonly endsAt: number
   level: SeverityLevel
   suppressed = 0
-  cancel: () => void = () => {}
-  readonly #bySubject = new Map<string, number>()
-  #lines = 0
+  cancelTimer: () => void = () => {}
+  readonly #lineCountBySubject = new Map<string, number>()
+  #lineCount = 0
 
   constructor(endsAt: number, level: SeverityLevel) {
     this.endsAt = endsAt
     this.level = level
   }
 
-  admit(subject: string): boolean {
-    const earlier = this.#bySubject.get(subject) ?? 0
-    if (this.#lines >= linesPerCode || earlier >= linesPerSubject) return false
-    this.#bySubject.set(subject, earlier + 1)
-    this.#lines += 1
+  tryCountLine(subject: string): boolean {
+    const earlier = this.#lineCountBySubject.get(subject) ?? 0
+    if (this.#lineCount >= maxLinesPerCode || earlier >= maxLinesPerSubject) return false
+    this.#lineCountBySubject.set(subject, earlier + 1)
+    this.#lineCount += 1
     return true
   }
 }

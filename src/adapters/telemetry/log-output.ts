@@ -6,44 +6,44 @@ import { Socket } from 'node:net'
 export interface LogOutput {
   /** Returns false if the line is lost. */
   write(line: string): boolean
-  readonly lost: number
+  readonly droppedLineCount: number
 }
 
 export function logOutputTo(fd: number): LogOutput {
-  const open = withoutWaiting(fd)
+  const nonBlockingFd = toNonBlockingFd(fd)
   let lost = 0
   /** The bytes of a log line that remain after a partial write. */
-  let rest = Buffer.alloc(0)
-  const push = (): void => {
-    while (rest.length > 0) {
-      const count = put(open, rest)
+  let unwrittenBytes = Buffer.alloc(0)
+  const flushUnwritten = (): void => {
+    while (unwrittenBytes.length > 0) {
+      const count = tryWrite(nonBlockingFd, unwrittenBytes)
       if (count === 0) return
-      rest = rest.subarray(count)
+      unwrittenBytes = unwrittenBytes.subarray(count)
     }
   }
   return {
     write: (line) => {
-      push()
-      if (rest.length > 0) {
+      flushUnwritten()
+      if (unwrittenBytes.length > 0) {
         lost += 1
         return false
       }
       const bytes = Buffer.from(line)
-      rest = bytes
-      push()
-      if (rest.length < bytes.length) return true
-      rest = Buffer.alloc(0)
+      unwrittenBytes = bytes
+      flushUnwritten()
+      if (unwrittenBytes.length < bytes.length) return true
+      unwrittenBytes = Buffer.alloc(0)
       lost += 1
       return false
     },
-    get lost() {
+    get droppedLineCount() {
       return lost
     },
   }
 }
 
 /** Returns the number of bytes written, which is 0 if the pipe or disk is full or the reader is gone. */
-function put(fd: number, bytes: Buffer): number {
+function tryWrite(fd: number, bytes: Buffer): number {
   try {
     return writeSync(fd, bytes)
   } catch {
@@ -56,7 +56,7 @@ function put(fd: number, bytes: Buffer): number {
  * because setting O_NONBLOCK on `fd` would affect other processes that share it. A socket cannot be reopened, so it is
  * changed in place. A regular file never blocks.
  */
-function withoutWaiting(fd: number): number {
+function toNonBlockingFd(fd: number): number {
   const kind = fstatSync(fd)
   if (kind.isSocket()) {
     // Creating this object makes the socket non-blocking. It is not used otherwise.

@@ -25,7 +25,7 @@ export interface Log extends Telemetry {
    * every line is written immediately.
    */
   close(): void
-  readonly lost: number
+  readonly droppedLineCount: number
 }
 
 export interface LogOptions {
@@ -38,8 +38,8 @@ export interface LogOptions {
 }
 
 export function createLogger({ level, format, clock, describe, fd = 2 }: LogOptions): Log {
-  const outlet = logOutputTo(fd)
-  const forPeople = format === 'pretty' || (format === 'auto' && isatty(fd))
+  const output = logOutputTo(fd)
+  const isPretty = format === 'pretty' || (format === 'auto' && isatty(fd))
   const logger = pino(
     {
       level,
@@ -48,44 +48,44 @@ export function createLogger({ level, format, clock, describe, fd = 2 }: LogOpti
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
-    forPeople ? prettyLines(outlet, fd) : outlet,
+    isPretty ? createPrettyStream(output, fd) : output,
   )
   let reportedLost = 0
   const write = (at: SeverityLevel, message: string, fields: Fields = {}): void => {
-    const { lost } = outlet
+    const { droppedLineCount } = output
     logger[at](fields, message)
-    if (lost === reportedLost || outlet.lost > lost) return
+    if (droppedLineCount === reportedLost || output.droppedLineCount > droppedLineCount) return
     // This line was written, but earlier lines were dropped. Report how many.
-    const text = `${lost - reportedLost} lines were lost: nobody read the log`
-    logger.warn({ lost: lost - reportedLost }, text)
-    if (outlet.lost === lost) reportedLost = lost
+    const text = `${droppedLineCount - reportedLost} lines were lost: nobody read the log`
+    logger.warn({ lost: droppedLineCount - reportedLost }, text)
+    if (output.droppedLineCount === droppedLineCount) reportedLost = droppedLineCount
   }
-  const bursts = createLogBurstLimiter(clock, ({ code, level: at, suppressed, windowMs }) =>
+  const burstLimiter = createLogBurstLimiter(clock, ({ code, level: at, suppressed, windowMs }) =>
     write(at, `${suppressed} more of ${code} in ${windowMs / 1_000} s`, { code, suppressed }),
   )
   return {
     note: (note: LogNote) => {
       const { level: at, message, fix } = describe(note)
-      if (!logger.isLevelEnabled(at) || !bursts.admit(note, at)) return
-      if (forPeople) write(at, sentence(message, fix))
+      if (!logger.isLevelEnabled(at) || !burstLimiter.shouldLog(note, at)) return
+      if (isPretty) write(at, formatMessageWithFix(message, fix))
       else write(at, message, fix === '' ? { ...note } : { ...note, mend: fix })
     },
     debug: (message, fields) => write('debug', message, fields),
     info: (message, fields) => write('info', message, fields),
     warn: (message, fields) => write('warn', message, fields),
     error: (message, fields) => write('error', message, fields),
-    close: () => bursts.close(),
-    get lost() {
-      return outlet.lost
+    close: () => burstLimiter.close(),
+    get droppedLineCount() {
+      return output.droppedLineCount
     },
   }
 }
 
-const prettyLines = (outlet: LogOutput, fd: number): DestinationStream =>
+const createPrettyStream = (output: LogOutput, fd: number): DestinationStream =>
   pretty({
     destination: new Writable({
       write: (line: Buffer, _, done) => {
-        outlet.write(line.toString())
+        output.write(line.toString())
         done()
       },
     }),
@@ -95,5 +95,5 @@ const prettyLines = (outlet: LogOutput, fd: number): DestinationStream =>
   })
 
 /** Formats a message and its suggested fix as one human-readable line, without control characters. */
-const sentence = (message: string, fix: string): string =>
+const formatMessageWithFix = (message: string, fix: string): string =>
   toPrintable(`${message}${fix === '' ? '' : ` -> ${fix}`}`)

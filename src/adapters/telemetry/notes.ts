@@ -10,12 +10,12 @@ import type { Telemetry, TimestampedLogNote } from '../../ports/telemetry.ts'
 export type LogNoteBroadcaster = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
- * Forwards each log event to all sinks and listeners. If a listener throws, the error goes to `lost`, and the
+ * Forwards each log event to all sinks and listeners. If a listener throws, the error goes to `onListenerError`, and the
  * other listeners still get the event.
  */
 export function createLogNoteBroadcaster(
   sinks: readonly Telemetry[],
-  lost: (thrown: unknown) => void,
+  onListenerError: (thrown: unknown) => void,
 ): LogNoteBroadcaster {
   const listeners = new Set<(note: LogNote) => void>()
   return {
@@ -25,16 +25,16 @@ export function createLogNoteBroadcaster(
         try {
           listener(note)
         } catch (thrown) {
-          lost(thrown)
+          onListenerError(thrown)
         }
       }
     },
     watch: (listener) => {
       // Wrap the listener, so that two subscriptions of the same function can be cancelled separately.
-      const own = (note: LogNote): void => listener(note)
-      listeners.add(own)
+      const subscription = (note: LogNote): void => listener(note)
+      listeners.add(subscription)
       return () => {
-        listeners.delete(own)
+        listeners.delete(subscription)
       }
     },
   }
@@ -46,21 +46,21 @@ export interface RecentLogNotes extends Telemetry {
 
 export function createBufferOfRecentLogNotes(
   wallMs: () => number,
-  most = notesMax,
+  capacity = maxRecentNotes,
 ): RecentLogNotes {
-  // A ring buffer. Once it is full, `next` is the index of the oldest note.
+  // A ring buffer. Once it is full, `nextIndex` is the index of the oldest note.
   const ring: TimestampedLogNote[] = []
-  let next = 0
+  let nextIndex = 0
   return {
     note: (note: LogNote) => {
-      ring[next] = { note, timeMs: wallMs() }
-      next = (next + 1) % most
+      ring[nextIndex] = { note, timeMs: wallMs() }
+      nextIndex = (nextIndex + 1) % capacity
     },
     last: (count) => {
-      const all = [...ring.slice(next), ...ring.slice(0, next)]
+      const all = [...ring.slice(nextIndex), ...ring.slice(0, nextIndex)]
       return count <= 0 ? [] : all.slice(-count)
     },
   }
 }
 
-const notesMax = 1_000
+const maxRecentNotes = 1_000

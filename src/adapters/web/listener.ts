@@ -31,18 +31,18 @@ export class HttpListenError extends CodedError<'listener-unusable'> {
 }
 
 /**
- * Starts the server, which passes only GET and HEAD requests to `answer`. `flag` is the setting to mention in errors.
+ * Starts the server, which passes only GET and HEAD requests to `handleRequest`. `flag` is the setting to mention in errors.
  * Rejects with a HttpListenError if it cannot listen.
  */
 export async function startHttpServer(
   { host, port, names, tls }: WebEndpoint,
   flag: '--metrics-listen' | '--ui-listen',
-  answer: RequestListener,
+  handleRequest: RequestListener,
 ): Promise<ClosableListener> {
-  const server = tls ? tlsServer(tls, flag) : createServer({ maxHeaderSize: headerBytesMax })
-  server.maxConnections = connectionsMax
-  server.headersTimeout = requestMsMax
-  server.requestTimeout = requestMsMax
+  const server = tls ? tlsServer(tls, flag) : createServer({ maxHeaderSize: maxHeaderBytes })
+  server.maxConnections = maxConnections
+  server.headersTimeout = requestTimeoutMs
+  server.requestTimeout = requestTimeoutMs
   const connections = new Set<Socket>()
   server.on('connection', (connection: Socket) => {
     connections.add(connection)
@@ -50,7 +50,7 @@ export async function startHttpServer(
   })
   server.on('request', (request, response) => {
     for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
-    if (!isOwnHost(request.headers.host ?? '', names))
+    if (!isAllowedHostHeader(request.headers.host ?? '', names))
       return replyWithText(
         response,
         421,
@@ -59,10 +59,10 @@ export async function startHttpServer(
     if (request.method !== 'GET' && request.method !== 'HEAD')
       return replyWithText(response, 405, 'Only GET and HEAD are answered.')
     try {
-      answer(request, response)
+      handleRequest(request, response)
     } catch {
       // Reply with a generic message that reveals nothing about the error or the request.
-      if (!response.headersSent) response.writeHead(500, plain)
+      if (!response.headersSent) response.writeHead(500, plainTextHeaders)
       response.end('The agent could not answer.\n')
     }
   })
@@ -82,10 +82,10 @@ export async function startHttpServer(
 
 /** Answers with one line of text. */
 export function replyWithText(response: ServerResponse, status: number, text: string): void {
-  response.writeHead(status, plain).end(`${text}\n`)
+  response.writeHead(status, plainTextHeaders).end(`${text}\n`)
 }
 
-const plain = { 'content-type': 'text/plain; charset=utf-8' }
+const plainTextHeaders = { 'content-type': 'text/plain; charset=utf-8' }
 
 /** The default security headers. Pages that need more permissions override them. */
 const securityHeaders: Readonly<Record<string, string>> = {
@@ -100,7 +100,7 @@ const securityHeaders: Readonly<Record<string, string>> = {
  * Validates the Host header to prevent DNS rebinding. In that attack, a malicious page points its own domain at this
  * host in order to read the responses. IP addresses cannot be rebound, so they are always accepted.
  */
-function isOwnHost(host: string, names: readonly string[]): boolean {
+function isAllowedHostHeader(host: string, names: readonly string[]): boolean {
   const name = (/^(.*?)(?::[0-9]{1,5})?$/.exec(host)?.[1] ?? '').toLowerCase()
   return (
     isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 ||
@@ -110,12 +110,12 @@ function isOwnHost(host: string, names: readonly string[]): boolean {
 }
 
 function tlsServer({ certificate, key, clientCa }: WebTlsConfig, flag: string): Server {
-  const files = { cert: read(certificate), key: read(key) }
+  const files = { cert: readPemFile(certificate), key: readPemFile(key) }
   const clients = clientCa
-    ? { ca: read(clientCa), requestCert: true, rejectUnauthorized: true }
+    ? { ca: readPemFile(clientCa), requestCert: true, rejectUnauthorized: true }
     : {}
   try {
-    return createTlsServer({ ...files, ...clients, maxHeaderSize: headerBytesMax })
+    return createTlsServer({ ...files, ...clients, maxHeaderSize: maxHeaderBytes })
   } catch (thrown) {
     throw new HttpListenError(
       `the certificate for ${flag} cannot be used (${errorMessageOf(thrown)})`,
@@ -124,7 +124,7 @@ function tlsServer({ certificate, key, clientCa }: WebTlsConfig, flag: string): 
   }
 }
 
-function read(file: string): Buffer {
+function readPemFile(file: string): Buffer {
   try {
     return Buffer.from(decodeText(readFileSync(file)))
   } catch (thrown) {
@@ -135,6 +135,6 @@ function read(file: string): Buffer {
   }
 }
 
-const connectionsMax = 64
-const headerBytesMax = 8_192
-const requestMsMax = 10_000
+const maxConnections = 64
+const maxHeaderBytes = 8_192
+const requestTimeoutMs = 10_000

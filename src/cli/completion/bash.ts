@@ -20,7 +20,7 @@ _starling_at() {
   # What the command $1 knows: further commands, options, what its values are
   commands='' options='' values=''
   case $1 in
-${flattenCommands(program).map(stepCase).join('\n')}
+${flattenCommands(program).map(formatCommandCase).join('\n')}
   esac
 }
 
@@ -98,17 +98,23 @@ _starling() {
 complete -F _starling starling
 `
 
-function stepCase({ path, steps, flags, values, isVariadic }: CommandCompletionSpec): string {
-  const commands = steps.map((step) => step.path.at(-1)).join(' ')
+function formatCommandCase({
+  path,
+  subcommands,
+  flags,
+  values,
+  isVariadic,
+}: CommandCompletionSpec): string {
+  const commands = subcommands.map((command) => command.path.at(-1)).join(' ')
   const options = flags.flatMap(({ names }) => names).join(' ')
-  const kinds = [...values.map(kindOf), ...(isVariadic ? ['*'] : [])].join(';')
+  const kinds = [...values.map(completionKeywordOf), ...(isVariadic ? ['*'] : [])].join(';')
   return `  '${path.join(' ')}') commands='${commands}' options='${options}' values='${kinds}' ;;`
 }
 
 const optionCases = ({ path, flags }: CommandCompletionSpec): string[] =>
   flags.filter(takesValue).map(({ names, value }) => {
     const patterns = names.map((name) => `'${path.join(' ')} ${name}'`).join(' | ')
-    return `  ${patterns}) kind='${kindOf(value)}' ;;`
+    return `  ${patterns}) kind='${completionKeywordOf(value)}' ;;`
   })
 
 const takesValue = (
@@ -119,10 +125,10 @@ const takesValue = (
  * Returns the keyword that tells the bash script how to complete a value. The keyword `any` means "suggest nothing".
  * It cannot be mistaken for a word to suggest, because no command is named `any`.
  */
-const kindOf = createCompletionFormatter({
+const completionKeywordOf = createCompletionFormatter({
   anything: 'any',
   file: 'file',
   directory: 'directory',
   oneOf: (words) => words,
-  fromAgent: (what) => `ask:${what}`,
+  fromAgent: (kind) => `ask:${kind}`,
 })

@@ -12,29 +12,31 @@ import type { DynamicCompletionKind } from './grammar.ts'
 const completionTimeoutMs = 1_000
 
 export async function printCompletions(
-  what: DynamicCompletionKind,
-  line: readonly string[],
+  kind: DynamicCompletionKind,
+  typedWords: readonly string[],
 ): Promise<number> {
-  const words = await fetchCompletions(what, line, completionTimeoutMs)
+  const words = await fetchCompletions(kind, typedWords, completionTimeoutMs)
   if (words.length > 0) console.log(words.join('\n'))
-  return exitCode.fine
+  return exitCode.success
 }
 
-/** Fetches completions from the agent. `line` holds the words typed so far, which may include `--socket`. */
+/** Fetches completions from the agent. `typedWords` holds the words typed so far, which may include `--socket`. */
 export async function fetchCompletions(
-  what: DynamicCompletionKind,
-  line: readonly string[],
+  kind: DynamicCompletionKind,
+  typedWords: readonly string[],
   timeoutMs: number,
 ): Promise<readonly string[]> {
-  const words = await withApiClient(socketIn(line), (agent) =>
-    completionQueries[what](agent, timeoutMs),
+  const words = await withApiClient(socketFromCommandLine(typedWords), (agent) =>
+    completionQueries[kind](agent, timeoutMs),
   )
-  return words instanceof ApiError ? [] : [...new Set(words)].filter(isPlain).slice(0, wordsMax)
+  return words instanceof ApiError
+    ? []
+    : [...new Set(words)].filter(isShellSafe).slice(0, maxCompletions)
 }
 
-type Ask = (agent: ApiClient, timeoutMs: number) => Promise<readonly string[]>
+type CompletionQuery = (agent: ApiClient, timeoutMs: number) => Promise<readonly string[]>
 
-const completionQueries: Readonly<Record<DynamicCompletionKind, Ask>> = {
+const completionQueries: Readonly<Record<DynamicCompletionKind, CompletionQuery>> = {
   nodes: async (agent, timeoutMs) => {
     const { peers } = await agent.call('Peers', {}, timeoutMs)
     return peers.filter(({ self }) => !self).map(({ name }) => name)
@@ -51,11 +53,11 @@ const completionQueries: Readonly<Record<DynamicCompletionKind, Ask>> = {
  * True if a completion is safe to insert into a shell's command line. Names come from other machines, so they could
  * contain shell metacharacters.
  */
-const isPlain = (word: string): boolean => /^[A-Za-z0-9][A-Za-z0-9._:/-]*$/.test(word)
+const isShellSafe = (word: string): boolean => /^[A-Za-z0-9][A-Za-z0-9._:/-]*$/.test(word)
 
-const wordsMax = 5_000
+const maxCompletions = 5_000
 
-function socketIn(line: readonly string[]): string {
+function socketFromCommandLine(line: readonly string[]): string {
   const at = line.findIndex((word) => word === '--socket' || word.startsWith('--socket='))
   const word = line[at] ?? ''
   const given = word.includes('=') ? word.slice(word.indexOf('=') + 1) : line[at + 1]

@@ -15,9 +15,9 @@ const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 
 export type Shell = keyof typeof scripts
 
-export function printCompletionScript(runner: CommandRegistrationContext, shell: Shell): number {
-  process.stdout.write(buildCompletionScript(runner, shell))
-  return exitCode.fine
+export function printCompletionScript(context: CommandRegistrationContext, shell: Shell): number {
+  process.stdout.write(buildCompletionScript(context, shell))
+  return exitCode.success
 }
 
 /** Generates the script for a shell. Adds the settings' flags to `program`, which must not have them yet. */

@@ -33,36 +33,43 @@ function __starling_ask
 end
 
 complete -c starling -f
-${flattenCommands(program).flatMap(stepLines).join('\n')}
+${flattenCommands(program).flatMap(commandCompletionLines).join('\n')}
 `
 
-function stepLines({ path, steps, flags, values }: CommandCompletionSpec): string[] {
+function commandCompletionLines({
+  path,
+  subcommands,
+  flags,
+  values,
+}: CommandCompletionSpec): string[] {
   const at = `-n '__starling_at${path.map((word) => ` ${word}`).join('')}'`
   const within = path.length === 0 ? at : `-n '__starling_in ${path.join(' ')}'`
   return [
-    ...steps.map(
-      (step) =>
-        `complete -c starling ${at} -f -a ${step.path.at(-1)} -d ${quoted(firstSentence(step.about))}`,
+    ...subcommands.map(
+      (command) =>
+        `complete -c starling ${at} -f -a ${command.path.at(-1)} -d ${quoteForFish(firstSentence(command.description))}`,
     ),
     ...flags.map((flag) => `complete -c starling ${within} ${flagText(flag)}`),
-    ...values.slice(0, 1).map((value) => `complete -c starling ${within} ${wordText(value)}`),
+    ...values
+      .slice(0, 1)
+      .map((value) => `complete -c starling ${within} ${formatArgumentCompletion(value)}`),
   ]
 }
 
-function flagText({ names, about, value }: FlagCompletionSpec): string {
+function flagText({ names, description, value }: FlagCompletionSpec): string {
   const spelt = names.map((name) =>
     name.startsWith('--') ? `-l ${name.slice(2)}` : `-s ${name.slice(1)}`,
   )
-  const takes = value === undefined ? '' : ` -r ${wordText(value)}`
-  return `${spelt.join(' ')}${takes} -d ${quoted(firstSentence(about))}`
+  const takes = value === undefined ? '' : ` -r ${formatArgumentCompletion(value)}`
+  return `${spelt.join(' ')}${takes} -d ${quoteForFish(firstSentence(description))}`
 }
 
-const wordText = createCompletionFormatter({
+const formatArgumentCompletion = createCompletionFormatter({
   anything: '-f',
   file: '-F',
   directory: `-f -a '(__fish_complete_directories)'`,
-  oneOf: (words) => `-f -a ${quoted(words)}`,
-  fromAgent: (what) => `-f -a '(__starling_ask ${what})'`,
+  oneOf: (words) => `-f -a ${quoteForFish(words)}`,
+  fromAgent: (kind) => `-f -a '(__starling_ask ${kind})'`,
 })
 
-const quoted = (text: string): string => `'${text.replace(/[\\']/g, '\\$&')}'`
+const quoteForFish = (text: string): string => `'${text.replace(/[\\']/g, '\\$&')}'`

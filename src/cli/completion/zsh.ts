@@ -20,7 +20,7 @@ _starling_ask() {
   (($#found)) && compadd "\${(@)argv[1,-2]}" -a found
 }
 
-${flattenCommands(program).map(stepFunction).join('\n\n')}
+${flattenCommands(program).map(formatCommandFunction).join('\n\n')}
 
 _starling() {
   local -a _starling_line=($words)
@@ -35,57 +35,63 @@ else
 fi
 `
 
-function stepFunction({ path, steps, flags, values, isVariadic }: CommandCompletionSpec): string {
-  const name = nameOf(path)
+function formatCommandFunction({
+  path,
+  subcommands,
+  flags,
+  values,
+  isVariadic,
+}: CommandCompletionSpec): string {
+  const name = functionNameOf(path)
   const specs = [
     ...flags.map(flagSpec),
-    ...(steps.length > 0
+    ...(subcommands.length > 0
       ? [`'1: :->command'`, `'*:: :->below'`]
       : values.map((value, at) => {
           const place = isVariadic && at === values.length - 1 ? '*' : at + 1
-          return `'${place}: :${action(value)}'`
+          return `'${place}: :${formatCompletionAction(value)}'`
         })),
   ]
   const below =
-    steps.length === 0
+    subcommands.length === 0
       ? ''
       : `
   case $state in
   command)
     local -a commands=(
-${steps.map((step) => `      ${quoted(`${step.path.at(-1)}:${firstSentence(step.about)}`)}`).join('\n')}
+${subcommands.map((command) => `      ${quoteForZsh(`${command.path.at(-1)}:${firstSentence(command.description)}`)}`).join('\n')}
     )
     _describe command commands ;;
   below)
     case $line[1] in
-${steps.map((step) => `    ${step.path.at(-1)}) ${nameOf(step.path)} ;;`).join('\n')}
+${subcommands.map((command) => `    ${command.path.at(-1)}) ${functionNameOf(command.path)} ;;`).join('\n')}
     esac ;;
   esac`
   return `${name}() {
   local context state state_descr line
   typeset -A opt_args
-  _arguments ${steps.length > 0 ? '-C ' : ''}-s ${specs.map((spec) => `\\\n    ${spec}`).join(' ')}${below}
+  _arguments ${subcommands.length > 0 ? '-C ' : ''}-s ${specs.map((spec) => `\\\n    ${spec}`).join(' ')}${below}
 }`
 }
 
-const nameOf = (path: readonly string[]): string => ['_starling_at', ...path].join('_')
+const functionNameOf = (path: readonly string[]): string => ['_starling_at', ...path].join('_')
 
-function flagSpec({ names, about, value, isRepeatable }: FlagCompletionSpec): string {
-  const text = `[${firstSentence(about).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${action(value)}` : ''}`
+function flagSpec({ names, description, value, isRepeatable }: FlagCompletionSpec): string {
+  const text = `[${firstSentence(description).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${formatCompletionAction(value)}` : ''}`
   const others = isRepeatable ? '*' : names.length > 1 ? `(${names.join(' ')})` : ''
   // In a zsh option spec, a trailing `=` accepts both `--flag=value` and `--flag value`.
   const spelt = names.map((name) => (value && name.startsWith('--') ? `${name}=` : name))
-  if (spelt.length === 1) return quoted(`${others}${spelt[0]}${text}`)
-  return `${quoted(others)}{${spelt.join(',')}}${quoted(text)}`
+  if (spelt.length === 1) return quoteForZsh(`${others}${spelt[0]}${text}`)
+  return `${quoteForZsh(others)}{${spelt.join(',')}}${quoteForZsh(text)}`
 }
 
-const action = createCompletionFormatter({
+const formatCompletionAction = createCompletionFormatter({
   // In zsh, a single space as the action offers no completions.
   anything: ' ',
   file: '_files',
   directory: '_files -/',
   oneOf: (words) => `(${words})`,
-  fromAgent: (what) => `_starling_ask ${what}`,
+  fromAgent: (kind) => `_starling_ask ${kind}`,
 })
 
-const quoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
+const quoteForZsh = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`

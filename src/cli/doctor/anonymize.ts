@@ -19,57 +19,65 @@ export function createAnonymizer(
   names: readonly { readonly name: string; readonly kind: string }[],
   key: Uint8Array,
 ): Anonymizer {
-  const labels = new Labels()
-  for (const { name, kind } of names) labels.learn(name, kind)
-  const mapped = prefixPreserving(key)
+  const labels = new AnonymousLabels()
+  for (const { name, kind } of names) labels.registerName(name, kind)
+  const anonymizeAddress = createAddressAnonymizer(key)
   return (text) =>
     text
-      .replace(peerId, (id) => labels.of(id, 'peer'))
-      .replace(senderChain, (name) => labels.of(name, 'sender'))
-      .replace(rawBits, '$1 ...')
-      .replace(comment, (_, flag) => `${flag} "..."`)
-      .replace(nameWithMac, (name) => labels.of(name, 'interface'))
-      .replace(macAddress, (mac) => labels.ofMac(mac))
-      .replace(word, (found) => labels.replaced(found))
-      .replace(v4, (found, length) => mapped(found, length))
-      .replace(v6, (found, length) => mapped(found, length))
+      .replace(peerIdPattern, (id) => labels.labelFor(id, 'peer'))
+      .replace(senderChainPattern, (name) => labels.labelFor(name, 'sender'))
+      .replace(rawAddressPattern, '$1 ...')
+      .replace(ruleCommentPattern, (_, flag) => `${flag} "..."`)
+      .replace(macBasedLinkNamePattern, (name) => labels.labelFor(name, 'interface'))
+      .replace(macAddressPattern, (mac) => labels.anonymizeMac(mac))
+      .replace(namePattern, (found) => labels.replaceKnownNames(found))
+      .replace(ipv4Pattern, (found, length) => anonymizeAddress(found, length))
+      .replace(ipv6Pattern, (found, length) => anonymizeAddress(found, length))
 }
 
-const peerId = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g
-const macAddress = /(?<![0-9a-f:])(?:[0-9a-f]{2}:){5}[0-9a-f]{2}(?![0-9a-f:])/gi
-const nameWithMac = /(?<![A-Za-z0-9])enx[0-9a-f]{12}(?![A-Za-z0-9])/g
+const peerIdPattern = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g
+const macAddressPattern = /(?<![0-9a-f:])(?:[0-9a-f]{2}:){5}[0-9a-f]{2}(?![0-9a-f:])/gi
+const macBasedLinkNamePattern = /(?<![A-Za-z0-9])enx[0-9a-f]{12}(?![A-Za-z0-9])/g
 /**
  * These two patterns find the addresses in the tunnel's nftables filter, where they appear inside chain names and as
  * raw numbers in rules.
  */
-const senderChain = /\bfrom_[0-9a-f]*_[0-9a-f_]+\b/g
-const rawBits = /(@th,\d+,(?:32|128)) [0-9a-fx-]+/g
+const senderChainPattern = /\bfrom_[0-9a-f]*_[0-9a-f_]+\b/g
+const rawAddressPattern = /(@th,\d+,(?:32|128)) [0-9a-fx-]+/g
 /** Comments in firewall rules, which may contain names of services. */
-const comment = /(?<=\s)(--comment|comment) (?:"[^"]*"|(?!starling|--)\S+)/g
+const ruleCommentPattern = /(?<=\s)(--comment|comment) (?:"[^"]*"|(?!starling|--)\S+)/g
 /** Patterns for names, IPv4 and IPv6 addresses. */
-const word = /[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?/g
-const v4 = /(?<![\d.])\d{1,3}(?:\.\d{1,3}){3}(?:\/(\d{1,2}))?(?!\.?\d)/g
-const v6 = /(?<![\w:.])(?:[0-9a-f]{0,4}:){2,7}[0-9a-f]{0,4}(?:\/(\d{1,3}))?(?![\w:])/gi
+const namePattern = /[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?/g
+const ipv4Pattern = /(?<![\d.])\d{1,3}(?:\.\d{1,3}){3}(?:\/(\d{1,2}))?(?!\.?\d)/g
+const ipv6Pattern = /(?<![\w:.])(?:[0-9a-f]{0,4}:){2,7}[0-9a-f]{0,4}(?:\/(\d{1,3}))?(?![\w:])/gi
 
 /** Common words that are never replaced, even if they are also names. Otherwise the text would be unreadable. */
-const common = new Set(['starling', 'starling0', 'default', 'localhost', 'pods', 'eth0', 'lo'])
+const preservedWords = new Set([
+  'starling',
+  'starling0',
+  'default',
+  'localhost',
+  'pods',
+  'eth0',
+  'lo',
+])
 
-class Labels {
+class AnonymousLabels {
   readonly #labels = new Map<string, string>()
-  readonly #counts = new Map<string, number>()
+  readonly #labelCountByKind = new Map<string, number>()
 
-  learn(name: string, kind: string): void {
-    for (const part of name.match(word) ?? []) {
+  registerName(name: string, kind: string): void {
+    for (const part of name.match(namePattern) ?? []) {
       // Addresses are replaced separately.
-      if (!common.has(part) && !parseAddress(part)) this.of(part, kind)
+      if (!preservedWords.has(part) && !parseAddress(part)) this.labelFor(part, kind)
     }
   }
 
-  of(name: string, kind: string): string {
+  labelFor(name: string, kind: string): string {
     const earlier = this.#labels.get(name)
     if (earlier !== undefined) return earlier
-    const count = (this.#counts.get(kind) ?? 0) + 1
-    this.#counts.set(kind, count)
+    const count = (this.#labelCountByKind.get(kind) ?? 0) + 1
+    this.#labelCountByKind.set(kind, count)
     const label = `${kind}${count}`
     this.#labels.set(name, label)
     return label
@@ -78,9 +86,9 @@ class Labels {
   /**
    * Replaces a MAC address with a locally administered address. Zero, broadcast and IP multicast addresses are kept.
    */
-  ofMac(mac: string): string {
+  anonymizeMac(mac: string): string {
     if (/^(00:00:00:00:00:00|ff:ff:ff:ff:ff:ff|33:33|01:00:5e)/i.test(mac)) return mac
-    const number = Number(this.of(mac.toLowerCase(), 'mac').slice('mac'.length))
+    const number = Number(this.labelFor(mac.toLowerCase(), 'mac').slice('mac'.length))
     const hex = number.toString(16).padStart(6, '0')
     return `02:00:00:${hex.slice(0, 2)}:${hex.slice(2, 4)}:${hex.slice(4)}`
   }
@@ -89,7 +97,7 @@ class Labels {
    * Replaces a known name with its anonymous label. Also replaces names inside a longer word, where `.`, `_` or `-`
    * delimit them.
    */
-  replaced(found: string): string {
+  replaceKnownNames(found: string): string {
     const whole = this.#labels.get(found)
     if (whole !== undefined) return whole
     const parts = found.split(/([._-]+)/)
@@ -106,15 +114,17 @@ class Labels {
 }
 
 /** Special-purpose address blocks, which are not anonymized. */
-const unchangedBlocks = ['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3', '::/127', 'ff00::/8'].map(block)
+const unchangedBlocks = ['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3', '::/127', 'ff00::/8'].map(
+  parsePrefixOrThrow,
+)
 
 /** An address in one of these blocks is mapped within the block, so that private addresses remain private. */
 const privateBlocks = [
   ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '169.254.0.0/16'],
   ...['fc00::/7', 'fe80::/64'],
-].map(block)
+].map(parsePrefixOrThrow)
 
-function block(text: string): Prefix {
+function parsePrefixOrThrow(text: string): Prefix {
   const parsed = parsePrefix(text)
   if (!parsed) throw new TypeError(`no prefix: ${text}`)
   return parsed
@@ -124,47 +134,49 @@ function block(text: string): Prefix {
  * Anonymization leaves this many low bits of an IP address unchanged, so that gateways and broadcast addresses remain
  * recognizable.
  */
-const keptBits = 8
+const preservedLowBits = 8
 
 /**
  * Anonymizes addresses as Crypto-PAn does: a keyed hash of the preceding bits decides whether each bit is flipped. The
  * length of the common prefix of any two addresses is preserved.
  */
-function prefixPreserving(key: Uint8Array): (text: string, length: string | undefined) => string {
+function createAddressAnonymizer(
+  key: Uint8Array,
+): (text: string, length: string | undefined) => string {
   const flips = new Map<string, bigint>()
-  const isFlipped = (before: string, family: Family): bigint => {
-    const known = flips.get(`${family}${before}`)
+  const flipBitFor = (precedingBits: string, family: Family): bigint => {
+    const known = flips.get(`${family}${precedingBits}`)
     if (known !== undefined) return known
-    const isOnPath = privateBlocks.some(
+    const leadsToPrivateBlock = privateBlocks.some(
       (start) =>
         start.family === family &&
-        before.length < start.length &&
-        bitsText(start.first, family).startsWith(before),
+        precedingBits.length < start.length &&
+        toBinaryString(start.first, family).startsWith(precedingBits),
     )
-    const hash = createHmac('sha256', key).update(`${family}${before}`).digest()
-    const flip = isOnPath ? 0n : BigInt((hash[0] ?? 0) & 1)
-    flips.set(`${family}${before}`, flip)
+    const hash = createHmac('sha256', key).update(`${family}${precedingBits}`).digest()
+    const flip = leadsToPrivateBlock ? 0n : BigInt((hash[0] ?? 0) & 1)
+    flips.set(`${family}${precedingBits}`, flip)
     return flip
   }
-  const replaced = ({ family, value }: Address, bits: number): Address => {
-    const text = bitsText(value, family)
+  const anonymizeLeadingBits = ({ family, value }: Address, bits: number): Address => {
+    const text = toBinaryString(value, family)
     let mask = 0n
     for (let at = 0; at < bits; at += 1) {
-      mask |= isFlipped(text.slice(0, at), family) << BigInt(addressBits(family) - 1 - at)
+      mask |= flipBitFor(text.slice(0, at), family) << BigInt(addressBits(family) - 1 - at)
     }
     return address(family, value ^ mask)
   }
   return (found, lengthText) => {
     const parsed = parseAddress(found.split('/')[0] ?? '')
     if (!parsed || unchangedBlocks.some((kept) => containsAddress(kept, parsed))) return found
-    const most = addressBits(parsed.family) - keptBits
+    const maxBits = addressBits(parsed.family) - preservedLowBits
     // For a network prefix, anonymize only the network bits, so that the host bits stay zero.
     const isNetwork = lengthText !== undefined && parsePrefix(found) !== undefined
-    const bits = isNetwork ? Math.min(most, Number(lengthText)) : most
-    const { text } = replaced(parsed, bits)
+    const bits = isNetwork ? Math.min(maxBits, Number(lengthText)) : maxBits
+    const { text } = anonymizeLeadingBits(parsed, bits)
     return lengthText === undefined ? text : `${text}/${lengthText}`
   }
 }
 
-const bitsText = (value: bigint, family: Family): string =>
+const toBinaryString = (value: bigint, family: Family): string =>
   value.toString(2).padStart(addressBits(family), '0')

@@ -61,11 +61,11 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
   const settings = facts.agent?.settings ?? options.settings
   const missing = facts.agent ? [] : [`agent: ${facts.absence}`]
   if (answers instanceof ApiError) missing.push(`leases, events: ${answers.message}`)
-  const contents: Contents = {
-    objects: {
+  const contents: BundleContents = {
+    jsonFiles: {
       'doctor.json': options.report,
       'settings.json': settings,
-      'versions.json': await versions(facts),
+      'versions.json': await collectVersions(facts),
       'sysctl.json': Object.fromEntries(facts.sysctls),
       ...(facts.agent && {
         'status.json': facts.agent.status,
@@ -75,15 +75,15 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
       }),
       ...(leases && { 'leases.json': leases }),
     },
-    texts: {
+    textFiles: {
       'doctor.txt': stripVTControlCharacters(
         formatReport(options.report.lines, facts.reachability).join('\n'),
       ),
     },
-    lines: { 'events.jsonl': events.map((event) => JSON.parse(formatEventAsJson(event))) },
+    jsonLinesFiles: { 'events.jsonl': events.map((event) => JSON.parse(formatEventAsJson(event))) },
   }
-  await addHost(contents, facts, missing)
-  contents.texts['missing.txt'] = missing.join('\n')
+  await addHostNetworkDumps(contents, facts, missing)
+  contents.textFiles['missing.txt'] = missing.join('\n')
   const replace = options.anonymize
     ? createAnonymizer(
         collectNamesToAnonymize({
@@ -97,7 +97,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
         randomBytes(32),
       )
     : (text: string) => text
-  const entries = entriesOf(contents, (text) => replace(scrubbed(text, options.secrets)))
+  const entries = toTarEntries(contents, (text) => replace(maskSecrets(text, options.secrets)))
   try {
     const attrs = { mode: '600', uid: 0, gid: 0 }
     // Append the two zero blocks that must end a tar archive. For some archive sizes, the library writes too few.
@@ -111,45 +111,51 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
   }
 }
 
-interface Contents {
-  readonly objects: Record<string, unknown>
-  readonly texts: Record<string, string>
-  readonly lines: Record<string, readonly unknown[]>
+interface BundleContents {
+  readonly jsonFiles: Record<string, unknown>
+  readonly textFiles: Record<string, string>
+  readonly jsonLinesFiles: Record<string, readonly unknown[]>
 }
 
-function entriesOf({ objects, texts, lines }: Contents, clean: Anonymizer): TarFileInput[] {
-  const entry = (name: string, data: string) => ({ name: `${folder}/${name}`, data })
+function toTarEntries(
+  { jsonFiles, textFiles, jsonLinesFiles }: BundleContents,
+  clean: Anonymizer,
+): TarFileInput[] {
+  const entry = (name: string, data: string) => ({ name: `${archiveDirectory}/${name}`, data })
   return [
-    ...Object.entries(objects).map(([name, value]) =>
-      entry(name, `${JSON.stringify(cleaned(value, clean), null, 2)}\n`),
+    ...Object.entries(jsonFiles).map(([name, value]) =>
+      entry(name, `${JSON.stringify(sanitizeJson(value, clean), null, 2)}\n`),
     ),
-    ...Object.entries(texts).map(([name, text]) => entry(name, `${clean(text)}\n`)),
-    ...Object.entries(lines).map(([name, values]) =>
-      entry(name, values.map((value) => `${JSON.stringify(cleaned(value, clean))}\n`).join('')),
+    ...Object.entries(textFiles).map(([name, text]) => entry(name, `${clean(text)}\n`)),
+    ...Object.entries(jsonLinesFiles).map(([name, values]) =>
+      entry(
+        name,
+        values.map((value) => `${JSON.stringify(sanitizeJson(value, clean))}\n`).join(''),
+      ),
     ),
   ]
 }
 
-const folder = 'starling-doctor'
+const archiveDirectory = 'starling-doctor'
 
 /**
- * Applies `clean` to every string in a JSON value. Keys are left alone, except for sysctl paths, which contain
+ * Applies `sanitize` to every string in a JSON value. Keys are left alone, except for sysctl paths, which contain
  * interface names.
  */
-function cleaned(value: unknown, clean: Anonymizer): unknown {
-  if (typeof value === 'string') return clean(value)
-  if (Array.isArray(value)) return value.map((each) => cleaned(each, clean))
+function sanitizeJson(value: unknown, sanitize: Anonymizer): unknown {
+  if (typeof value === 'string') return sanitize(value)
+  if (Array.isArray(value)) return value.map((each) => sanitizeJson(each, sanitize))
   if (typeof value !== 'object' || value === null) return value
   return Object.fromEntries(
     Object.entries(value).map(([key, inner]) => [
-      key.includes('/') ? clean(key) : key,
-      cleaned(inner, clean),
+      key.includes('/') ? sanitize(key) : key,
+      sanitizeJson(inner, sanitize),
     ]),
   )
 }
 
 /** Masks secrets in free text, such as names or firewall rule comments. The settings are already masked. */
-function scrubbed(text: string, secrets: readonly string[]): string {
+function maskSecrets(text: string, secrets: readonly string[]): string {
   const known = secrets.reduce((left, secret) => left.replaceAll(secret, mask), text)
   return known
     .replace(/starling-token:[A-Za-z0-9_-]+/g, `starling-token:${mask}`)
@@ -158,33 +164,37 @@ function scrubbed(text: string, secrets: readonly string[]): string {
 
 const mask = '********'
 
-async function addHost(contents: Contents, facts: DoctorFacts, missing: string[]): Promise<void> {
-  const shows = [
+async function addHostNetworkDumps(
+  contents: BundleContents,
+  facts: DoctorFacts,
+  missing: string[],
+): Promise<void> {
+  const ipCommands = [
     ...[4, 6].flatMap((family) => [
       { name: `ip-route${family}.json`, words: [`-${family}`, 'route', 'show', 'table', 'all'] },
       { name: `ip-rule${family}.json`, words: [`-${family}`, 'rule'] },
     ]),
     ...['addr', 'link', 'neigh'].map((what) => ({ name: `ip-${what}.json`, words: [what] })),
   ]
-  for (const { name, words } of shows) {
+  for (const { name, words } of ipCommands) {
     const shown = await readProgramOutput('ip', '-j', ...words)
-    if (shown.isKnown) contents.objects[name] = JSON.parse(shown.value.trim() || '[]')
+    if (shown.isKnown) contents.jsonFiles[name] = JSON.parse(shown.value.trim() || '[]')
     else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
   // Try `runProgram` first, because it picks an nft binary that can read this host's rules.
   const ruleset = await runProgram(['nft', 'list', 'ruleset']).then(knownFact, () =>
     readProgramOutput('nft', 'list', 'ruleset'),
   )
-  if (ruleset.isKnown) contents.texts['nft.txt'] = ruleset.value
+  if (ruleset.isKnown) contents.textFiles['nft.txt'] = ruleset.value
   else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.fix}`)
   if (facts.iptables.isKnown) {
-    for (const { program, saved: text } of facts.iptables.value) {
-      contents.texts[`${program}-save.txt`] = text
+    for (const { program, saveOutput: text } of facts.iptables.value) {
+      contents.textFiles[`${program}-save.txt`] = text
     }
   } else missing.push(`iptables: ${facts.iptables.why}; ${facts.iptables.fix}`)
 }
 
-async function versions(facts: DoctorFacts): Promise<object> {
+async function collectVersions(facts: DoctorFacts): Promise<object> {
   const output = await Promise.all(
     [['ip', '-V'] as const, ['nft', '-v'] as const, ['iptables', '-V'] as const].map(
       async ([program, flag]) => {

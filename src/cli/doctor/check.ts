@@ -42,7 +42,7 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
   /** The section of the report in which a feature's check appears. */
   readonly group?: CheckGroup
   /** For the documentation: when the check warns or fails, and why that matters. */
-  readonly wrong: string
+  readonly failureDescription: string
   /** For the documentation: general advice on fixing the problem. */
   readonly fix: string
   /** Returns an empty list if the check does not apply to this host. */
@@ -101,12 +101,12 @@ export interface DoctorFacts {
 export interface ModuleRequirement {
   readonly modules: readonly KernelModule[]
   /** A clause that says what breaks if one of the modules is missing. */
-  readonly loss: string
+  readonly consequence: string
   /**
    * True if some hosts can do without these modules. A missing module is then reported as a warning instead of a
    * failure.
    */
-  readonly mayDoWithout?: boolean
+  readonly isOptional?: boolean
 }
 
 export interface AgentFacts {
@@ -116,7 +116,7 @@ export interface AgentFacts {
   readonly peers: readonly api.PeerInfo[]
   readonly settings: readonly api.SettingInfo[]
   /** True if the agent's socket was created in this network namespace. */
-  readonly isHere: boolean
+  readonly isInThisNamespace: boolean
 }
 
 export interface SeedFacts {
@@ -128,10 +128,10 @@ export interface SeedFacts {
 }
 
 export interface GatewayReachability {
-  readonly from: readonly string[]
+  readonly sourceAddresses: readonly string[]
   readonly probed: readonly GatewayProbe[]
   /** The number of nodes that were not probed. By default, the doctor probes only a sample of a large cluster. */
-  readonly left: number
+  readonly unprobedCount: number
 }
 
 export interface GatewayProbe {
@@ -157,10 +157,12 @@ export const inconclusiveFinding = finding('unknown')
 /** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
 export function evaluateFactIfKnown<T>(
   fact: HostFact<T>,
-  what: string,
+  subject: string,
   evaluate: (value: T) => OneOrMoreFindings,
 ): OneOrMoreFindings {
-  return fact.isKnown ? evaluate(fact.value) : inconclusiveFinding(`${what}: ${fact.why}`, fact.fix)
+  return fact.isKnown
+    ? evaluate(fact.value)
+    : inconclusiveFinding(`${subject}: ${fact.why}`, fact.fix)
 }
 
 /** The settings that the checks use. A string is empty if its setting is unset or `none`. */
@@ -169,7 +171,7 @@ export type DoctorSettings = ReturnType<typeof parseDoctorSettings>
 export function parseDoctorSettings(settings: readonly api.SettingInfo[]) {
   const values = (key: string): readonly string[] =>
     settings.find((setting) => setting.key === key)?.values ?? []
-  const one = (key: string): string => {
+  const firstValue = (key: string): string => {
     const [value = ''] = values(key)
     return value === 'none' ? '' : value
   }
@@ -178,19 +180,21 @@ export function parseDoctorSettings(settings: readonly api.SettingInfo[]) {
      * Every setting's value by key, so that features can read their own settings. If a setting is a list, only its
      * first item is included.
      */
-    written: new Map(settings.map(({ key }) => [key, one(key)])),
+    valuesByKey: new Map(settings.map(({ key }) => [key, firstValue(key)])),
     pools: values('pool').flatMap((text) => parsePrefix(text) ?? []),
-    bridge: one('bridge'),
-    interface: one('interface'),
-    stateDir: one('stateDir'),
-    port: Number(one('port')),
-    protocol: Number(one('protocol')),
+    bridge: firstValue('bridge'),
+    interface: firstValue('interface'),
+    stateDir: firstValue('stateDir'),
+    port: Number(firstValue('port')),
+    protocol: Number(firstValue('protocol')),
     seeds: values('seed'),
-    masquerades: one('masquerade') === 'true',
-    opens: one('openForward') === 'true',
-    tunnelPort: Number(one('tunnelPort')),
+    masquerades: firstValue('masquerade') === 'true',
+    opensForwarding: firstValue('openForward') === 'true',
+    tunnelPort: Number(firstValue('tunnelPort')),
     /** 0 if encryption is off. */
-    wireguardPort: ['', 'off'].includes(one('encrypt')) ? 0 : Number(one('wireguardPort')),
-    wraps: !['', 'never'].includes(one('tunnel')),
+    wireguardPort: ['', 'off'].includes(firstValue('encrypt'))
+      ? 0
+      : Number(firstValue('wireguardPort')),
+    isTunnelEnabled: !['', 'never'].includes(firstValue('tunnel')),
   }
 }

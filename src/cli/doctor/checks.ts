@@ -17,7 +17,7 @@ import { hostChecks } from './host-checks.ts'
 import { networkChecks } from './network-checks.ts'
 import { poolChecks } from './pool-checks.ts'
 
-const byGroup: Readonly<Record<CheckGroup, readonly DoctorCheck[]>> = {
+const checksByGroup: Readonly<Record<CheckGroup, readonly DoctorCheck[]>> = {
   host: hostChecks,
   network: [...networkChecks, ...poolChecks],
   firewall: firewallChecks,
@@ -25,23 +25,23 @@ const byGroup: Readonly<Record<CheckGroup, readonly DoctorCheck[]>> = {
   cluster: clusterChecks,
 }
 
-export const allCheckGroups = Object.keys(byGroup) as readonly CheckGroup[]
+export const allCheckGroups = Object.keys(checksByGroup) as readonly CheckGroup[]
 
 type GroupedCheck = DoctorCheck & { readonly group: CheckGroup }
 
 export const allChecks = (features: readonly FeatureChecks[]): GroupedCheck[] =>
   allCheckGroups.flatMap((group) =>
     [
-      ...byGroup[group],
+      ...checksByGroup[group],
       ...features.flatMap(({ checks = [] }) => checks.filter((check) => check.group === group)),
     ].map((check) => ({ ...check, group })),
   )
 
 export const runChecks = (
   facts: DoctorFacts,
-  among: readonly GroupedCheck[],
+  checks: readonly GroupedCheck[],
 ): readonly ReportLine[] =>
-  among.flatMap(({ group, code, evaluate }) =>
+  checks.flatMap(({ group, code, evaluate }) =>
     [evaluate(facts)].flat().map((finding) => ({ group, code, ...finding })),
   )
 

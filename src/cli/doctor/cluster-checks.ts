@@ -19,7 +19,8 @@ import {
 export const clusterChecks: readonly DoctorCheck[] = [
   {
     code: 'agent',
-    wrong: 'No agent answers, so many checks are unknown. Before the first start that is normal.',
+    failureDescription:
+      'No agent answers, so many checks are unknown. Before the first start that is normal.',
     fix: 'Start it, or run the command as root with the right --socket.',
     evaluate: ({ agent, absence }) =>
       agent
@@ -31,11 +32,11 @@ export const clusterChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'agent-here',
-    wrong:
+    failureDescription:
       'The agent may run in another network namespace; then the lines on network and firewall are not about its host, and no seed or gateway is asked.',
     fix: 'Run it where the agent runs: docker exec CONTAINER starling doctor.',
-    evaluate: ifAgentRuns(({ isHere }) =>
-      isHere
+    evaluate: ifAgentRuns(({ isInThisNamespace }) =>
+      isInThisNamespace
         ? okFinding('the agent is in this network namespace')
         : inconclusiveFinding(
             'whether the agent is in this network namespace',
@@ -45,7 +46,7 @@ export const clusterChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'convergence',
-    wrong:
+    failureDescription:
       'The node has no subnet yet, its records differ from those of its peers, or routes are missing.',
     fix: '`starling status` says what it waits for.',
     evaluate: ifAgentRuns(({ status }) =>
@@ -56,20 +57,20 @@ export const clusterChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'problem',
-    wrong: '[codes.md](codes.md) explains each.',
+    failureDescription: '[codes.md](codes.md) explains each.',
     fix: 'Follow the advice in the message.',
     evaluate: ({ agent }) => (agent ? checkProblems(agent) : []),
   },
   {
     code: 'seed',
-    wrong:
+    failureDescription:
       'This host is alone, and has neither seeds nor a cluster key to find others. Or a seed does not resolve, or does not answer within 2 s. A seed that has left the cluster need not answer.',
     fix: 'Start the agent there, open the port, or correct --seed.',
     evaluate: checkSeeds,
   },
   {
     code: 'clock',
-    wrong: 'The clock of this or another host is wrong.',
+    failureDescription: 'The clock of this or another host is wrong.',
     fix: 'Synchronise the clocks (NTP), then restart the agent of the one that was wrong.',
     evaluate: ifAgentRuns(({ status }) => {
       const wrong = status.problems.filter(({ code }) => clockCodes.includes(code))
@@ -86,14 +87,14 @@ export const clusterChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'version',
-    wrong:
+    failureDescription:
       'Nodes run different versions, for example during an upgrade; or this command and the agent do.',
     fix: 'Upgrade all nodes to the newest: [operations.md](../guides/operations.md#upgrade).',
     evaluate: ({ agent, ownSoftware }) => (agent ? checkVersions(agent, ownSoftware) : []),
   },
   {
     code: 'reachability',
-    wrong:
+    failureDescription:
       "A gateway does not answer within a second. Something on the way drops packets of the pool, as clouds and switches do that only know the hosts' own addresses.",
     fix: 'Switch source and destination checks off, allow the pool there, and run `starling doctor` on that host.',
     evaluate: checkReachability,
@@ -107,7 +108,7 @@ function ifAgentRuns(evaluate: (agent: AgentFacts) => CheckFinding): DoctorCheck
 }
 
 function checkProblems({ status }: AgentFacts): OneOrMoreFindings {
-  const nested = nestProblemsUnderCauses(status.problems, problemsMax)
+  const nested = nestProblemsUnderCauses(status.problems, maxProblemsShown)
   const shown = nested.filter(({ code }) => !clockCodes.includes(code))
   const findings = shown.map(({ code, level, message, mend: fix, depth }): CheckFinding => {
     const text = `${message} [${code}]`
@@ -126,16 +127,17 @@ function checkProblems({ status }: AgentFacts): OneOrMoreFindings {
   return findings.length > 0 ? findings : okFinding('the agent reports no problem')
 }
 
-const problemsMax = 30
+const maxProblemsShown = 30
 
-const notFromHere = (what: string): OneOrMoreFindings =>
+const otherNamespaceFinding = (what: string): OneOrMoreFindings =>
   inconclusiveFinding(
     `${what}: not asked, because the agent may be in another network namespace`,
     'run it where the agent runs: docker exec CONTAINER starling doctor',
   )
 
 function checkSeeds({ agent, seeds, setup }: DoctorFacts): OneOrMoreFindings {
-  if (agent?.isHere === false && setup.seeds.length > 0) return notFromHere('seeds')
+  if (agent?.isInThisNamespace === false && setup.seeds.length > 0)
+    return otherNamespaceFinding('seeds')
   if (seeds.length === 0) {
     const isAlone = agent?.status.nodes === 1 && agent.status.looksForNobody
     const fix =
@@ -152,8 +154,8 @@ function checkSeeds({ agent, seeds, setup }: DoctorFacts): OneOrMoreFindings {
   const answerText = `${answering.length} of ${formatCountedNoun(seeds.length, 'seed')} ${answering.length === 1 ? 'answers' : 'answer'}`
   if (others.length === 0) return okFinding(answerText)
   const fix = 'start an agent there, open its port, or correct --seed'
-  const text = `${answerText}: ${formatShortList(others.map(seedText))}`
-  if (agent && others.every((seed) => isFormerSeed(seed, agent)))
+  const text = `${answerText}: ${formatShortList(others.map(describeSeedProbe))}`
+  if (agent && others.every((seed) => isObsoleteSeed(seed, agent)))
     return okFinding(`${text}; no node of the cluster is there`)
   const isAlone = answering.length === 0 && (agent?.status.peersConnected ?? 0) === 0
   return [isAlone ? failureFinding(text, fix) : warningFinding(text, fix)]
@@ -163,14 +165,17 @@ function checkSeeds({ agent, seeds, setup }: DoctorFacts): OneOrMoreFindings {
  * True if a configured seed is obsolete: the agent has joined its cluster, but no member has the seed's address. That
  * host may have left, for example.
  */
-function isFormerSeed({ addresses }: SeedFacts, { status, peers }: AgentFacts): boolean {
+function isObsoleteSeed({ addresses }: SeedFacts, { status, peers }: AgentFacts): boolean {
   const isAlone = status.problems.some(({ code }) => code === 'joined-alone')
   if (addresses.length === 0 || status.phase === 'joining' || isAlone) return false
-  const ofNodes = peers.flatMap(({ nextHops, seedAddresses }) => [...nextHops, ...seedAddresses])
-  return !addresses.some((address) => ofNodes.includes(address))
+  const nodeAddresses = peers.flatMap(({ nextHops, seedAddresses }) => [
+    ...nextHops,
+    ...seedAddresses,
+  ])
+  return !addresses.some((address) => nodeAddresses.includes(address))
 }
 
-function seedText({ seed, addresses, answer }: SeedFacts): string {
+function describeSeedProbe({ seed, addresses, answer }: SeedFacts): string {
   if (addresses.length === 0) return `${seed} does not resolve`
   if (!answer) return `${seed} was not asked`
   const words = {
@@ -204,21 +209,21 @@ function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): OneO
 
 function checkReachability({ agent, reachability, unprobed }: DoctorFacts): OneOrMoreFindings {
   if (!agent) return []
-  if (!agent.isHere) return notFromHere('reachability')
+  if (!agent.isInThisNamespace) return otherNamespaceFinding('reachability')
   if (!reachability) return inconclusiveFinding(`reachability: ${unprobed}`, 'starling status')
-  const of = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
+  const probesWithOutcome = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
     reachability.probed.filter(({ outcome }) => outcomes.includes(outcome))
-  const there = of('answered', 'refused')
-  const refused = of('unreachable')
+  const reachableProbes = probesWithOutcome('answered', 'refused')
+  const unreachableProbes = probesWithOutcome('unreachable')
   const offLink = agent.routes.filter(
     ({ state, wrapped, path }) =>
       state === 'not-on-link' || (wrapped === 'encrypted' && path?.state === 'silent'),
   )
   const nodes = new Set(offLink.map(({ name }) => name))
-  const silent = of('silent').filter(({ name }) => !nodes.has(name))
-  const unrouted = of('silent').filter(({ name }) => nodes.has(name))
-  const from = reachability.from.join(' and ')
-  if (of('no-source').length > 0) {
+  const silent = probesWithOutcome('silent').filter(({ name }) => !nodes.has(name))
+  const unrouted = probesWithOutcome('silent').filter(({ name }) => nodes.has(name))
+  const from = reachability.sourceAddresses.join(' and ')
+  if (probesWithOutcome('no-source').length > 0) {
     return inconclusiveFinding(
       `reachability: this network namespace does not have ${from}`,
       'run it where the agent runs: docker exec CONTAINER starling doctor',
@@ -227,11 +232,11 @@ function checkReachability({ agent, reachability, unprobed }: DoctorFacts): OneO
   const failing = (probes: readonly GatewayProbe[], cause: string, fix: string) =>
     probes[0]
       ? failureFinding(
-          `${probes[0].outcome} from ${from}: ${formatShortList(probes.map(wayText))}${cause}`,
+          `${probes[0].outcome} from ${from}: ${formatShortList(probes.map(formatProbeTarget))}${cause}`,
           fix,
         )
       : []
-  const gateway = refused[0]?.gateway
+  const gateway = unreachableProbes[0]?.gateway
   const findings = [
     failing(
       silent,
@@ -243,9 +248,12 @@ function checkReachability({ agent, reachability, unprobed }: DoctorFacts): OneO
       ': this host has no working route there',
       'fix the problem above, which causes it',
     ),
-    failing(refused, '', `starling explain ${gateway}; ip route get ${gateway}`),
+    failing(unreachableProbes, '', `starling explain ${gateway}; ip route get ${gateway}`),
   ].flat()
-  const left = reachability.left > 0 ? `${reachability.left} were not asked (--all asks all)` : ''
+  const left =
+    reachability.unprobedCount > 0
+      ? `${reachability.unprobedCount} were not asked (--all asks all)`
+      : ''
   if (reachability.probed.length === 0) {
     return [
       left === ''
@@ -255,8 +263,8 @@ function checkReachability({ agent, reachability, unprobed }: DoctorFacts): OneO
   }
   if (findings.length > 0)
     return left === '' ? findings : [...findings, okFinding(`reachability: ${left}`)]
-  const text = `${there.length} of ${reachability.probed.length} gateways answer to ${from}`
+  const text = `${reachableProbes.length} of ${reachability.probed.length} gateways answer to ${from}`
   return okFinding(left === '' ? text : `${text}; ${left}`)
 }
 
-const wayText = ({ name, gateway }: GatewayProbe): string => `${gateway} of ${name}`
+const formatProbeTarget = ({ name, gateway }: GatewayProbe): string => `${gateway} of ${name}`

@@ -21,17 +21,18 @@ export async function doctorCommand(
   const { value: bundle, rest } = extractOption(args, '--bundle')
   const all = rest.includes('--all')
   const anonymize = rest.includes('--anonymize')
-  const wanted = parseOutputFlags(rest)
+  const outputFlags = parseOutputFlags(rest)
   if (bundle === '')
-    return reportFailure(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
+    return reportFailure(outputFlags, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
   if (anonymize && bundle === undefined) {
-    return reportFailure(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
+    return reportFailure(outputFlags, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
   const loaded = loadConfigOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
   if (!loaded) return exitCode.usage
-  const packer = bundle === undefined ? undefined : await import('./bundle.ts')
-  const taken = bundle === undefined ? undefined : packer?.checkBundlePathIsFree(bundle)
-  if (taken) return reportFailure(wanted, 'bundle-unwritable', taken)
+  const bundleModule = bundle === undefined ? undefined : await import('./bundle.ts')
+  const bundlePathError =
+    bundle === undefined ? undefined : bundleModule?.checkBundlePathIsFree(bundle)
+  if (bundlePathError) return reportFailure(outputFlags, 'bundle-unwritable', bundlePathError)
   const settings = loaded.settings.map(stringifySetting)
   const facts = await gatherFacts(
     loaded.config.socket,
@@ -49,9 +50,9 @@ export async function doctorCommand(
     /** Results of connecting to each other node's gateway, which is the address of its container bridge. */
     reachability: reachability?.probed ?? [],
   }
-  printResult(wanted, json, formatReport(lines, reachability).join('\n'))
-  if (bundle !== undefined && packer) {
-    const failure = await packer.writeBundle({
+  printResult(outputFlags, json, formatReport(lines, reachability).join('\n'))
+  if (bundle !== undefined && bundleModule) {
+    const failure = await bundleModule.writeBundle({
       path: bundle,
       socket: loaded.config.socket,
       anonymize,
@@ -65,8 +66,8 @@ export async function doctorCommand(
       settings,
       report: json,
     })
-    if (failure !== undefined) return reportFailure(wanted, 'bundle-unwritable', failure)
+    if (failure !== undefined) return reportFailure(outputFlags, 'bundle-unwritable', failure)
     console.error(`wrote ${bundle}`)
   }
-  return verdict === 'fail' ? exitCode.failed : exitCode.fine
+  return verdict === 'fail' ? exitCode.failed : exitCode.success
 }

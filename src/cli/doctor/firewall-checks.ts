@@ -38,14 +38,15 @@ export const assignChecksToFirewallGroup = (checks: readonly DoctorCheck[]): Doc
 const bridgeChecks = assignChecksToFirewallGroup([
   {
     code: 'forward-policy',
-    wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
+    failureDescription:
+      'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
     fix: 'Start the agent with --open-forward.',
     evaluate: (facts) =>
       evaluateFactIfKnown(facts.iptables, 'iptables', (all) => checkPolicies(all, facts)),
   },
   {
     code: 'forward-chain',
-    wrong: 'A chain of nftables drops packets between containers of different hosts.',
+    failureDescription: 'A chain of nftables drops packets between containers of different hosts.',
     fix: 'Start the agent with --open-forward, or accept iifname "starling0" and oifname "starling0" in that chain.',
     evaluate: (facts) =>
       evaluateFactIfKnown(facts.forwarding, 'nftables', (chains) => {
@@ -59,7 +60,7 @@ const bridgeChecks = assignChecksToFirewallGroup([
   },
   {
     code: 'firewalld',
-    wrong: 'firewalld rejects packets from or to containers.',
+    failureDescription: 'firewalld rejects packets from or to containers.',
     fix: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
     evaluate: (facts) =>
       evaluateFactIfKnown(facts.forwarding, 'firewalld', (chains) => {
@@ -72,13 +73,13 @@ const bridgeChecks = assignChecksToFirewallGroup([
         if (directions.length === 0) return okFinding("firewalld lets containers' packets through")
         return failureFinding(
           `firewalld rejects packets ${directions.join(' and ')} containers`,
-          zoneFix(facts),
+          firewalldFixCommands(facts),
         )
       }),
   },
   {
     code: 'bridge-filter',
-    wrong:
+    failureDescription:
       'Bridged packets pass iptables, which drops them: not even containers of one host reach each other.',
     fix: 'Start the agent with --open-forward, or switch the setting off unless Kubernetes needs it.',
     evaluate: checkBridgeFilter,
@@ -90,7 +91,7 @@ export const firewallChecks: readonly DoctorCheck[] = [
   {
     code: 'forward-unlimited',
     group: 'firewall',
-    wrong:
+    failureDescription:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
     // Report a warning or nothing, but never `ok`. When run in a container, the doctor cannot tell whether starling
@@ -103,17 +104,17 @@ export const firewallChecks: readonly DoctorCheck[] = [
 ]
 
 /** Suggests `commands`, and also `--open-forward` unless the agent is already running with that flag. */
-const openFix = (
+const openForwardAdvice = (
   { setup, agent }: Pick<DoctorFacts, 'setup' | 'agent'>,
   commands: string,
 ): string =>
-  setup.opens && agent ? commands : `start the agent with --open-forward; or ${commands}`
+  setup.opensForwarding && agent ? commands : `start the agent with --open-forward; or ${commands}`
 
 function checkChain(chain: ForwardingChain, facts: DoctorFacts): OneOrMoreFindings {
   const { family, table, name, policy, verdicts } = chain
   const which = `chain ${name} of table ${family} ${table}`
   if (verdicts.some(({ verdict }) => verdict === 'drop'))
-    return failureFinding(`${which} drops forwarded packets`, chainFix(chain, facts))
+    return failureFinding(`${which} drops forwarded packets`, nftChainAdvice(chain, facts))
   const uncertain = verdicts.find(({ verdict }) => verdict === 'unknown')
   if (!uncertain || policy !== 'drop') return []
   return inconclusiveFinding(
@@ -122,15 +123,18 @@ function checkChain(chain: ForwardingChain, facts: DoctorFacts): OneOrMoreFindin
   )
 }
 
-function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorFacts): string {
+function nftChainAdvice(
+  { family, table, name, hook }: ForwardingChain,
+  facts: DoctorFacts,
+): string {
   const { bridge, pools } = facts.setup
-  const inserted = (conditions: readonly string[]): string =>
+  const insertRuleCommands = (conditions: readonly string[]): string =>
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
-    return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
+    return openForwardAdvice(facts, insertRuleCommands([`iifname ${bridge}`, `oifname ${bridge}`]))
   // For any hook except `forward`, match container traffic by address instead of by bridge name. Only the `forward`
   // hook knows both the input and the output interface.
-  return inserted(
+  return insertRuleCommands(
     pools.flatMap((pool) =>
       ['saddr', 'daddr'].map((word) => `${pool.family === 4 ? 'ip' : 'ip6'} ${word} ${pool.text}`),
     ),
@@ -142,7 +146,7 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorF
  * pool to the `trusted` zone. If the pool overlaps the LAN, they open only the bridge, because trusting the pool would
  * expose the whole host to the LAN.
  */
-function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
+function firewalldFixCommands({ setup, routes, uplink }: DoctorFacts): string {
   const isLanInside = routes.routes.some(
     ({ link, isOnLink, prefix }) =>
       link === uplink && isOnLink && setup.pools.some((pool) => overlaps(pool, prefix)),
@@ -159,7 +163,7 @@ function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
         '--policy=starling --add-egress-zone=docker',
       ]
     : [`--zone=trusted ${setup.pools.map(({ text }) => `--add-source=${text}`).join(' ')}`]
-  const ports = [`${setup.port}/tcp`, ...(setup.wraps ? [`${setup.tunnelPort}/udp`] : [])]
+  const ports = [`${setup.port}/tcp`, ...(setup.isTunnelEnabled ? [`${setup.tunnelPort}/udp`] : [])]
   if (setup.wireguardPort) ports.push(`${setup.wireguardPort}/udp`)
   return [
     ...[...opening, ports.map((port) => `--add-port=${port}`).join(' ')].map(
@@ -171,7 +175,7 @@ function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
 
 function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): OneOrMoreFindings {
   const { setup } = facts
-  const closed = closedFlavours(all, facts)
+  const closed = variantsThatDropTraffic(all, facts)
   if (closed.length > 0) {
     const programs = closed.map(({ program }) => program)
     const accepts = ['-i', '-o'].map(
@@ -179,10 +183,10 @@ function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): One
     )
     return failureFinding(
       `FORWARD drops packets that no rule accepts (${formatShortList(programs)})`,
-      openFix(facts, accepts.join('; ')),
+      openForwardAdvice(facts, accepts.join('; ')),
     )
   }
-  const policies = all.map(({ program, saved }) => `${program} ${policyOf(saved)}`)
+  const policies = all.map(({ program, saveOutput }) => `${program} ${forwardPolicyOf(saveOutput)}`)
   return okFinding(
     `FORWARD lets containers' packets through (${policies.join(', ') || 'no iptables'})`,
   )
@@ -192,12 +196,12 @@ function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): One
  * Returns the iptables variants whose FORWARD chain drops container traffic. A chain counts even if it lets some of
  * that traffic through.
  */
-const closedFlavours = (
+const variantsThatDropTraffic = (
   all: readonly IptablesVariant[],
   { setup, uplink }: DoctorFacts,
 ): readonly IptablesVariant[] =>
-  all.filter(({ family, saved }) => {
-    const chains = parseIptablesChains(saved).filter(({ isOpenable }) => isOpenable)
+  all.filter(({ family, saveOutput }) => {
+    const chains = parseIptablesChains(saveOutput).filter(({ isOpenable }) => isOpenable)
     const packets = setup.pools
       .filter((pool) => pool.family === family)
       .flatMap((pool) => makeSamplePacketsForPool(pool, { ...setup, uplink }))
@@ -206,7 +210,7 @@ const closedFlavours = (
     )
   })
 
-const policyOf = (saved: string): string =>
+const forwardPolicyOf = (saved: string): string =>
   parseIptablesTable(saved, 'filter').chains.get('FORWARD') ?? 'ACCEPT'
 
 function checkBridgeFilter(facts: DoctorFacts): OneOrMoreFindings {
@@ -222,7 +226,9 @@ function checkBridgeFilter(facts: DoctorFacts): OneOrMoreFindings {
       iptables.fix,
     )
   }
-  const closed = closedFlavours(iptables.value, facts).filter(({ family }) => on.includes(family))
+  const closed = variantsThatDropTraffic(iptables.value, facts).filter(({ family }) =>
+    on.includes(family),
+  )
   if (closed.length === 0)
     return okFinding('frames on bridges pass iptables, which lets them through')
   return warningFinding(

@@ -46,34 +46,36 @@ import {
 } from './check.ts'
 import { dismissFalseProbeFailures, probeGateways } from './reachability.ts'
 
-/** Collects all facts. Uses the running agent's settings, or `given` if no agent responds. */
+/** Collects all facts. Uses the running agent's settings, or `fallbackSettings` if no agent responds. */
 export async function gatherFacts(
   socket: string,
-  given: DoctorSettings,
-  all: boolean,
+  fallbackSettings: DoctorSettings,
+  probeAllGateways: boolean,
   features: CliFeatures,
 ): Promise<DoctorFacts> {
   const featureChecks = await loadFeatureChecks(features)
-  const agent = await askAgent(socket, features)
-  const answering = typeof agent === 'string' ? undefined : agent
-  const setup = answering ? parseDoctorSettings(answering.settings) : given
+  const agent = await fetchAgentFacts(socket, features)
+  const runningAgent = typeof agent === 'string' ? undefined : agent
+  const setup = runningAgent ? parseDoctorSettings(runningAgent.settings) : fallbackSettings
   // Skip network probes if the agent runs in another network namespace. From ours, the same addresses and host names
   // may lead to different hosts.
-  const isElsewhere = answering?.isHere === false
+  const isInOtherNamespace = runningAgent?.isInThisNamespace === false
   const [seeds, routes, links] = await Promise.all([
-    isElsewhere ? [] : probeSeeds(setup),
+    isInOtherNamespace ? [] : probeSeeds(setup),
     readRoutes(),
     readLinkMtus(),
   ])
-  const places = seeds.flatMap(({ addresses }) => addresses)
+  const seedAddresses = seeds.flatMap(({ addresses }) => addresses)
   const uplink =
-    answering?.status.uplink || setup.interface || guessUplink(routes.routes, places, setup.bridge)
+    runningAgent?.status.uplink ||
+    setup.interface ||
+    guessUplink(routes.routes, seedAddresses, setup.bridge)
   const state = await readStateDirectorySpace(setup.stateDir)
   const present = [uplink, setup.bridge].filter((link) => links.has(link))
-  const reachability = answering?.isHere
-    ? await probeGateways(answering, setup.port, all)
+  const reachability = runningAgent?.isInThisNamespace
+    ? await probeGateways(runningAgent, setup.port, probeAllGateways)
     : 'no agent answers here'
-  const [netAdmin, kernel, write, sysctls, canWriteSysctls] = await Promise.all([
+  const [netAdmin, kernel, fsyncResult, sysctls, canWriteSysctls] = await Promise.all([
     readNetAdminCapability(),
     readKernelModules(),
     measureFsync(state.isKnown ? state.value.path : setup.stateDir),
@@ -93,14 +95,14 @@ export async function gatherFacts(
   )
   const facts: DoctorFacts = {
     setup,
-    agent: answering,
+    agent: runningAgent,
     absence: typeof agent === 'string' ? agent : undefined,
     ownSoftware: version,
     featureNeeds: featureChecks.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
     netAdmin,
     kernel,
     state,
-    write,
+    write: fsyncResult,
     links,
     sysctls,
     canWriteSysctls,
@@ -114,8 +116,10 @@ export async function gatherFacts(
     seeds,
     unlimited: await findUnrestrictedForwarding(listOwnNftTables(features)),
     reachability:
-      answering && typeof reachability === 'object'
-        ? await dismissFalseProbeFailures(reachability, answering, () => askAgent(socket, features))
+      runningAgent && typeof reachability === 'object'
+        ? await dismissFalseProbeFailures(reachability, runningAgent, () =>
+            fetchAgentFacts(socket, features),
+          )
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : undefined,
   }
@@ -128,11 +132,14 @@ export async function gatherFacts(
  * Fetches the running agent's status, claims, routes, peers and settings. Returns an error message if the agent cannot
  * be queried.
  */
-async function askAgent(socket: string, features: CliFeatures): Promise<AgentFacts | string> {
+async function fetchAgentFacts(
+  socket: string,
+  features: CliFeatures,
+): Promise<AgentFacts | string> {
   const facts = await withApiClient(
     socket,
     async (client) => {
-      const [status, claims, routes, peers, settings, isHere] = await Promise.all([
+      const [status, claims, routes, peers, settings, isInThisNamespace] = await Promise.all([
         fetchStatus(client),
         client.call('Claims', {}, queryTimeoutMs),
         client.call('Routes', {}, queryTimeoutMs),
@@ -140,32 +147,34 @@ async function askAgent(socket: string, features: CliFeatures): Promise<AgentFac
         client.call('Settings', {}, queryTimeoutMs),
         isSocketInThisNamespace(socket),
       ])
-      return { status, ...claims, ...routes, ...peers, ...settings, isHere }
+      return { status, ...claims, ...routes, ...peers, ...settings, isInThisNamespace }
     },
     await loadFeatureProtos(features),
   )
   return facts instanceof ApiError ? facts.message : facts
 }
 
-const seedTurns = { width: 16, withinMs: 15_000 }
+const seedProbeLimits = { width: 16, withinMs: 15_000 }
 
 async function probeSeeds({ seeds, port }: DoctorSettings): Promise<readonly SeedFacts[]> {
-  const probed = await mapConcurrently(seeds, seedTurns, async (seed): Promise<SeedFacts> => {
-    const place = parseSeedEndpoint(seed)
-    if (!place) return { seed, addresses: [], answer: undefined }
-    const addresses = parseAddress(place.host) ? [place.host] : await resolveName(place.host, 8)
+  const probed = await mapConcurrently(seeds, seedProbeLimits, async (seed): Promise<SeedFacts> => {
+    const endpoint = parseSeedEndpoint(seed)
+    if (!endpoint) return { seed, addresses: [], answer: undefined }
+    const addresses = parseAddress(endpoint.host)
+      ? [endpoint.host]
+      : await resolveName(endpoint.host, 8)
     const answers = await Promise.all(
-      addresses.map((host) => probeTcp({ host, port: place.port ?? port }, seedMs)),
+      addresses.map((host) => probeTcp({ host, port: endpoint.port ?? port }, seedProbeTimeoutMs)),
     )
-    return { seed, addresses, answer: best(answers) }
+    return { seed, addresses, answer: bestProbeResult(answers) }
   })
   return seeds.map((seed, index) => probed[index] ?? { seed, addresses: [seed], answer: undefined })
 }
 
-const seedMs = 2_000
+const seedProbeTimeoutMs = 2_000
 
 /** Picks the best probe result. A seed's name may resolve to several hosts, and one working host is enough. */
-const best = (answers: readonly TcpProbeResult[]): TcpProbeResult | undefined =>
+const bestProbeResult = (answers: readonly TcpProbeResult[]): TcpProbeResult | undefined =>
   answers.find(({ outcome }) => outcome === 'answered') ??
   answers.find(({ outcome }) => outcome === 'refused') ??
   answers[0]

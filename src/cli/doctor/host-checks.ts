@@ -14,7 +14,7 @@ import { kernelCheck } from './kernel-check.ts'
 export const hostChecks: readonly DoctorCheck[] = [
   {
     code: 'capability',
-    wrong: 'Without CAP_NET_ADMIN the agent cannot write routes, and does not start.',
+    failureDescription: 'Without CAP_NET_ADMIN the agent cannot write routes, and does not start.',
     fix: 'Run it as root, or give its container the capability NET_ADMIN.',
     evaluate: ({ agent, netAdmin }) => {
       if (agent) return okFinding('the agent has CAP_NET_ADMIN')
@@ -31,21 +31,21 @@ export const hostChecks: readonly DoctorCheck[] = [
   kernelCheck,
   {
     code: 'state-space',
-    wrong:
+    failureDescription:
       'Less than 32 MiB free is a warning; with less than 1 MiB the agent cannot store claims and leases.',
     fix: 'Free space on that file system, or name another directory with --state-dir.',
     evaluate: ({ state }) =>
       evaluateFactIfKnown(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
         const fix = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
         if (freeFiles === 0) return failureFinding(`no more files can be created in ${path}`, fix)
-        const text = `${size(freeBytes)} are free in ${path}`
+        const text = `${formatByteSize(freeBytes)} are free in ${path}`
         if (freeBytes < mebibyte) return failureFinding(text, fix)
         return [freeBytes < 32 * mebibyte ? warningFinding(text, fix) : okFinding(text)]
       }),
   },
   {
     code: 'state-write',
-    wrong:
+    failureDescription:
       'The agent grants an address once it is on the disk. A write of 100 ms is a warning, one of 2 s a failure.',
     fix: 'Check the disk, or name a faster one with --state-dir.',
     evaluate: checkStateWrite,
@@ -54,7 +54,7 @@ export const hostChecks: readonly DoctorCheck[] = [
 
 const mebibyte = 1_048_576
 
-const size = (bytes: number): string =>
+const formatByteSize = (bytes: number): string =>
   bytes >= 1_024 * mebibyte
     ? `${Math.floor(bytes / 1_024 / mebibyte)} GiB`
     : `${Math.floor(bytes / mebibyte)} MiB`

@@ -24,7 +24,7 @@ import {
 
 export const kernelCheck: DoctorCheck = {
   code: 'kernel',
-  wrong:
+  failureDescription:
     'The kernel lacks a [module](../guides/troubleshooting.md#kernel-modules) that the settings need.',
   fix: 'Install the package that the line names, or reboot after a kernel upgrade.',
   evaluate: checkKernelModules,
@@ -33,42 +33,54 @@ export const kernelCheck: DoctorCheck = {
 /** The modules that every NAT table needs, in addition to `nft_masq` or `nft_nat`. */
 export const natModules = ['nf_tables', 'nf_conntrack', 'nft_chain_nat'] as const
 
-function needsOf({
+function moduleRequirementsOf({
   bridge,
   masquerades,
-  opens,
-  wraps,
+  opensForwarding,
+  isTunnelEnabled,
   wireguardPort,
-  written,
+  valuesByKey,
 }: DoctorSettings): ModuleRequirement[] {
-  const guarding = [...natModules, 'nft_masq', 'nft_nat', 'nft_ct', 'nft_fib_inet'] as const
+  const tunnelFilterModules = [
+    ...natModules,
+    'nft_masq',
+    'nft_nat',
+    'nft_ct',
+    'nft_fib_inet',
+  ] as const
   const needs: (ModuleRequirement | false)[] = [
-    bridge !== '' && { modules: ['bridge', 'veth'], loss: consequencesOfMissingModules.bridge },
+    bridge !== '' && {
+      modules: ['bridge', 'veth'],
+      consequence: consequencesOfMissingModules.bridge,
+    },
     masquerades && {
       modules: [...natModules, 'nft_masq'],
-      loss: consequencesOfMissingModules.masquerade,
+      consequence: consequencesOfMissingModules.masquerade,
     },
     // A host may work without these two modules. Legacy iptables does not need nft_compat. If the firewall already
     // passes container traffic, neither module is needed.
-    opens && {
+    opensForwarding && {
       modules: ['nft_compat', 'xt_comment'],
-      loss: consequencesOfMissingModules.opening,
-      mayDoWithout: true,
+      consequence: consequencesOfMissingModules.opening,
+      isOptional: true,
     },
-    wraps && {
-      modules: ['vxlan', ...guarding],
-      loss: consequencesOfMissingModules.tunnel,
-      mayDoWithout: written.get('tunnel') !== 'always',
+    isTunnelEnabled && {
+      modules: ['vxlan', ...tunnelFilterModules],
+      consequence: consequencesOfMissingModules.tunnel,
+      isOptional: valuesByKey.get('tunnel') !== 'always',
     },
-    wireguardPort > 0 && { modules: guarding, loss: consequencesOfMissingModules.encryption },
+    wireguardPort > 0 && {
+      modules: tunnelFilterModules,
+      consequence: consequencesOfMissingModules.encryption,
+    },
     wireguardPort > 0 && {
       modules: ['wireguard'],
-      loss: 'encryption needs the slower wireguard-go',
-      mayDoWithout: true,
+      consequence: 'encryption needs the slower wireguard-go',
+      isOptional: true,
     },
-    written.get('kubernetes') === 'true' && {
+    valuesByKey.get('kubernetes') === 'true' && {
       modules: ['br_netfilter'],
-      loss: 'Pods cannot reach Services on their own node',
+      consequence: 'Pods cannot reach Services on their own node',
     },
   ]
   return needs.filter((need) => need !== false)
@@ -80,7 +92,7 @@ function checkKernelModules({
   featureNeeds,
   agent,
 }: DoctorFacts): OneOrMoreFindings {
-  const needs = [...needsOf(setup), ...featureNeeds]
+  const needs = [...moduleRequirementsOf(setup), ...featureNeeds]
   if (needs.length === 0) return []
   const { release } = kernel
   // Also count the modules that the agent reports as missing: the kernel may refuse to load a module whose file exists.
@@ -90,15 +102,15 @@ function checkKernelModules({
     .flatMap(({ message }) => parseMissingModules(message)?.modules ?? [])
   const isMissing = (module: KernelModule) =>
     refused.includes(module) || !['there', 'unknown'].includes(kernel.modules[module])
-  const findings = needs.flatMap(({ modules: needed, loss, mayDoWithout }) => {
-    const lack = { release, modules: needed.filter(isMissing) }
-    if (lack.modules.length === 0) return []
-    const fix = fixOf(
-      lack,
-      lack.modules.map((module) => kernel.modules[module]),
+  const findings = needs.flatMap(({ modules: needed, consequence, isOptional }) => {
+    const missing = { release, modules: needed.filter(isMissing) }
+    if (missing.modules.length === 0) return []
+    const fix = adviceForModuleAvailability(
+      missing,
+      missing.modules.map((module) => kernel.modules[module]),
     )
-    return (mayDoWithout ? warningFinding : failureFinding)(
-      `${formatMissingModules(lack)}, so ${loss}`,
+    return (isOptional ? warningFinding : failureFinding)(
+      `${formatMissingModules(missing)}, so ${consequence}`,
       fix,
     )
   })
@@ -114,10 +126,13 @@ function checkKernelModules({
   return findings.length > 0 ? findings : okFinding(`the kernel has ${formatShortList(all)}`)
 }
 
-function fixOf(lack: MissingModules, presences: readonly ModuleAvailability[]): string {
+function adviceForModuleAvailability(
+  missing: MissingModules,
+  presences: readonly ModuleAvailability[],
+): string {
   if (presences.includes('replaced')) return "reboot: an upgrade has removed this kernel's modules"
   if (presences.includes('not-built')) return 'boot another kernel: this one was built without it'
   return presences.includes('not-installed')
-    ? moduleInstallAdvice(lack.release)
-    : missingModulesAdvice(lack)
+    ? moduleInstallAdvice(missing.release)
+    : missingModulesAdvice(missing)
 }

@@ -19,28 +19,34 @@ export function collectNamesToAnonymize(sources: {
   readonly hostname: string
 }): readonly NameToAnonymize[] {
   const { agent, leases, events, settings, links, hostname } = sources
-  const of = (kind: string, ...names: readonly string[]): NameToAnonymize[] =>
+  const namesOfKind = (kind: string, ...names: readonly string[]): NameToAnonymize[] =>
     names.filter((name) => name !== '').map((name) => ({ name, kind }))
   const setting = (key: string): readonly string[] =>
     settings.find((each) => each.key === key)?.values ?? []
-  const places = setting('seed').map((seed) => parseSeedEndpoint(seed)?.host ?? seed)
+  const seedHosts = setting('seed').map((seed) => parseSeedEndpoint(seed)?.host ?? seed)
   return [
-    ...of('node', agent?.status.name ?? '', ...setting('name'), hostname),
-    ...of('node', ...(agent?.peers ?? []).flatMap(({ name, missedBy }) => [name, ...missedBy])),
-    ...of('node', ...(agent?.claims ?? []).map(({ name }) => name)),
-    ...of('node', ...(agent?.routes ?? []).map(({ name }) => name)),
-    ...of('cluster', agent?.status.cluster ?? '', ...setting('cluster')),
-    ...of('host', ...[...places, ...setting('webName')].filter((name) => !parseAddress(name))),
+    ...namesOfKind('node', agent?.status.name ?? '', ...setting('name'), hostname),
+    ...namesOfKind(
+      'node',
+      ...(agent?.peers ?? []).flatMap(({ name, missedBy }) => [name, ...missedBy]),
+    ),
+    ...namesOfKind('node', ...(agent?.claims ?? []).map(({ name }) => name)),
+    ...namesOfKind('node', ...(agent?.routes ?? []).map(({ name }) => name)),
+    ...namesOfKind('cluster', agent?.status.cluster ?? '', ...setting('cluster')),
+    ...namesOfKind(
+      'host',
+      ...[...seedHosts, ...setting('webName')].filter((name) => !parseAddress(name)),
+    ),
     ...leases.flatMap(({ id, name, names, network, lostTo }) => [
-      ...of('container', id, id.slice(0, 12)),
-      ...of('lease', name, ...names),
-      ...of('network', network),
-      ...of('node', lostTo),
+      ...namesOfKind('container', id, id.slice(0, 12)),
+      ...namesOfKind('lease', name, ...names),
+      ...namesOfKind('network', network),
+      ...namesOfKind('node', lostTo),
     ]),
-    ...events.flatMap((event) => of('name', ...namesOfEvent(event))),
-    ...of('interface', ...links.filter((link) => !isUsual(link))),
-    ...of('group', ...setting('socketGroup'), ...setting('socketReadGroup')),
-    ...of(
+    ...events.flatMap((event) => namesOfKind('name', ...namesOfEvent(event))),
+    ...namesOfKind('interface', ...links.filter((link) => !isStandardInterfaceName(link))),
+    ...namesOfKind('group', ...setting('socketGroup'), ...setting('socketReadGroup')),
+    ...namesOfKind(
       'operator',
       ...setting('operatorKey').map((key) => key.replace('starling-operator:', '')),
     ),
@@ -48,14 +54,14 @@ export function collectNamesToAnonymize(sources: {
 }
 
 /** True for standard interface names, which need no anonymizing. */
-const isUsual = (link: string): boolean =>
+const isStandardInterfaceName = (link: string): boolean =>
   /^(lo|eth\d+|en[ops]\d\w*|wl[ops]\d\w*|docker\d+|br\d+|veth.*|v-c\d+|starling\d+|wg\d+|tun\d+|tap\d+|bond\d+|cni\d+|sit\d+|tunl\d+|gre\d+|ip6tnl\d+|erspan\d+|gretap\d+|ip_vti\d+|ip6_vti\d+|ip6gre\d+)$/.test(
     link,
   )
 
 /**
  * The event fields that hold names to anonymize. Two more fields hold names only in some events: `subject` if the
- * event's code matches `seedCodes`, and `id` if it matches `leaseCodes`.
+ * event's code matches `seedEventPattern`, and `id` if it matches `leaseEventPattern`.
  */
 const nameFields = [
   'name',
@@ -66,9 +72,9 @@ const nameFields = [
   'admittedName',
   'refusedName',
 ]
-const seedCodes =
+const seedEventPattern =
   /^(seed-|join-held|handshake-failed|dial-forbidden|peer-|not-admitted|trouble-over)/
-const leaseCodes = /^(lease-|address-lost)/
+const leaseEventPattern = /^(lease-|address-lost)/
 
 function namesOfEvent({ code, fields }: api.EventInfo): string[] {
   const facts = JSON.parse(fields) as Record<string, unknown>
@@ -79,10 +85,10 @@ function namesOfEvent({ code, fields }: api.EventInfo): string[] {
   const names =
     code.startsWith('bridge-') || code.startsWith('uplink-') ? [] : textsAt(...nameFields)
   const lists = Array.isArray(facts.by) ? textsAt('by') : []
-  const hosts = seedCodes.test(code) ? textsAt('subject', 'seeds') : []
-  const leases = leaseCodes.test(code) ? textsAt('id', 'network') : []
+  const hosts = seedEventPattern.test(code) ? textsAt('subject', 'seeds') : []
+  const leases = leaseEventPattern.test(code) ? textsAt('id', 'network') : []
   const places = hosts.map((host) => parseSeedEndpoint(host)?.host ?? host)
-  const ofDocker = [
+  const dockerNames = [
     ...(code === 'docker-containers-down'
       ? textsAt('reason').flatMap((all) => all.split(' '))
       : []),
@@ -93,6 +99,6 @@ function namesOfEvent({ code, fields }: api.EventInfo): string[] {
     ...lists,
     ...places.filter((place) => !parseAddress(place)),
     ...leases,
-    ...ofDocker,
+    ...dockerNames,
   ]
 }

@@ -20,52 +20,53 @@ import {
 export const networkChecks: readonly DoctorCheck[] = [
   {
     code: 'forwarding',
-    wrong: 'Forwarding is off, and the agent cannot switch it on: containers reach no other host.',
+    failureDescription:
+      'Forwarding is off, and the agent cannot switch it on: containers reach no other host.',
     fix: 'sysctl -w net.ipv4.ip_forward=1',
-    evaluate: (facts) => checkForwarding(facts, families(facts).map(globalForwardingSysctl)),
+    evaluate: (facts) => checkForwarding(facts, poolFamilies(facts).map(globalForwardingSysctl)),
   },
   {
     code: 'interface-forwarding',
-    wrong: 'Forwarding is off for an interface, so its packets end on this host.',
+    failureDescription: 'Forwarding is off for an interface, so its packets end on this host.',
     fix: 'sysctl -w net.ipv4.conf.eth0.forwarding=1',
     evaluate: (facts) => {
       const links = [facts.uplink, facts.setup.bridge].filter((link) => facts.links.has(link))
-      const settings = families(facts).flatMap((family) =>
+      const settings = poolFamilies(facts).flatMap((family) =>
         links.map((link) => `ipv${family}/conf/${link}/forwarding`),
       )
       // Report per-interface forwarding only if forwarding is on globally. Otherwise the `forwarding` check already
       // reports the fault.
-      const isWhole = families(facts).every(
+      const isGlobalForwardingOn = poolFamilies(facts).every(
         (each) => facts.sysctls.get(globalForwardingSysctl(each)) === '1',
       )
-      return links.length === 0 || !isWhole ? [] : checkForwarding(facts, settings)
+      return links.length === 0 || !isGlobalForwardingOn ? [] : checkForwarding(facts, settings)
     },
   },
   {
     code: 'router-advertisements',
-    wrong:
+    failureDescription:
       'The host accepts router advertisements on the bridge, so a container can become its default route and read its traffic. The agent switches this off, unless /proc/sys is read-only or the bridge carries the LAN.',
     fix: 'sysctl -w net.ipv6.conf.starling0.accept_ra=0',
-    evaluate: checkAdvertisements,
+    evaluate: checkRouterAdvertisements,
   },
   {
     code: 'rp-filter',
-    wrong:
+    failureDescription:
       'The filter is strict (1), and answers may leave by another interface: the kernel silently drops such packets.',
     fix: 'sysctl -w net.ipv4.conf.eth0.rp_filter=2',
     evaluate: checkReversePath,
   },
   {
     code: 'neighbours',
-    wrong:
+    failureDescription:
       "The kernel's neighbour table (1024 entries by default) is three quarters full with nodes and containers. Once it is full, packets are lost at random.",
     fix: 'sysctl -w net.ipv4.neigh.default.gc_thresh2=8192 net.ipv4.neigh.default.gc_thresh3=16384',
     evaluate: (facts) =>
-      facts.agent ? families(facts).flatMap(checkNeighbours(facts, facts.agent)) : [],
+      facts.agent ? poolFamilies(facts).flatMap(checkNeighbours(facts, facts.agent)) : [],
   },
   {
     code: 'networkd',
-    wrong:
+    failureDescription:
       'systemd-networkd removes foreign routes when it restarts. The agent puts them back, but packets are lost meanwhile.',
     fix: 'Set ManageForeignRoutes=no in /etc/systemd/networkd.conf.d/starling.conf.',
     evaluate: ({ networkd }) =>
@@ -80,7 +81,7 @@ export const networkChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'networkd-bridge',
-    wrong:
+    failureDescription:
       'systemd-networkd configures the bridge, because a file matches all interfaces. It takes containers off the bridge, and delays the boot.',
     fix: 'Copy deploy/systemd/00-starling.network to /etc/systemd/network. The Debian package does so.',
     evaluate: ({ networkd, setup: { bridge } }) => {
@@ -95,7 +96,7 @@ export const networkChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'network-manager',
-    wrong: 'NetworkManager runs and may take over the bridge.',
+    failureDescription: 'NetworkManager runs and may take over the bridge.',
     fix: 'Name the bridge in unmanaged-devices.',
     evaluate: ({ networkManager, setup: { bridge } }) =>
       bridge === ''
@@ -113,28 +114,28 @@ export const networkChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'uplink',
-    wrong: 'No interface leads to other hosts, or the named one does not exist.',
+    failureDescription: 'No interface leads to other hosts, or the named one does not exist.',
     fix: 'Give an interface an address, or name it with --interface.',
     evaluate: checkUplink,
   },
   {
     code: 'mtu',
-    wrong:
+    failureDescription:
       'The bridge takes larger packets than the uplink, and large ones may get lost. IPv6 needs at least 1280.',
     fix: 'Give the bridge the MTU of the uplink, and run `starling cni install` for the containers.',
     evaluate: checkMtu,
   },
   {
     code: 'next-hop',
-    wrong: 'A next hop is on no network of this host, and tunnels are off.',
+    failureDescription: 'A next hop is on no network of this host, and tunnels are off.',
     fix: 'Set `tunnel` to `cross-subnet` on all hosts, or `--next-hop` on that node to an address on a common link.',
     evaluate: checkNextHops,
   },
 ]
 
-const nameOf = (setting: string): string => sysctlName(`net/${setting}`)
+const netSysctlName = (setting: string): string => sysctlName(`net/${setting}`)
 
-const families = ({ setup }: DoctorFacts): (4 | 6)[] =>
+const poolFamilies = ({ setup }: DoctorFacts): (4 | 6)[] =>
   ([4, 6] as const).filter((family) => setup.pools.some((pool) => pool.family === family))
 
 const globalForwardingSysctl = (family: 4 | 6): string =>
@@ -142,7 +143,7 @@ const globalForwardingSysctl = (family: 4 | 6): string =>
 
 function checkForwarding(facts: DoctorFacts, settings: readonly string[]): OneOrMoreFindings {
   const names = (value: string | undefined): string[] =>
-    settings.filter((setting) => facts.sysctls.get(setting) === value).map(nameOf)
+    settings.filter((setting) => facts.sysctls.get(setting) === value).map(netSysctlName)
   const off = names('0')
   const unread = names(undefined)
   const fix = off.map((name) => `sysctl -w ${name}=1`).join('; ')
@@ -156,10 +157,15 @@ function checkForwarding(facts: DoctorFacts, settings: readonly string[]): OneOr
       'run starling doctor on the host itself',
     )
   }
-  return okFinding(`on: ${formatShortList(settings.map(nameOf))}`)
+  return okFinding(`on: ${formatShortList(settings.map(netSysctlName))}`)
 }
 
-function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): OneOrMoreFindings {
+function checkRouterAdvertisements({
+  sysctls,
+  setup,
+  uplink,
+  agent,
+}: DoctorFacts): OneOrMoreFindings {
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
@@ -167,9 +173,10 @@ function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): On
   if (value === undefined) return []
   // With accept_ra=1, the kernel accepts IPv6 router advertisements only while forwarding is off. With accept_ra=2, it
   // always accepts them.
-  const believes =
+  const acceptsAdvertisements =
     value === '2' || (value === '1' && sysctls.get(`ipv6/conf/${bridge}/forwarding`) !== '1')
-  if (!believes) return okFinding(`containers on ${bridge} cannot give this host a route`)
+  if (!acceptsAdvertisements)
+    return okFinding(`containers on ${bridge} cannot give this host a route`)
   if (bridge === uplink) {
     return warningFinding(
       `${bridge} carries the LAN and containers: each of them can give this host a default route`,
@@ -178,8 +185,8 @@ function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): On
   }
   if (!agent) return okFinding(`${bridge} accepts router advertisements until the agent starts`)
   return failureFinding(
-    `a container on ${bridge} can give this host a default route (${nameOf(setting)} is ${value})`,
-    `sysctl -w ${nameOf(setting)}=0 (on the host)`,
+    `a container on ${bridge} can give this host a default route (${netSysctlName(setting)} is ${value})`,
+    `sysctl -w ${netSysctlName(setting)}=0 (on the host)`,
   )
 }
 
@@ -195,21 +202,21 @@ function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): OneO
   if (mode !== 1)
     return okFinding(`${uplink} takes packets whose answers leave elsewhere (${mode})`)
   // Consider only IPv4 routes, because `rp_filter` has no IPv6 equivalent.
-  const direct = onLink(routes.routes).filter(({ prefix }) => prefix.family === 4)
+  const direct = onLinkRoutes(routes.routes).filter(({ prefix }) => prefix.family === 4)
   const lans = direct.filter(({ link }) => link === uplink)
-  const beside = direct.filter(
+  const overlappingRoutes = direct.filter(
     ({ link, prefix }) => link !== uplink && lans.some((lan) => overlaps(lan.prefix, prefix)),
   )
   const elsewhere = (agent?.routes ?? []).flatMap(({ wanted }) =>
     wanted?.type === 'via' && wanted.interface !== uplink ? [wanted.interface] : [],
   )
-  const others = [...new Set([...beside.map(({ link }) => link), ...elsewhere])]
+  const others = [...new Set([...overlappingRoutes.map(({ link }) => link), ...elsewhere])]
   if (others.length === 0) {
     return okFinding(`${uplink} is strict (1), and is the only interface to other hosts`)
   }
   return warningFinding(
     `${uplink} drops packets whose answers leave by ${formatShortList(others)} (strict, 1)`,
-    `sysctl -w ${nameOf(`ipv4/conf/${uplink}/rp_filter`)}=2`,
+    `sysctl -w ${netSysctlName(`ipv4/conf/${uplink}/rp_filter`)}=2`,
   )
 }
 
@@ -275,21 +282,24 @@ function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): OneO
 
 function checkMtu(facts: DoctorFacts): OneOrMoreFindings {
   const { links, uplink, setup } = facts
-  const outer = links.get(uplink)
-  const inner = links.get(setup.bridge)
-  if (outer === undefined) {
+  const uplinkMtu = links.get(uplink)
+  const bridgeMtu = links.get(setup.bridge)
+  if (uplinkMtu === undefined) {
     return inconclusiveFinding(
       'MTU: which interface leads to other hosts is not known',
       'name it: --interface',
     )
   }
-  if (outer < 1_280 && families(facts).includes(6)) {
-    return failureFinding(`${uplink} takes ${outer} bytes`, `ip link set dev ${uplink} mtu 1500`)
+  if (uplinkMtu < 1_280 && poolFamilies(facts).includes(6)) {
+    return failureFinding(
+      `${uplink} takes ${uplinkMtu} bytes`,
+      `ip link set dev ${uplink} mtu 1500`,
+    )
   }
-  if (inner !== undefined && inner > outer) {
+  if (bridgeMtu !== undefined && bridgeMtu > uplinkMtu) {
     return warningFinding(
-      `${setup.bridge} takes ${inner} bytes, and ${uplink} ${outer}`,
-      `ip link set dev ${setup.bridge} mtu ${outer}; starling cni install; start the containers again`,
+      `${setup.bridge} takes ${bridgeMtu} bytes, and ${uplink} ${uplinkMtu}`,
+      `ip link set dev ${setup.bridge} mtu ${uplinkMtu}; starling cni install; start the containers again`,
     )
   }
   const problem = facts.agent?.status.problems.find(({ code }) => code === 'path-mtu')
@@ -297,13 +307,13 @@ function checkMtu(facts: DoctorFacts): OneOrMoreFindings {
   const mtus = facts.agent?.peers.flatMap(({ paths }) => paths.map(({ mtu }) => mtu)) ?? []
   const narrowest = mtus.length > 0 ? `, the narrowest path ${Math.min(...mtus)}` : ''
   return okFinding(
-    `${uplink} takes ${outer} bytes${inner === undefined ? '' : `, ${setup.bridge} ${inner}`}${narrowest}`,
+    `${uplink} takes ${uplinkMtu} bytes${bridgeMtu === undefined ? '' : `, ${setup.bridge} ${bridgeMtu}`}${narrowest}`,
   )
 }
 
 function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): OneOrMoreFindings {
-  const lans = onLink(routes.routes)
-  const isReached = (text: string): boolean => {
+  const lans = onLinkRoutes(routes.routes)
+  const isDirectlyReachable = (text: string): boolean => {
     const address = parseAddress(text)
     return (
       !address ||
@@ -312,26 +322,28 @@ function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): OneOrMoreF
       lans.some(({ prefix }) => containsAddress(prefix, address))
     )
   }
-  const asked = agent
+  const hopsToCheck = agent
     ? agent.peers
         .filter(({ self }) => !self)
         .flatMap(({ name, nextHops }) => nextHops.map((text) => ({ text, name })))
     : seeds.flatMap(({ seed, addresses }) => addresses.map((text) => ({ text, name: seed })))
-  if (asked.length === 0) return []
-  const far = asked.filter(({ text }) => !isReached(text))
-  if (far.length === 0)
-    return okFinding(`${formatCountedNoun(asked.length, 'next hop')} on networks of this host`)
-  if (setup.wraps || setup.wireguardPort) {
+  if (hopsToCheck.length === 0) return []
+  const offLinkHops = hopsToCheck.filter(({ text }) => !isDirectlyReachable(text))
+  if (offLinkHops.length === 0)
     return okFinding(
-      `${formatCountedNoun(asked.length, 'next hop')}, ${far.length} of them behind routers`,
+      `${formatCountedNoun(hopsToCheck.length, 'next hop')} on networks of this host`,
+    )
+  if (setup.isTunnelEnabled || setup.wireguardPort) {
+    return okFinding(
+      `${formatCountedNoun(hopsToCheck.length, 'next hop')}, ${offLinkHops.length} of them behind routers`,
     )
   }
-  const names = far.map(({ text, name }) => (text === name ? text : `${text} of ${name}`))
+  const names = offLinkHops.map(({ text, name }) => (text === name ? text : `${text} of ${name}`))
   return warningFinding(
     `on no network of this host: ${formatShortList(names)}`,
     'set tunnel to cross-subnet on all hosts; or set --next-hop on that node to an address on a common link',
   )
 }
 
-const onLink = (routes: readonly RouteOnHost[]): RouteOnHost[] =>
+const onLinkRoutes = (routes: readonly RouteOnHost[]): RouteOnHost[] =>
   routes.filter(({ isOnLink, link, prefix }) => isOnLink && link !== '' && prefix.length > 0)

@@ -21,14 +21,14 @@ import {
 export const poolChecks: readonly DoctorCheck[] = [
   {
     code: 'pool-overlap',
-    wrong:
+    failureDescription:
       'Networks of this host lie inside the pool, so no node claims those subnets. If they cover all of it, this host gets no subnet.',
     fix: 'Choose a pool outside the networks of your hosts (--pool), or renumber that network.',
     evaluate: checkOverlap,
   },
   {
     code: 'docker-pools',
-    wrong: 'Docker may give a new network the subnet of another host.',
+    failureDescription: 'Docker may give a new network the subnet of another host.',
     fix: 'In /etc/docker/daemon.json, set default-address-pools outside the pool, and restart dockerd.',
     evaluate: checkDockerPools,
   },
@@ -40,25 +40,27 @@ function checkOverlap({ setup, routes, agent }: DoctorFacts): OneOrMoreFindings 
     const { prefix, link, protocol, isOnLink } = route
     const isOurs = protocol === undefined ? !isOnLink || link === '' : protocol === setup.protocol
     const isContainers = link !== '' && (link === setup.bridge || isTunnel(link, setup.protocol))
-    return !isOurs && !isContainers && !own.has(prefix.text) && isInPools(prefix, setup.pools)
+    return (
+      !isOurs && !isContainers && !own.has(prefix.text) && conflictsWithPools(prefix, setup.pools)
+    )
   })
   const fix = (found: readonly RouteOnHost[]): string =>
-    found.some(({ link }) => isDockers(link))
+    found.some(({ link }) => isDockerInterface(link))
       ? 'nothing, if the remaining subnets are enough; otherwise set default-address-pools in /etc/docker/daemon.json, or --pool, to another network'
       : 'nothing, if the remaining subnets are enough; otherwise renumber that network, or choose another --pool on all nodes'
   const findings = setup.pools.flatMap((pool): OneOrMoreFindings => {
-    const inside = distinct(alien.filter(({ prefix }) => overlaps(prefix, pool)))
+    const inside = dropNestedRoutes(alien.filter(({ prefix }) => overlaps(prefix, pool)))
     if (inside.length === 0) return []
-    const taken = covered(inside.map(({ prefix }) => prefix))
-    const whole = pool.last - pool.first + 1n
+    const taken = countAddresses(inside.map(({ prefix }) => prefix))
+    const poolSize = pool.last - pool.first + 1n
     const text = `${pool.text} holds ${formatShortList(inside.map(networkText))}`
-    if (taken >= whole) {
+    if (taken >= poolSize) {
       return failureFinding(
         `${text}, all of it: this node gets no subnet`,
         'on all nodes, set --pool to a network that this host does not use',
       )
     }
-    const share = Number((taken * 1_000n) / whole) / 10 || 'less than 0.1'
+    const share = Number((taken * 1_000n) / poolSize) / 10 || 'less than 0.1'
     return warningFinding(`${text}: ${share} % of it stays unclaimed`, fix(inside))
   })
   if (findings.length > 0) return findings
@@ -77,20 +79,20 @@ function checkOverlap({ setup, routes, agent }: DoctorFacts): OneOrMoreFindings 
  * Whether a prefix conflicts with one of the containers' address pools. A prefix that covers a whole pool is no
  * conflict, because starling's more specific subnet routes take precedence.
  */
-const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
+const conflictsWithPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))
 
 const isTunnel = (link: string, protocol: number): boolean =>
   link === tunnelDeviceName(protocol) || link === wireguardDeviceNameFor(protocol)
 
-const isDockers = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.test(link)
+const isDockerInterface = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.test(link)
 
-const isVpns = (link: string): boolean => /^(wg|tun|tap|tailscale|zt|ppp|nebula)/.test(link)
+const isVpnInterface = (link: string): boolean => /^(wg|tun|tap|tailscale|zt|ppp|nebula)/.test(link)
 
 function networkText({ prefix, link, isOnLink }: RouteOnHost): string {
-  const whose = isDockers(link)
+  const whose = isDockerInterface(link)
     ? "Docker's "
-    : isVpns(link)
+    : isVpnInterface(link)
       ? 'the VPN '
       : isOnLink
         ? 'the network '
@@ -99,7 +101,7 @@ function networkText({ prefix, link, isOnLink }: RouteOnHost): string {
 }
 
 /** Drops duplicate routes, and routes whose prefix lies inside another route's prefix. */
-function distinct(routes: readonly RouteOnHost[]): RouteOnHost[] {
+function dropNestedRoutes(routes: readonly RouteOnHost[]): RouteOnHost[] {
   return routes.filter(
     ({ prefix }, index) =>
       !routes.some(
@@ -109,11 +111,11 @@ function distinct(routes: readonly RouteOnHost[]): RouteOnHost[] {
   )
 }
 
-const covered = (prefixes: readonly Prefix[]): bigint =>
+const countAddresses = (prefixes: readonly Prefix[]): bigint =>
   prefixes.reduce((sum, { first, last }) => sum + (last - first + 1n), 0n)
 
 /** dockerd's default pools for new networks. */
-const dockerDefaults = [
+const dockerDefaultPools = [
   ...['172.17.0.0/16', '172.18.0.0/16', '172.19.0.0/16', '172.20.0.0/14', '172.24.0.0/14'],
   ...['172.28.0.0/14', '192.168.0.0/16'],
 ]
@@ -121,7 +123,7 @@ const dockerDefaults = [
 function checkDockerPools({ docker, setup }: DoctorFacts): OneOrMoreFindings {
   return evaluateFactIfKnown(docker, 'Docker', ({ isThere, pools }) => {
     if (!isThere) return okFinding('no Docker is here')
-    const bases = (pools ?? dockerDefaults).flatMap((text) => parsePrefix(text) ?? [])
+    const bases = (pools ?? dockerDefaultPools).flatMap((text) => parsePrefix(text) ?? [])
     const inside = bases.filter((base) => setup.pools.some((pool) => overlaps(pool, base)))
     if (inside.length === 0) return okFinding('Docker takes its networks from elsewhere')
     const text = formatShortList(inside.map((base) => base.text))

@@ -14,46 +14,46 @@ import type { AgentFacts, GatewayProbe, GatewayReachability } from './check.ts'
  * How many gateways are probed without `--all`. This is enough to detect a network that drops packets, and takes only
  * seconds.
  */
-const probedMax = 64
+const gatewaySampleSize = 64
 
 export async function probeGateways(
   { status, claims, peers }: Pick<AgentFacts, 'status' | 'claims' | 'peers'>,
   port: number,
-  all: boolean,
+  probeAll: boolean,
 ): Promise<GatewayReachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
   if (own.length === 0) return 'this node has no confirmed subnet to send tests from'
   // The nodes to probe: all whose hosts should be up. That includes hosts whose agent is stopped, because a refused
   // connection also proves connectivity.
-  const there = new Set(
+  const nodesToProbe = new Set(
     peers
       .filter(({ liveness }) => !['host-down', 'displaced'].includes(liveness))
       .map(({ node }) => node),
   )
   const targets = claims.flatMap((claim) => {
     const gateway =
-      there.has(claim.node) && isRoutedClaim(claim) ? gatewayOfClaim(claim) : undefined
+      nodesToProbe.has(claim.node) && isRoutedClaim(claim) ? gatewayOfClaim(claim) : undefined
     const from = own.find((each) => isSameFamily(each.gateway, gateway ?? ''))?.gateway
     return gateway && from ? [{ name: claim.name, gateway, from }] : []
   })
-  const chosen = all ? targets : randomSample(targets, probedMax)
-  const turns = { width: 32, withinMs: 30_000 }
-  const answers = await mapConcurrently(chosen, turns, ({ gateway, from }) =>
-    probeTcp({ host: gateway, port, from }, silenceMs),
+  const chosen = probeAll ? targets : randomSample(targets, gatewaySampleSize)
+  const probeLimits = { width: 32, withinMs: 30_000 }
+  const answers = await mapConcurrently(chosen, probeLimits, ({ gateway, from }) =>
+    probeTcp({ host: gateway, port, from }, probeTimeoutMs),
   )
   const probed = chosen.flatMap(({ name, gateway }, index): GatewayProbe[] => {
-    const answer = answers[index]
-    return answer ? [{ name, gateway, outcome: answer.outcome, ms: answer.ms }] : []
+    const probeResult = answers[index]
+    return probeResult ? [{ name, gateway, outcome: probeResult.outcome, ms: probeResult.ms }] : []
   })
   return {
-    from: own.map(({ gateway }) => gateway),
+    sourceAddresses: own.map(({ gateway }) => gateway),
     probed,
-    left: targets.length - probed.length,
+    unprobedCount: targets.length - probed.length,
   }
 }
 
 /** How long the agent's own probes take to detect that the network path to another host drops packets. */
-const noticeMs = 8_000
+const pathFailureDetectionMs = 8_000
 
 /**
  * Marks a gateway as reachable if the doctor's test connection got no response but the agent's own probes keep
@@ -62,18 +62,18 @@ const noticeMs = 8_000
 export async function dismissFalseProbeFailures(
   reachability: GatewayReachability,
   agent: AgentFacts,
-  askAgain: () => Promise<AgentFacts | string>,
+  refetchAgentFacts: () => Promise<AgentFacts | string>,
 ): Promise<GatewayReachability> {
-  const working = ({ routes }: AgentFacts, { outcome, gateway }: GatewayProbe) =>
+  const findWorkingPath = ({ routes }: AgentFacts, { outcome, gateway }: GatewayProbe) =>
     outcome === 'silent'
       ? routes.find((route) => route.path?.state === 'works' && gatewayOfClaim(route) === gateway)
           ?.path
       : undefined
-  if (!reachability.probed.some((probe) => working(agent, probe))) return reachability
-  await sleep(noticeMs)
-  const later = await askAgain()
+  if (!reachability.probed.some((probe) => findWorkingPath(agent, probe))) return reachability
+  await sleep(pathFailureDetectionMs)
+  const later = await refetchAgentFacts()
   const probed = reachability.probed.map((probe): GatewayProbe => {
-    const path = typeof later === 'object' && working(later, probe)
+    const path = typeof later === 'object' && findWorkingPath(later, probe)
     return path ? { ...probe, outcome: 'answered', ms: path.rttUs / 1_000 } : probe
   })
   return { ...reachability, probed }
@@ -95,17 +95,17 @@ const isSameFamily = (a: string, b: string): boolean =>
   b !== '' && a.includes(':') === b.includes(':')
 
 /** The probe timeout. A host on a LAN responds within milliseconds. */
-const silenceMs = 1_000
+const probeTimeoutMs = 1_000
 
 /** Returns a random selection in the original order. */
 export function randomSample<Item>(
   items: readonly Item[],
-  most: number,
+  maxCount: number,
   random = Math.random,
 ): Item[] {
   const left = items.map((_, index) => index)
   const chosen: number[] = []
-  while (chosen.length < most && left.length > 0) {
+  while (chosen.length < maxCount && left.length > 0) {
     const at = Math.floor(random() * left.length)
     const [index = 0] = left.splice(at, 1)
     chosen.push(index)

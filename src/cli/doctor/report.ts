@@ -10,7 +10,7 @@ export function formatReport(
 ): string[] {
   const printed = allCheckGroups.flatMap((group) => {
     const own = lines.filter((line) => line.group === group)
-    return own.length === 0 ? [] : [colourize('bold', group), ...own.flatMap(lineText), '']
+    return own.length === 0 ? [] : [colourize('bold', group), ...own.flatMap(formatReportLine), '']
   })
   return [...printed, ...reachabilityText(reachability), ...verdictText(lines)]
 }
@@ -25,7 +25,7 @@ const colours: Readonly<Record<CheckVerdict, 'green' | 'yellow' | 'red' | 'cyan'
 const codeWidth = 20
 const margin = ' '.repeat(2 + 8 + 1 + codeWidth + 1)
 
-function lineText({ verdict, code, message, mend: fix }: ReportLine): string[] {
+function formatReportLine({ verdict, code, message, mend: fix }: ReportLine): string[] {
   const head = `  ${colourize(colours[verdict], verdict.padEnd(8))} ${colourize('dim', code.padEnd(codeWidth))} `
   return [...wrapText(head, message), ...(fix === '' ? [] : wrapText(`${margin}-> `, fix))]
 }
@@ -33,16 +33,16 @@ function lineText({ verdict, code, message, mend: fix }: ReportLine): string[] {
 function reachabilityText(reachability: GatewayReachability | undefined): string[] {
   if (!reachability || reachability.probed.length === 0) return []
   const worst = [...reachability.probed].sort((a, b) => severityOf(b) - severityOf(a))
-  const more = worst.length - shownMax
+  const more = worst.length - maxProbesShown
   return [
-    colourize('bold', `from ${reachability.from.join(' and ')} to other gateways`),
-    ...formatTable(worst.slice(0, shownMax), probeColumns).map((line) => `  ${line}`),
+    colourize('bold', `from ${reachability.sourceAddresses.join(' and ')} to other gateways`),
+    ...formatTable(worst.slice(0, maxProbesShown), probeColumns).map((line) => `  ${line}`),
     ...(more > 0 ? [`  and ${more} more: starling doctor --json shows all`] : []),
     '',
   ]
 }
 
-const shownMax = 16
+const maxProbesShown = 16
 
 /** A sort key: failed probes rank highest, followed by the slowest responses. */
 const severityOf = ({ outcome, ms }: GatewayProbe): number =>
@@ -65,10 +65,10 @@ function verdictText(lines: readonly ReportLine[]): string[] {
     .filter((each) => count(each) > 0)
     .map((each) => `${count(each)} ${each}`)
     .join(', ')
-  return wrapText(`${colourize(['bold', colours[verdict]], words[verdict])}  `, counts)
+  return wrapText(`${colourize(['bold', colours[verdict]], verdictHeadlines[verdict])}  `, counts)
 }
 
-const words: Readonly<Record<CheckVerdict, string>> = {
+const verdictHeadlines: Readonly<Record<CheckVerdict, string>> = {
   ok: 'OK',
   warn: 'OK, WITH WARNINGS',
   fail: 'SOMETHING FAILS',

@@ -18,7 +18,7 @@ import { findInstallation, type Installation, removeSettings } from './installat
 import { bridgePorts, removeKernelState, usesStarlingBridge } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 
-const flags = ['--json', '--dry-run', '--delete-settings']
+const commandFlags = ['--json', '--dry-run', '--delete-settings']
 
 export async function downCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
@@ -26,19 +26,19 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
   const installation = await findInstallation(
     settingsSchemaOf(features),
-    args.filter((arg) => !flags.includes(arg)),
-    flags,
+    args.filter((arg) => !commandFlags.includes(arg)),
+    commandFlags,
   )
   await takeDown(installation, features, steps)
   if (args.includes('--delete-settings')) await removeSettings(installation, steps)
   else if (installation.path)
     steps.print('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
-  if (steps.all.length === 0)
+  if (steps.reported.length === 0)
     steps.print('cluster', 'this host is not in a cluster; nothing to remove')
   if (isTarballInstalled())
     steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
-  if (parseOutputFlags(args).json) printJson({ steps: steps.all })
-  return exitCode.fine
+  if (parseOutputFlags(args).json) printJson({ steps: steps.reported })
+  return exitCode.success
 }
 
 async function takeDown(
@@ -46,31 +46,34 @@ async function takeDown(
   features: CliFeatures,
   steps: StepReporter,
 ): Promise<void> {
-  const remains: RuntimeLeftovers[] = []
+  const leftovers: RuntimeLeftovers[] = []
   for (const runtime of await loadContainerRuntimes(features))
-    remains.push(await runtime.findLeftovers(installation))
-  await refuseWhileInUse(installation, remains)
+    leftovers.push(await runtime.findLeftovers(installation))
+  await assertNetworkNotInUse(installation, leftovers)
   await withAgentRunning(installation, steps, async () => {
-    for (const each of remains) await each.removeBeforeLeave?.(steps)
+    for (const each of leftovers) await each.removeBeforeLeave?.(steps)
     await leaveCluster(installation, steps)
   })
   if (installation.hasService && (await isServiceActiveOrEnabled()))
     await steps.perform('service', ['disable', 'starling.service'], disableService)
-  for (const each of remains) await each.remove?.(steps)
+  for (const each of leftovers) await each.removeAfterAgentExit?.(steps)
   await removeKernelState(installation.config, listOwnNftTables(features), steps)
   // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
   // forwarding on, because another program may rely on it.
-  const unlimited =
-    steps.all.length > 0 ? await findUnrestrictedForwarding(listOwnNftTables(features)) : []
-  if (unlimited.length > 0)
-    steps.print('firewall', `${unrestrictedForwardingWarning(unlimited)} until its next boot`)
+  const unrestrictedFamilies =
+    steps.reported.length > 0 ? await findUnrestrictedForwarding(listOwnNftTables(features)) : []
+  if (unrestrictedFamilies.length > 0)
+    steps.print(
+      'firewall',
+      `${unrestrictedForwardingWarning(unrestrictedFamilies)} until its next boot`,
+    )
 }
 
-async function refuseWhileInUse(
+async function assertNetworkNotInUse(
   { config, status }: Installation,
-  remains: readonly RuntimeLeftovers[],
+  leftovers: readonly RuntimeLeftovers[],
 ): Promise<void> {
-  const users = remains.flatMap((each) => each.users ?? []).sort()
+  const users = leftovers.flatMap((each) => each.attachedContainers ?? []).sort()
   const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
     throw inUse(`containers use starling's network: remove ${formatShortList(users)} first`)
@@ -81,5 +84,5 @@ async function refuseWhileInUse(
     )
   if (!usesStarlingBridge(config) && status?.subnets.some(({ used }) => used > 0))
     throw inUse('containers have addresses: stop them, or release those (starling ip list)')
-  for (const { obstacle } of remains) if (obstacle) throw inUse(obstacle)
+  for (const { obstacle } of leftovers) if (obstacle) throw inUse(obstacle)
 }

@@ -36,59 +36,64 @@ export interface Installation extends InstalledAgent {
 }
 
 /**
- * Determines the installed agent's settings and status. `others` lists the command's own flags, which are not
+ * Determines the installed agent's settings and status. `commandFlags` lists the command's own flags, which are not
  * settings. Throws a CommandError on failure.
  */
 export async function findInstallation(
   schema: SettingsSchema,
   args: readonly string[],
-  others: readonly string[],
+  commandFlags: readonly string[],
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): Config => {
-    const loaded = loadConfig({ schema, args: words, env: given, others })
+    const loaded = loadConfig({ schema, args: words, env: given, commandFlags })
     if (loaded.ok) return loaded.config
     throw new CommandError('usage', loaded.problems.map(formatConfigProblem).join('. '))
   }
-  const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
+  const settingsOf = (words: readonly string[], variables: Environment, defaultPath = '') => {
     const named =
-      readFlags(schema, words, others).file ?? normalizeEnvironment(variables)[configFileVariable]
-    const path = [named || usual].find((each) => existsSync(each))
+      readFlags(schema, words, commandFlags).settingsFilePath ??
+      normalizeEnvironment(variables)[configFileVariable]
+    const path = [named || defaultPath].find((each) => existsSync(each))
     const env = { ...variables, [configFileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
   // Fail if STARLING_CONFIG names a missing file; `load` is called only to throw that error. Falling back to the
   // default settings could take down the wrong agent.
   const own = normalizeEnvironment(process.env)[configFileVariable]
-  if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
+  if (
+    own &&
+    !existsSync(own) &&
+    readFlags(schema, args, commandFlags).settingsFilePath === undefined
+  )
     load([], { [configFileVariable]: own })
   const service = await readServiceEnvironment()
   const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
-  // A host can run several agents, each with its own socket. Load the main agent's settings (`first`) and compare
+  // A host can run several agents, each with its own socket. Load the main agent's settings (`mainAgent`) and compare
   // sockets, to tell whether this command targets the main agent.
-  const first = settingsOf([], service ?? {}, defaultSettingsPath)
-  const isUsual = usual.config.socket === first.config.socket
-  const written = isUsual
-    ? { ...usual, isUsual, hasService: service !== undefined }
-    : { ...settingsOf(args, process.env), isUsual, hasService: false }
+  const mainAgent = settingsOf([], service ?? {}, defaultSettingsPath)
+  const isMainAgent = usual.config.socket === mainAgent.config.socket
+  const written = isMainAgent
+    ? { ...usual, isMainAgent, hasService: service !== undefined }
+    : { ...settingsOf(args, process.env), isMainAgent, hasService: false }
   const { socket } = written.config
   const answers = await withApiClient(socket, (agent) =>
     Promise.all([fetchStatus(agent), agent.call('Settings', {}, queryTimeoutMs)]),
   )
   if (answers instanceof ApiError) {
-    if (!answers.isAbsence) throw new CommandError(answers.code, answers.message)
-    const hasFirst = first.path !== undefined || existsSync(first.config.socket)
-    if (!isUsual && hasFirst) refuseShared(written.config, first.config)
+    if (!answers.isAgentNotRunning) throw new CommandError(answers.code, answers.message)
+    const hasMainAgent = mainAgent.path !== undefined || existsSync(mainAgent.config.socket)
+    if (!isMainAgent && hasMainAgent) assertNoSharedResources(written.config, mainAgent.config)
     return { ...written, status: undefined }
   }
   const [status, { settings }] = answers
   // Ask the running agent which directories and devices to clean up. An agent that was started by hand may use
   // different ones than the settings file names.
-  const places = schema.keysWhere(({ isPlace }) => isPlace)
-  const words = places.flatMap((key) => {
+  const locationKeys = schema.keysWhere(({ isResourceLocation }) => isResourceLocation)
+  const words = locationKeys.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
     return value === undefined ? [] : `${flagNameOf(key)}=${value}`
   })
-  const running = Object.entries(load(words, {})).filter(([key]) => places.includes(key))
+  const running = Object.entries(load(words, {})).filter(([key]) => locationKeys.includes(key))
   return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
 }
 
@@ -96,19 +101,19 @@ export async function findInstallation(
  * Throws if a second agent appears to share its state directory, bridge or route protocol with the host's main agent.
  * Taking it down would then remove the main agent's resources.
  */
-function refuseShared(second: Config, first: Config): void {
+function assertNoSharedResources(additionalAgent: Config, mainAgent: Config): void {
   const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(
-    (key) => second[key] === first[key] && second[key] !== '',
+    (key) => additionalAgent[key] === mainAgent[key] && additionalAgent[key] !== '',
   )
   if (shared.length === 0) return
   throw new CommandError(
     'usage',
-    `nothing was changed, because no agent answers on ${second.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagNameOf).join(', ')}, or leave out --socket`,
+    `nothing was changed, because no agent answers on ${additionalAgent.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagNameOf).join(', ')}, or leave out --socket`,
   )
 }
 
 export async function removeSettings(
-  { config, path, isUsual, hasService }: Installation,
+  { config, path, isMainAgent, hasService }: Installation,
   steps: StepReporter,
 ): Promise<void> {
   const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
@@ -117,7 +122,7 @@ export async function removeSettings(
   // it.
   const isOwnKey =
     resolve(dirname(key)) === dirname(defaultSettingsPath)
-      ? isUsual || !existsSync(defaultSettingsPath)
+      ? isMainAgent || !existsSync(defaultSettingsPath)
       : clusterKeyFile === resolve(key)
   // If the cluster key was ever rotated, the key file now holds a key that starling generated. In that case delete the
   // file, even if the operator created it.
@@ -131,14 +136,17 @@ export async function removeSettings(
     .filter(existsSync)
   const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
   const others = [
-    ...new Set([...named, ...(isUsual ? await keyFilesIn(dirname(defaultSettingsPath)) : [])]),
+    ...new Set([
+      ...named,
+      ...(isMainAgent ? await findKeyFiles(dirname(defaultSettingsPath)) : []),
+    ]),
   ].filter((each) => existsSync(each) && !written.includes(each))
-  const state = await stateFilesIn(stateDir)
+  const state = await findStateFiles(stateDir)
   const variables =
     hasService && existsSync(serviceEnvironmentFile)
       ? await readFile(serviceEnvironmentFile, 'utf8')
       : ''
-  const without = variables.replace(/^\s*STARLING_.*\n?/gm, '')
+  const remainingVariables = variables.replace(/^\s*STARLING_.*\n?/gm, '')
   const remove = (what: string, act: () => Promise<void>) =>
     steps.perform('settings', ['remove', what], () =>
       act().catch((thrown) => {
@@ -149,9 +157,9 @@ export async function removeSettings(
       }),
     )
   if (state.length > 0) await remove(`the node's state in ${stateDir}`, () => removeFiles(state))
-  if (without !== variables)
+  if (remainingVariables !== variables)
     await remove(`the variables in ${serviceEnvironmentFile}`, () =>
-      writeFile(serviceEnvironmentFile, without),
+      writeFile(serviceEnvironmentFile, remainingVariables),
     )
   if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
   if (others.length > 0)
@@ -162,7 +170,7 @@ export async function removeSettings(
  * Returns the paths that the agent created in the state directory: its state files and its `lists` subdirectory. A
  * plain file named `lists` is not the agent's, and is skipped.
  */
-async function stateFilesIn(directory: string): Promise<string[]> {
+async function findStateFiles(directory: string): Promise<string[]> {
   const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
   return entries
     .filter((entry) => (entry.name === 'lists' ? entry.isDirectory() : isStateFile(entry.name)))
@@ -170,7 +178,7 @@ async function stateFilesIn(directory: string): Promise<string[]> {
 }
 
 /** Finds all key files in a directory. A manual key change can leave files behind that no setting refers to. */
-async function keyFilesIn(directory: string): Promise<string[]> {
+async function findKeyFiles(directory: string): Promise<string[]> {
   const entries = await readdir(directory, { withFileTypes: true }).catch(() => [])
   return entries
     .filter((entry) => entry.isFile())
@@ -183,7 +191,8 @@ async function keyFilesIn(directory: string): Promise<string[]> {
 
 /** Removes the files, and then their directory if it is named `starling` and is empty. */
 async function removeFiles(paths: readonly string[]): Promise<void> {
-  for (const path of paths) await (basename(path) === 'lists' ? removeLists(path) : rm(path))
+  for (const path of paths)
+    await (basename(path) === 'lists' ? removeContainerListFiles(path) : rm(path))
   const directory = dirname(paths[0] ?? '')
   if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
 }
@@ -192,7 +201,7 @@ async function removeFiles(paths: readonly string[]): Promise<void> {
  * Removes the files in which the agent stores the nodes' lists of containers. Also removes `directory`, unless it
  * contains other files.
  */
-async function removeLists(directory: string): Promise<void> {
+async function removeContainerListFiles(directory: string): Promise<void> {
   const names = await readdir(directory)
   for (const name of names.filter(isContainerListFile)) await rm(join(directory, name))
   if (names.every(isContainerListFile)) await rmdir(directory)

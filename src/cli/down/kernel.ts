@@ -15,7 +15,7 @@ import { errorMessageOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
 
-const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
+const disableBridgeNetfilterArgs = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
 export const usesStarlingBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
@@ -25,7 +25,9 @@ export const usesStarlingBridge = ({ bridge }: Config): boolean => isOwnBridge(b
  */
 export async function bridgePorts(config: Config): Promise<string[]> {
   if (!usesStarlingBridge(config)) return []
-  return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
+  return (await listLinks()).flatMap(({ ifname, master }) =>
+    master === config.bridge ? ifname : [],
+  )
 }
 
 export async function removeKernelState(
@@ -42,10 +44,10 @@ export async function removeKernelState(
     await steps.perform(
       'routes',
       ['remove', `the IPv${family[1]} routes of protocol ${protocol}`],
-      () => ip(family, 'route', 'flush', ...own),
+      () => runIp(family, 'route', 'flush', ...own),
     )
   }
-  const names = (await links()).map(({ ifname }) => ifname)
+  const names = (await listLinks()).map(({ ifname }) => ifname)
   const isBridgeKept = names.includes(bridge) && !usesStarlingBridge(config)
   for (const ifname of names) {
     if (ifname === bridge && isBridgeKept)
@@ -53,14 +55,14 @@ export async function removeKernelState(
     else if (
       [bridge, tunnelDeviceName(protocol), wireguardDeviceNameFor(protocol)].includes(ifname)
     )
-      await steps.perform('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
+      await steps.perform('links', ['remove', ifname], () => runIp('link', 'delete', 'dev', ifname))
   }
   const name = firewallTableName(protocol)
   const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
   if (!hasAny) return
   if (isBridgeKept && filtersBridge)
     await steps.perform('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
-      ip('link', 'set', 'dev', bridge, 'type', 'bridge', ...unfiltered),
+      runIp('link', 'set', 'dev', bridge, 'type', 'bridge', ...disableBridgeNetfilterArgs),
     )
   await steps.perform('firewall', ['remove', "starling's rules"], () =>
     removeOwnFirewallRules(name, ownTables).catch((thrown) => {
@@ -74,10 +76,10 @@ export async function removeKernelState(
   )
 }
 
-const links = async (): Promise<readonly { ifname: string; master?: string }[]> =>
-  JSON.parse(await ip('-json', 'link', 'show'))
+const listLinks = async (): Promise<readonly { ifname: string; master?: string }[]> =>
+  JSON.parse(await runIp('-json', 'link', 'show'))
 
-async function ip(...words: readonly string[]): Promise<string> {
+async function runIp(...words: readonly string[]): Promise<string> {
   const output = await readProgramOutput('ip', ...words)
   if (output.isKnown) return output.value
   const fix = output.fix.startsWith('apt-get') ? output.fix : 'run starling down again'

@@ -15,18 +15,18 @@ import type { Installation } from './installation.ts'
 import { usesStarlingBridge } from './kernel.ts'
 
 /** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
-const polling = { everyMs: 100, withinMs: 20_000 }
+const agentPollingOptions = { everyMs: 100, withinMs: 20_000 }
 
 /**
- * Runs the callback `use`. If the host is a cluster member but no agent is running, a temporary agent runs until the
+ * Runs the callback `task`. If the host is a cluster member but no agent is running, a temporary agent runs until the
  * callback finishes.
  */
 export async function withAgentRunning(
   { config, args, env, hasService, status }: Installation,
   steps: StepReporter,
-  use: () => Promise<void>,
+  task: () => Promise<void>,
 ): Promise<void> {
-  if (status || steps.isDry || !(await isMember(config))) return use()
+  if (status || steps.isDryRun || !(await isClusterMember(config))) return task()
   // Stop the systemd service first. It may be about to restart, and would then clash with the temporary agent.
   if (hasService) await stopService()
   const words = [process.argv[1] ?? '', 'agent', ...args]
@@ -35,10 +35,10 @@ export async function withAgentRunning(
   try {
     await pollUntil(
       systemClock,
-      async () => agent.exitCode !== null || (await isAnswering(config)),
-      polling,
+      async () => agent.exitCode !== null || (await isAgentResponding(config)),
+      agentPollingOptions,
     )
-    await use()
+    await task()
   } finally {
     agent.kill()
     await ended
@@ -50,9 +50,10 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
     steps.print('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
   const status = await withApiClient(config.socket, fetchStatus)
   if (status instanceof ApiError) {
-    if (!(await isMember(config))) return
-    if (steps.isDry) return steps.print('cluster', 'would start the agent, and leave the cluster')
-    return warnUnconfirmed(await idOf(config))
+    if (!(await isClusterMember(config))) return
+    if (steps.isDryRun)
+      return steps.print('cluster', 'would start the agent, and leave the cluster')
+    return warnUnconfirmed(await readNodeIdOrName(config))
   }
   let isUnconfirmed = false
   await steps.perform('cluster', ['leave', 'the cluster'], async () => {
@@ -62,21 +63,25 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         isUnconfirmed = nodes !== 1 && (peersConnected === 0 || phase === 'joining')
         return !isUnconfirmed
       }
-      await pollUntil(systemClock, hasPeer, polling)
+      await pollUntil(systemClock, hasPeer, agentPollingOptions)
       // With `force`, the node leaves even if addresses are still leased. That is safe if the bridge is starling's
       // own: an earlier check found no containers on it, so any remaining leases are stale.
-      const left = await agent.call(
+      const leaveResponse = await agent.call(
         'Leave',
         { force: usesStarlingBridge(config) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
       // The agent sets `unconfirmed` if no peer acknowledged its departure. Older agents never set it, so `||=`
       // preserves the result of the earlier `hasPeer` check.
-      isUnconfirmed ||= left.unconfirmed
+      isUnconfirmed ||= leaveResponse.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
       throw new CommandError(outcome.code, outcome.message)
-    await pollUntil(systemClock, async () => !(await isAnswering(config)), polling)
+    await pollUntil(
+      systemClock,
+      async () => !(await isAgentResponding(config)),
+      agentPollingOptions,
+    )
   })
   if (isUnconfirmed) warnUnconfirmed(status.node)
 }
@@ -84,11 +89,11 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
 /**
  * Returns this node's id. If the identity file cannot be read, falls back to the node's name, which may not be unique.
  */
-const idOf = async ({ stateDir, name }: Config): Promise<string> =>
+const readNodeIdOrName = async ({ stateDir, name }: Config): Promise<string> =>
   (await readIdentity(stateDir).catch(() => undefined))?.id ?? name
 
 /** Whether the stored state shows that this host is in a cluster. Assumes that it is if the state is unreadable. */
-async function isMember({ stateDir }: Config): Promise<boolean> {
+async function isClusterMember({ stateDir }: Config): Promise<boolean> {
   try {
     const identity = await readIdentity(stateDir)
     const stored = identity && (await readStoredState(stateDir, identity.id))
@@ -98,5 +103,5 @@ async function isMember({ stateDir }: Config): Promise<boolean> {
   }
 }
 
-const isAnswering = async ({ socket }: Config): Promise<boolean> =>
+const isAgentResponding = async ({ socket }: Config): Promise<boolean> =>
   !((await withApiClient(socket, fetchStatus)) instanceof ApiError)

@@ -10,15 +10,15 @@ import { findSettingsFile, rewriteFile, settingNotEditableError } from '../setti
 export interface KeyFile extends KeyHistory {
   readonly path: string
   readonly stateDir: string
-  readonly isRunning: boolean
+  readonly isAgentRunning: boolean
 }
 
-const byHand = 'see "Change the key" in docs/guides/security.md'
+const manualKeyChangeAdvice = 'see "Change the key" in docs/guides/security.md'
 
 /** Locates and reads the cluster key file. Throws a CommandError unless the settings file sets `clusterKeyFile`. */
 export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
-  const settings = await findSettingsFile(options, 'clusterKey', byHand)
-  settings.refuseOverridden(['clusterKey', 'clusterKeyFile'])
+  const settings = await findSettingsFile(options, 'clusterKey', manualKeyChangeAdvice)
+  settings.assertNotOverridden(['clusterKey', 'clusterKeyFile'])
   const { config } = settings.load()
   const { clusterKey: key, clusterKeyFile: path, keyChanges: changes, stateDir } = config
   if (key === undefined)
@@ -36,10 +36,10 @@ export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
       'further keys would go on working',
       `finish the change of keys with starling set --unset ${config.clusterKeyAcceptFile ? 'clusterKeyAcceptFile' : 'clusterKeyAccept'}`,
     )
-  const running = settings.running?.find((each) => each.key === 'clusterKeyFile')
+  const running = settings.runningAgentSettings?.find((each) => each.key === 'clusterKeyFile')
   if (running && running.values.join() !== path)
     throw settingNotEditableError(`the running agent does not read ${path}`, 'restart it first')
-  return { path, key, changes, stateDir, isRunning: running !== undefined }
+  return { path, key, changes, stateDir, isAgentRunning: running !== undefined }
 }
 
 /**

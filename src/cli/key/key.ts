@@ -39,7 +39,7 @@ export interface RotateKeyOptions extends KeyCommandOptions {
 }
 
 export async function rotateKey(options: RotateKeyOptions): Promise<number> {
-  const steps = StepReporter.of(options)
+  const steps = StepReporter.fromOptions(options)
   const change = await withKeyFile(options, async (file) => {
     const { status } = file
     if (!status)
@@ -48,8 +48,8 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
         'only a running agent knows which hosts are in the cluster: start it, or use another host',
       )
     const nodes = await fetchNodes(options.socket)
-    const leaving = (options.without ?? []).map((text) => nodeNamed(text, nodes))
-    refuseUntimely(status, leaving, steps)
+    const leaving = (options.without ?? []).map((text) => findNode(text, nodes))
+    assertReadyToRotate(status, leaving, steps)
     const staying = nodes.filter((node) => !leaving.includes(node))
     const change = createKeyChange(file, {
       key: randomBytes(32).toString('hex'),
@@ -58,48 +58,50 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
       staying: idsOf(staying),
       leaving: idsOf(leaving),
     })
-    await apply(change, file, { steps, nodes })
-    warnAbout(staying, steps)
+    await writeAndActivateKey(change, file, { steps, nodes })
+    reportPendingHosts(staying, steps)
     return change
   })
-  const line = steps.isDry ? '' : lineOf(change)
-  if (options.json) printJson({ steps: steps.all, ...lineJson(line) })
-  else if (line) console.log(`\n${advice(change)}\n\n    ${line}`)
-  return exitCode.fine
+  const line = steps.isDryRun ? '' : formatSwitchCommand(change)
+  if (options.json) printJson({ steps: steps.reported, ...switchCommandJson(line) })
+  else if (line) console.log(`\n${switchInstructions(change)}\n\n    ${line}`)
+  return exitCode.success
 }
 
 export async function switchToNewClusterKey(
-  word: string,
+  encodedChange: string,
   options: KeyCommandOptions,
 ): Promise<number> {
-  const steps = StepReporter.of(options)
-  const change = parseKeyChange(word === '-' ? decodeText(await buffer(process.stdin)) : word)
+  const steps = StepReporter.fromOptions(options)
+  const change = parseKeyChange(
+    encodedChange === '-' ? decodeText(await buffer(process.stdin)) : encodedChange,
+  )
   if (typeof change === 'string')
     throw new CommandError(
       'usage',
       `the new key ${change}: copy it whole from starling key show on a host that has it`,
     )
   await withKeyFile(options, async (file) => {
-    const standing = classifyKeyChange(change, file)
-    const refusal = refusals[standing]
+    const classification = classifyKeyChange(change, file)
+    const refusal = refusalMessages[classification]
     if (refusal) throw new CommandError('key-refused', `nothing was changed, because ${refusal}`)
-    if (change.lockedOut.some((node) => node === file.node))
+    if (change.lockedOut.some((node) => node === file.nodeId))
       throw new CommandError(
         'key-refused',
         'nothing was changed, because the line locks this host out: if somebody else may control it, rotate the key again on another host',
       )
     const nodes = file.status ? await fetchNodes(options.socket) : []
-    if (standing === 'applied') steps.print('key', 'this host has the new key already')
-    else await apply(change, file, { steps, nodes })
+    if (classification === 'applied') steps.print('key', 'this host has the new key already')
+    else await writeAndActivateKey(change, file, { steps, nodes })
     const forgotten = file.changes.at(-1)?.lockedOut.filter((id) => !change.lockedOut.includes(id))
-    if (standing === 'winning-rival' && forgotten?.length)
+    if (classification === 'winning-rival' && forgotten?.length)
       steps.print(
         'warning',
         `this line replaces another rotation, but does not lock out ${formatShortList(forgotten)}: run starling key rotate here, and its line on all other hosts`,
       )
   })
-  if (options.json) printJson({ steps: steps.all })
-  return exitCode.fine
+  if (options.json) printJson({ steps: steps.reported })
+  return exitCode.success
 }
 
 export async function printCommandToSwitchKey(options: CommonOptions): Promise<number> {
@@ -109,12 +111,12 @@ export async function printCommandToSwitchKey(options: CommonOptions): Promise<n
       'key-refused',
       "this host's key does not come from a rotation: run starling key show on a host that has switched",
     )
-  if (options.json) printJson(lineJson(lineOf(change)))
-  else console.log(lineOf(change))
-  return exitCode.fine
+  if (options.json) printJson(switchCommandJson(formatSwitchCommand(change)))
+  else console.log(formatSwitchCommand(change))
+  return exitCode.success
 }
 
-const refusals: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
+const refusalMessages: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
   earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
   'losing-rival':
     'two rotations began at once, and this host has the key of the later one: run the line from starling key show on all other hosts',
@@ -124,39 +126,39 @@ const refusals: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
 
 const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
 
-const lineOf = (change: ClusterKeyChange): string =>
+const formatSwitchCommand = (change: ClusterKeyChange): string =>
   `starling key switch ${encodeKeyChange(change)}`
 
-const lineJson = (line: string) => ({
+const switchCommandJson = (line: string) => ({
   /** The command to run on the other hosts. It contains the new key. Empty in a dry run. */
   line,
 })
 
-const advice = ({ lockedOut }: ClusterKeyChange): string =>
+const switchInstructions = ({ lockedOut }: ClusterKeyChange): string =>
   `Run this on each other host${lockedOut.length > 0 ? ' that stays' : ''}, in any order. Keep it secret, because it holds the new key:`
 
 /** This host's cluster key file, together with the status of the local agent. */
-interface KeyState extends KeyFile {
+interface KeyFileWithAgentStatus extends KeyFile {
   readonly socket: string
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
   /** This host's node id. Undefined if no agent has ever run here. */
-  readonly node: string | undefined
+  readonly nodeId: string | undefined
 }
 
 function withKeyFile<T>(
   options: KeyCommandOptions,
-  use: (state: KeyState) => Promise<T>,
+  use: (state: KeyFileWithAgentStatus) => Promise<T>,
 ): Promise<T> {
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
     const file = await findKeyFile(options)
     // Make the agent reload the key file first. An earlier command may have been interrupted after writing a new key
     // but before notifying the agent.
-    if (file.isRunning && !dryRun) await reloadKey(socket)
-    const status = file.isRunning ? await withApiClient(socket, fetchStatus) : undefined
+    if (file.isAgentRunning && !dryRun) await reloadKey(socket)
+    const status = file.isAgentRunning ? await withApiClient(socket, fetchStatus) : undefined
     if (status instanceof ApiError) throw new CommandError(status.code, status.message)
-    return use({ ...file, socket, status, node: status?.node ?? (await ownNodeId(file)) })
+    return use({ ...file, socket, status, nodeId: status?.node ?? (await ownNodeId(file)) })
   }
   return dryRun ? run() : withSettingsLock(socket, run)
 }
@@ -165,7 +167,7 @@ function withKeyFile<T>(
  * Finds a node by id, name or address. Ids take precedence, because a node can choose any name, including another
  * node's id.
  */
-function nodeNamed(text: string, nodes: readonly PeerInfo[]): PeerInfo {
+function findNode(text: string, nodes: readonly PeerInfo[]): PeerInfo {
   const byId = nodes.filter(({ node }) => node === text)
   const byName = nodes.filter(({ name, nextHops }) => name === text || nextHops.includes(text))
   const [found, ...others] = byId.length > 0 ? byId : byName
@@ -184,7 +186,7 @@ function nodeNamed(text: string, nodes: readonly PeerInfo[]): PeerInfo {
   return found
 }
 
-function refuseUntimely(
+function assertReadyToRotate(
   status: StatusResponse,
   leaving: readonly PeerInfo[],
   steps: StepReporter,
@@ -209,28 +211,28 @@ function refuseUntimely(
   )
 }
 
-async function apply(
+async function writeAndActivateKey(
   change: ClusterKeyChange,
-  file: KeyState,
+  file: KeyFileWithAgentStatus,
   { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {
   await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
     writeKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
   )
-  if (!file.isRunning)
+  if (!file.isAgentRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
-  if (!steps.isDry) await reloadKey(file.socket)
+  if (!steps.isDryRun) await reloadKey(file.socket)
   const tags = hashNodeIdsWithKey(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
   const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
   const dropped = nodes.filter(({ node, self }, at) =>
-    steps.isDry ? !self && !roster.has(tags[at] ?? '') : !remaining.has(node),
+    steps.isDryRun ? !self && !roster.has(tags[at] ?? '') : !remaining.has(node),
   )
   for (const { name, node } of dropped)
-    steps.print('cluster', `${steps.isDry ? 'would lock' : 'locked'} out ${name} (${node})`)
+    steps.print('cluster', `${steps.isDryRun ? 'would lock' : 'locked'} out ${name} (${node})`)
 }
 
-function warnAbout(staying: readonly PeerInfo[], steps: StepReporter): void {
+function reportPendingHosts(staying: readonly PeerInfo[], steps: StepReporter): void {
   const others = staying.filter(({ self }) => !self)
   const namesOf = (nodes: readonly PeerInfo[]) =>
     formatShortList(nodes.map(({ name }) => name).sort())

@@ -12,9 +12,9 @@ import type { SettingsFile } from '../settings-file.ts'
 
 export interface SettingsChangePlan extends LoadedConfig {
   /** The file's current contents. */
-  readonly before: Buffer
+  readonly currentContents: Buffer
   /** The new contents of the settings file. Undefined if the file already has the requested values. */
-  readonly text: string | undefined
+  readonly newContents: string | undefined
 }
 
 /** Parses the `key=value` and `--unset` arguments. Throws a CommandError if one is invalid. */
@@ -29,8 +29,8 @@ export function parseSettingEdits(
   }
   for (const assignment of assignments) {
     const [name = '', ...rest] = assignment.split('=')
-    const key = keyNamed(schema, name)
-    if (!key) throw unknownSetting(schema, name)
+    const key = findSettingKey(schema, name)
+    if (!key) throw unknownSettingError(schema, name)
     const values = splitRawValues(rest.join('='), schema.fieldOf(key).list, key)
     if (values.every(({ text }) => text === ''))
       throw new CommandError('usage', `${key} has no value: write ${key}=VALUE, or --unset ${key}`)
@@ -40,17 +40,17 @@ export function parseSettingEdits(
     )
   }
   // Allow unsetting an unknown name: it may be a typo in the file that keeps the agent from starting.
-  for (const name of unset) add(keyNamed(schema, name) ?? name, undefined)
+  for (const name of unset) add(findSettingKey(schema, name) ?? name, undefined)
   if (edits.size === 0)
     throw new CommandError('usage', 'name a setting, such as: starling set encrypt=required')
   return edits
 }
 
 /** Looks up a setting by its key or by its flag name, such as `open-forward`. */
-const keyNamed = ({ keys }: SettingsSchema, name: string): string | undefined =>
+const findSettingKey = ({ keys }: SettingsSchema, name: string): string | undefined =>
   keys.find((key) => key === name || flagNameOf(key) === `--${name}`)
 
-function unknownSetting({ keys }: SettingsSchema, name: string): CommandError {
+function unknownSettingError({ keys }: SettingsSchema, name: string): CommandError {
   const fix = didYouMean(name, keys) ?? 'starling config lists them all'
   return new CommandError('usage', `${JSON.stringify(name)} is not a setting: ${fix}`)
 }
@@ -61,25 +61,25 @@ export async function planSettingEdits(
   requested: SettingEdits,
 ): Promise<SettingsChangePlan> {
   const { schema, path } = file
-  const before = await readFile(path).catch((thrown) => {
+  const currentContents = await readFile(path).catch((thrown) => {
     throw new CommandError(
       'unreadable',
       `cannot read ${path} (${errorCodeOf(thrown)}): run it as root`,
     )
   })
-  const text = decodeSettingsFile(before)
-  const { readings } = readYaml(schema, text, path)
-  const written = (key: string) => readings.get(key)?.values.map((value) => value.text)
+  const text = decodeSettingsFile(currentContents)
+  const { rawSettings } = readYaml(schema, text, path)
+  const valuesInFile = (key: string) => rawSettings.get(key)?.values.map((value) => value.text)
   for (const key of requested.keys())
-    if (!schema.keys.includes(key) && !text.includes(key)) throw unknownSetting(schema, key)
+    if (!schema.keys.includes(key) && !text.includes(key)) throw unknownSettingError(schema, key)
   const isChanged = ([key, values]: readonly [string, readonly string[] | undefined]) =>
-    !schema.keys.includes(key) || values?.join() !== written(key)?.join()
+    !schema.keys.includes(key) || values?.join() !== valuesInFile(key)?.join()
   const edits = new Map([...requested].filter(isChanged))
-  const staged = stagedAfter(schema, edits, written('staged') ?? [])
+  const staged = stagedKeysAfterEdits(schema, edits, valuesInFile('staged') ?? [])
   if (!requested.has('staged') && isChanged(['staged', staged])) edits.set('staged', staged)
-  file.refuseOverridden([...requested.keys(), ...edits.keys()])
+  file.assertNotOverridden([...requested.keys(), ...edits.keys()])
   const edited = edits.size > 0 ? editSettings(schema, text, edits) : undefined
-  return { ...file.load(edited), before, text: edited }
+  return { ...file.load(edited), currentContents, newContents: edited }
 }
 
 /**
@@ -87,7 +87,7 @@ export async function planSettingEdits(
  * joins the list only when its value changes. Otherwise, repeating a `starling set` command would make a setting that
  * is already in effect wait again.
  */
-function stagedAfter(
+function stagedKeysAfterEdits(
   schema: SettingsSchema,
   edits: SettingEdits,
   before: readonly string[],

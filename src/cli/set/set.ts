@@ -40,47 +40,50 @@ export async function changeSettings(
   assignments: readonly string[],
   options: SetCommandOptions,
 ): Promise<number> {
-  const steps = StepReporter.of(options)
+  const steps = StepReporter.fromOptions(options)
   const edits = parseSettingEdits(settingsSchemaOf(options.features), {
     assignments,
     unset: options.unset ?? [],
   })
-  const run = () => change(edits, options, steps)
-  const { code, needsRestart } = await (steps.isDry ? run() : withSettingsLock(options.socket, run))
+  const run = () => applyEditsAndRestart(edits, options, steps)
+  const { code, needsRestart } = await (steps.isDryRun
+    ? run()
+    : withSettingsLock(options.socket, run))
   if (options.json)
     printJson({
-      steps: steps.all,
+      steps: steps.reported,
       /** True if systemd does not manage the agent, so you must restart it yourself. */
       needsRestart,
     })
   return code
 }
 
-async function change(
+async function applyEditsAndRestart(
   edits: SettingEdits,
   options: SetCommandOptions,
   steps: StepReporter,
 ): Promise<{ code: number; needsRestart: boolean }> {
   const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
   const plan = await planSettingEdits(file, edits)
-  await refuseLostSubnets(plan, options.socket)
-  const { text } = plan
+  await assertPoolsCoverUsedSubnets(plan, options.socket)
+  const { newContents } = plan
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
-  if (text === undefined) steps.print('settings', `kept ${file.path}, which already has ${values}`)
+  if (newContents === undefined)
+    steps.print('settings', `kept ${file.path}, which already has ${values}`)
   else
     await steps.perform('settings', ['write', `${values} to ${file.path}`], () =>
-      rewriteFile(file.path, text),
+      rewriteFile(file.path, newContents),
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
 
-  const isService = file.isServed && (await isServiceActiveOrEnabled())
-  const isCurrent = text === undefined && runsWith(file, plan, edits)
+  const isService = file.isReadByService && (await isServiceActiveOrEnabled())
+  const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)
   if (!isCurrent && !isService) {
-    const fix = file.running
+    const fix = file.runningAgentSettings
       ? 'restart the agent, then run this command again'
       : 'no agent runs; the next start takes the settings'
     steps.print('service', fix)
-    return { code: exitCode.fine, needsRestart: file.running !== undefined }
+    return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
   const wait = () =>
     waitUntilUp(
@@ -93,12 +96,14 @@ async function change(
   try {
     if (isCurrent) steps.print('service', 'the agent already runs with these settings')
     else await steps.perform('service', ['run', serviceRestartCommand.join(' ')], restartService)
-    if (!steps.isDry) status = await wait()
+    if (!steps.isDryRun) status = await wait()
   } catch (thrown) {
-    throw thrown instanceof CommandError && text !== undefined ? await restore(file, plan) : thrown
+    throw thrown instanceof CommandError && newContents !== undefined
+      ? await rollBackSettings(file, plan)
+      : thrown
   }
   if (status) printNetworkStatus(status, steps)
-  const code = await setUpContainerRuntimes(await outdatedRuntimes(plan, options), plan, steps)
+  const code = await setUpContainerRuntimes(await findOutdatedRuntimes(plan, options), plan, steps)
   if (status && !isNetworkUp(status))
     throw new CommandError(
       'not-up',
@@ -120,8 +125,8 @@ function assignmentText(
  * True if the running agent already uses the edited values. Checking the settings file is not enough: an earlier
  * `starling set` may have written the file, but been interrupted before it restarted the agent.
  */
-function runsWith(
-  { running }: SettingsFile,
+function agentUsesEditedValues(
+  { runningAgentSettings }: SettingsFile,
   { settings }: SettingsChangePlan,
   edits: SettingEdits,
 ): boolean {
@@ -130,7 +135,7 @@ function runsWith(
     .map(stringifySetting)
     .every(
       ({ key, values }) =>
-        running?.find((each) => each.key === key)?.values.join() === values.join(),
+        runningAgentSettings?.find((each) => each.key === key)?.values.join() === values.join(),
     )
 }
 
@@ -138,7 +143,10 @@ function runsWith(
  * Throws if the new pools exclude a subnet that is in use. The agent would start, but the containers in that subnet
  * would lose connectivity.
  */
-async function refuseLostSubnets({ config }: SettingsChangePlan, socket: string): Promise<void> {
+async function assertPoolsCoverUsedSubnets(
+  { config }: SettingsChangePlan,
+  socket: string,
+): Promise<void> {
   const status = await withApiClient(socket, fetchStatus)
   if (status instanceof ApiError) return
   for (const { prefix: text, used } of status.subnets) {
@@ -152,31 +160,31 @@ async function refuseLostSubnets({ config }: SettingsChangePlan, socket: string)
 }
 
 /** Restores the previous settings file and restarts the agent. Returns an error that describes the rollback. */
-async function restore(
+async function rollBackSettings(
   { path }: SettingsFile,
-  { before }: SettingsChangePlan,
+  { currentContents }: SettingsChangePlan,
 ): Promise<CommandError> {
   const cause = await readLastJournalError(performance.timeOrigin)
-  await rewriteFile(path, before)
-  const isBack = await restartService().then(
+  await rewriteFile(path, currentContents)
+  const hasRecovered = await restartService().then(
     async () => !(await hasServiceFailed()),
     () => false,
   )
-  const outcome = isBack ? 'and the agent runs again' : 'but the agent fails with that too'
+  const outcome = hasRecovered ? 'and the agent runs again' : 'but the agent fails with that too'
   return new CommandError(
     'service-failed',
     `the agent did not come back${cause && ` (${cause})`}, so ${path} was restored, ${outcome}: see journalctl -u starling`,
   )
 }
 
-async function outdatedRuntimes(
+async function findOutdatedRuntimes(
   { config }: SettingsChangePlan,
   { features }: CommonOptions,
 ): Promise<DetectedRuntime[]> {
   const found: DetectedRuntime[] = []
   for (const runtime of config.bridge === '' ? [] : await loadContainerRuntimes(features)) {
-    const connection = await runtime.refresh?.(config)
-    if (connection) found.push({ ...connection, runtime })
+    const updatePlan = await runtime.planUpdate?.(config)
+    if (updatePlan) found.push({ ...updatePlan, runtime })
   }
   return found
 }

@@ -17,8 +17,8 @@ import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
 
-const seedsMax = 3
-const addressesMax = 64
+const maxSeedsInInvitation = 3
+const maxAddressesPerSeed = 64
 
 /**
  * Builds the invitation, the text that other hosts pass to `starling up --join`. Returns an empty string if this host
@@ -54,7 +54,9 @@ export function buildJoinInvitation(
     if (all.length > 0) values.set(key, all)
     else values.delete(key)
   }
-  return encodeInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))
+  return encodeInvitation(
+    values.set('seed', [...new Set([own, ...seeds])].slice(0, maxSeedsInInvitation)),
+  )
 }
 
 /**
@@ -65,21 +67,24 @@ export async function replaceDeadSeeds(
   seeds: readonly string[],
   nodes: readonly PeerInfo[],
 ): Promise<string[]> {
-  const found = await Promise.all(seeds.map(addressesOf))
-  const isAt = ({ seedAddresses, nextHops, address }: PeerInfo, addresses: readonly string[]) =>
+  const found = await Promise.all(seeds.map(resolveSeedAddresses))
+  const hasAnyAddress = (
+    { seedAddresses, nextHops, address }: PeerInfo,
+    addresses: readonly string[],
+  ) =>
     [...seedAddresses, ...nextHops, address.split('/')[2]].some((one) =>
       addresses.includes(one ?? ''),
     )
-  const kept = seeds.filter((_, at) => nodes.some((node) => isAt(node, found[at] ?? [])))
+  const kept = seeds.filter((_, at) => nodes.some((node) => hasAnyAddress(node, found[at] ?? [])))
   const spare = nodes
     .filter(({ self, liveness }) => !self && !['host-down', 'displaced'].includes(liveness))
-    .filter((node) => !isAt(node, found.flat()))
+    .filter((node) => !hasAnyAddress(node, found.flat()))
     .flatMap(({ seedAddresses }) => seedAddresses.slice(0, 1))
   return [...kept, ...spare.sort()].slice(0, seeds.length)
 }
 
-async function addressesOf(seed: string): Promise<readonly string[]> {
+async function resolveSeedAddresses(seed: string): Promise<readonly string[]> {
   const { host = '' } = parseSeedEndpoint(seed) ?? {}
   const address = parseAddress(host)
-  return address ? [address.text] : resolveName(host, addressesMax)
+  return address ? [address.text] : resolveName(host, maxAddressesPerSeed)
 }

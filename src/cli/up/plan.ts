@@ -36,15 +36,15 @@ import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'
 
 export interface UpCommandRequest {
   readonly schema: SettingsSchema
-  /** The command's arguments and environment. `others` lists the command's own flags, which are not settings. */
+  /** The command's arguments and environment. `commandFlags` lists the command's own flags, which are not settings. */
   readonly args: readonly string[]
-  readonly others: readonly string[]
+  readonly commandFlags: readonly string[]
   readonly env: Environment
   readonly invitation: RawSettingValues | undefined
   /** The environment variables already configured for the systemd service. */
   readonly serviceEnv: Environment
   /** Networks that a new pool must avoid. */
-  readonly used: readonly Prefix[]
+  readonly usedPrefixes: readonly Prefix[]
 }
 
 export interface UpCommandPlan extends LoadedConfig {
@@ -56,7 +56,7 @@ export interface UpCommandPlan extends LoadedConfig {
    * The files to create, as a map from path to contents, in the order in which to write them. Empty if the host keeps
    * its existing settings.
    */
-  readonly files: ReadonlyMap<string, string>
+  readonly filesToCreate: ReadonlyMap<string, string>
 }
 
 /**
@@ -69,63 +69,83 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
   invitation?.delete(invitationFieldForKeyChanges)
   const essential = settingKeysThatMustMatch(schema)
   const env = normalizeEnvironment(request.env)
-  const flags = readFlags(schema, withBareValues(request), request.others)
-  const given = valuesIn([readEnvironment(schema, env), flags])
-  const served = serviceEnv[configFileVariable]
-  const path = resolve(flags.file ?? (env[configFileVariable] || served || defaultSettingsPath))
-  if (served && resolve(served) !== path)
+  const flags = readFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
+  const given = mergeSettingSources([readEnvironment(schema, env), flags])
+  const servicePath = serviceEnv[configFileVariable]
+  const path = resolve(
+    flags.settingsFilePath ?? (env[configFileVariable] || servicePath || defaultSettingsPath),
+  )
+  if (servicePath && resolve(servicePath) !== path)
     throw new CommandError(
       'settings-differ',
-      `the service reads ${served}, not ${path}: leave out --config`,
+      `the service reads ${servicePath}, not ${path}: leave out --config`,
     )
   const requestedValues = new Map([...(invitation ?? []), ...given])
-  const firm = new Map(
+  const mandatoryValues = new Map(
     [...requestedValues].filter(
-      ([key]) => given.has(key) || schema.fieldOf(key).bare || essential.includes(key),
+      ([key]) => given.has(key) || schema.fieldOf(key).impliedValue || essential.includes(key),
     ),
   )
-  if (invitation) refuseChanges(load(schema, invitation, {}), firm, essential, invitationPlace)
+  if (invitation)
+    assertSettingsMatch(
+      loadOrThrow(schema, invitation, {}),
+      mandatoryValues,
+      essential,
+      invitationSourceName,
+    )
 
-  const variables = readEnvironment(schema, serviceEnv).readings
+  const variables = readEnvironment(schema, serviceEnv).rawSettings
   const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
     variables.has(key),
   )
-  const hasFile = exists(path) && (Boolean(served) || !isMember)
+  const hasFile = existsOrThrow(path) && (Boolean(servicePath) || !isMember)
   if (hasFile || isMember) {
-    const kept = load(
+    const kept = loadOrThrow(
       schema,
       new Map(),
       hasFile ? { ...serviceEnv, [configFileVariable]: path } : serviceEnv,
     )
-    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : serviceEnvironmentFile)
-    return { ...kept, path: hasFile ? path : undefined, files: new Map() }
+    assertSettingsMatch(
+      kept,
+      mandatoryValues,
+      [...mandatoryValues.keys()],
+      hasFile ? path : serviceEnvironmentFile,
+    )
+    return { ...kept, path: hasFile ? path : undefined, filesToCreate: new Map() }
   }
-  const bare = { ...serviceEnv, [configFileVariable]: '' }
-  refuseChanges(load(schema, new Map(), bare), firm, [...variables.keys()], serviceEnvironmentFile)
+  const envWithoutFile = { ...serviceEnv, [configFileVariable]: '' }
+  assertSettingsMatch(
+    loadOrThrow(schema, new Map(), envWithoutFile),
+    mandatoryValues,
+    [...variables.keys()],
+    serviceEnvironmentFile,
+  )
   const values = new Map([...requestedValues].filter(([key]) => !variables.has(key)))
   for (const key of schema.keys) {
-    const { suggested } = schema.fieldOf(key)
-    if (suggested === undefined || values.has(key) || variables.has(key)) continue
-    if (!tryLoad(schema, values.set(key, [suggested]), bare).ok) values.delete(key)
+    const { valueForNewHost } = schema.fieldOf(key)
+    if (valueForNewHost === undefined || values.has(key) || variables.has(key)) continue
+    if (!tryLoad(schema, values.set(key, [valueForNewHost]), envWithoutFile).ok) values.delete(key)
   }
-  return newSettings(values, path, { ...request, serviceEnv: bare })
+  return planNewSettings(values, path, { ...request, serviceEnv: envWithoutFile })
 }
 
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
-const withBareValues = ({ schema, args }: UpCommandRequest): string[] =>
+const fillImpliedFlagValues = ({ schema, args }: UpCommandRequest): string[] =>
   args.map((word, at) => {
-    const key = schema.keysWhere(({ bare }) => bare).find((each) => flagNameOf(each) === word)
+    const key = schema
+      .keysWhere(({ impliedValue }) => impliedValue)
+      .find((each) => flagNameOf(each) === word)
     return key && (args[at + 1] ?? '-').startsWith('-')
-      ? `${word}=${schema.fieldOf(key).bare}`
+      ? `${word}=${schema.fieldOf(key).impliedValue}`
       : word
   })
 
-function newSettings(
+function planNewSettings(
   values: Map<string, readonly string[]>,
   path: string,
-  { schema, serviceEnv, used, invitation }: UpCommandRequest,
+  { schema, serviceEnv, usedPrefixes, invitation }: UpCommandRequest,
 ): UpCommandPlan {
-  const requestedConfig = load(schema, values, serviceEnv)
+  const requestedConfig = loadOrThrow(schema, values, serviceEnv)
   const { seeds, stateDir, clusterKey } = requestedConfig.config
   if (
     (values.has('joinToken') || values.has('joinTokenFile')) &&
@@ -141,7 +161,7 @@ function newSettings(
       'on Kubernetes, apply the manifest instead: docs/guides/kubernetes.md',
     )
   const hasPool = isExplicitlySet(requestedConfig, 'pool')
-  const hasRun = exists(join(stateDir, 'own'))
+  const hasRun = existsOrThrow(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
     const fix = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
     throw new CommandError(
@@ -151,14 +171,16 @@ function newSettings(
   }
   const keyPath = join(dirname(path), 'cluster.key')
   // If an interrupted `starling up` left a key file behind, load it so that its key is reused.
-  const left = exists(keyPath)
-    ? load(schema, new Map([['clusterKeyFile', [keyPath]]]), {})
+  const leftoverKeyConfig = existsOrThrow(keyPath)
+    ? loadOrThrow(schema, new Map([['clusterKeyFile', [keyPath]]]), {})
     : undefined
-  if (left) refuseChanges(left, values, ['clusterKey'], keyPath)
+  if (leftoverKeyConfig) assertSettingsMatch(leftoverKeyConfig, values, ['clusterKey'], keyPath)
   if (!hasRun && seeds.length === 0) {
     if (!clusterKey)
-      values.set('clusterKey', [left?.config.clusterKey ?? randomBytes(32).toString('hex')])
-    const pool = findUnusedPool(used)
+      values.set('clusterKey', [
+        leftoverKeyConfig?.config.clusterKey ?? randomBytes(32).toString('hex'),
+      ])
+    const pool = findUnusedPool(usedPrefixes)
     if (!hasPool && !pool)
       throw new CommandError(
         'usage',
@@ -172,10 +194,10 @@ function newSettings(
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set(
       'prefixLength',
-      effectiveSettingValues(load(schema, values, serviceEnv), 'prefixLength'),
+      effectiveSettingValues(loadOrThrow(schema, values, serviceEnv), 'prefixLength'),
     )
-  const loaded = load(schema, values, serviceEnv)
-  const files = new Map<string, string>()
+  const loaded = loadOrThrow(schema, values, serviceEnv)
+  const filesToCreate = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
     const changes = invitation?.get(invitationFieldForKeyChanges) ?? []
@@ -184,28 +206,28 @@ function newSettings(
         'usage',
         'the invitation is from a later version: upgrade starling on this host',
       )
-    if (changes.length > 0 && !exists(keyChangesFileOf(keyPath)))
-      files.set(keyChangesFileOf(keyPath), `${changes.join('\n')}\n`)
-    if (!left) files.set(keyPath, `${loaded.config.clusterKey}\n`)
+    if (changes.length > 0 && !existsOrThrow(keyChangesFileOf(keyPath)))
+      filesToCreate.set(keyChangesFileOf(keyPath), `${changes.join('\n')}\n`)
+    if (!leftoverKeyConfig) filesToCreate.set(keyPath, `${loaded.config.clusterKey}\n`)
   }
-  files.set(
+  filesToCreate.set(
     path,
     `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${formatSettingsFile(schema, values)}`,
   )
-  const clashes = used.filter((each) =>
+  const clashes = usedPrefixes.filter((each) =>
     loaded.config.pools.some(({ prefix }) => doesPoolOverlapUsedPrefix(prefix, each)),
   )
   const warnings = clashes
     .slice(0, 1)
     .map(({ text }) => `this host uses ${text}, which overlaps the pool`)
-  return { ...loaded, warnings: [...loaded.warnings, ...warnings], path, files }
+  return { ...loaded, warnings: [...loaded.warnings, ...warnings], path, filesToCreate }
 }
 
 /**
  * Like `existsSync`, but throws on errors such as EACCES, so that an inaccessible file is not mistaken for a missing
  * file.
  */
-function exists(path: string): boolean {
+function existsOrThrow(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
   } catch (thrown) {
@@ -228,43 +250,44 @@ export function effectiveSettingValues(
     .flatMap((each) => stringifySetting(each).values)
 }
 
-function refuseChanges(
-  has: LoadedConfig,
+function assertSettingsMatch(
+  existing: LoadedConfig,
   requestedValues: RawSettingValues,
   keys: readonly string[],
-  place: string,
+  sourceName: string,
 ): void {
   const differing = keys.filter((key) => {
     const requestedValue = requestedValues.get(key)
     return (
       requestedValue &&
-      effectOf(has, key, requestedValue).join() !== effectiveSettingValues(has, key).join()
+      normalizeSettingValues(existing, key, requestedValue).join() !==
+        effectiveSettingValues(existing, key).join()
     )
   })
   if (differing.length === 0) return
-  const fix = fixOf(
-    has,
+  const fix = settingsConflictAdvice(
+    existing,
     new Map(differing.map((key) => [key, requestedValues.get(key) ?? []])),
-    place,
+    sourceName,
   )
   throw new CommandError(
     'settings-differ',
-    `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
+    `${sourceName} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
   )
 }
 
-function fixOf(
+function settingsConflictAdvice(
   { schema, settings }: LoadedConfig,
   requestedValues: RawSettingValues,
-  place: string,
+  sourceName: string,
 ): string {
   if (requestedValues.has('clusterKey'))
     return 'if this host has missed a change of the key, run the line from starling key show here; if the invitation is old, get a new one; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
   const isVariable = settings.some(
     ({ key, from }) => requestedValues.has(key) && from === 'environment',
   )
-  if (place === invitationPlace) return 'leave the setting out'
-  if (place === serviceEnvironmentFile || isVariable)
+  if (sourceName === invitationSourceName) return 'leave the setting out'
+  if (sourceName === serviceEnvironmentFile || isVariable)
     return `leave the setting out, or write it in ${serviceEnvironmentFile} and restart the agent`
   const assignments = [...requestedValues].map(([key, values]) =>
     schema.fieldOf(key).secret ? `${key}=VALUE` : quoteShellWord(`${key}=${values.join()}`),
@@ -272,15 +295,15 @@ function fixOf(
   return `leave the setting out, or run starling set ${assignments.join(' ')}`
 }
 
-const invitationPlace = 'the invitation'
+const invitationSourceName = 'the invitation'
 
-/** Normalizes the `written` values of a setting, so that they can be compared with the result of `effectiveSettingValues`. */
-function effectOf(
+/** Normalizes the `rawValues` values of a setting, so that they can be compared with the result of `effectiveSettingValues`. */
+function normalizeSettingValues(
   { schema, config }: LoadedConfig,
   key: string,
-  written: readonly string[],
+  rawValues: readonly string[],
 ): string[] {
-  const result = schema.fieldOf(key).parse(written)
+  const result = schema.fieldOf(key).parse(rawValues)
   const texts = [('value' in result ? toDisplayValue(result.value) : null) ?? []].flat().map(String)
   if (key !== 'prefixLength') return texts
   // `prefixLength` has one value per pool. Fill in the default for the pools that were given none.
@@ -310,10 +333,10 @@ export function commandToChangeSetting(
  * Merges the setting values from several sources. Later sources override earlier ones. Throws if any source has
  * errors.
  */
-function valuesIn(sources: readonly SettingsSource[]): RawSettingValues {
+function mergeSettingSources(sources: readonly SettingsSource[]): RawSettingValues {
   const problems = sources.flatMap((source) => source.problems)
-  if (problems.length > 0) throw errorOf(problems)
-  const readings = sources.flatMap((source) => [...source.readings])
+  if (problems.length > 0) throw toUsageError(problems)
+  const readings = sources.flatMap((source) => [...source.rawSettings])
   return new Map(readings.map(([key, { values }]) => [key, values.map(({ text }) => text)]))
 }
 
@@ -329,11 +352,15 @@ const tryLoad = (
     storedPools: readStoredPools,
   })
 
-function load(schema: SettingsSchema, values: RawSettingValues, env: Environment): LoadedConfig {
+function loadOrThrow(
+  schema: SettingsSchema,
+  values: RawSettingValues,
+  env: Environment,
+): LoadedConfig {
   const result = tryLoad(schema, values, env)
-  if (!result.ok) throw errorOf(result.problems)
+  if (!result.ok) throw toUsageError(result.problems)
   return result
 }
 
-const errorOf = (problems: readonly ConfigProblem[]): CommandError =>
+const toUsageError = (problems: readonly ConfigProblem[]): CommandError =>
   new CommandError('usage', problems.map(formatConfigProblem).join('. '))

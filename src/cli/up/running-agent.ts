@@ -22,16 +22,16 @@ export async function isRunningWithPlannedSettings({
   schema,
   config,
   settings,
-  files,
+  filesToCreate,
 }: UpCommandPlan): Promise<boolean> {
   const answer = await withApiClient(config.socket, (agent) =>
     agent.call('Settings', {}, queryTimeoutMs),
   )
   if (answer instanceof ApiError) {
-    if (answer.isAbsence) return false
+    if (answer.isAgentNotRunning) return false
     throw new CommandError(answer.code, answer.message)
   }
-  if (files.size > 0)
+  if (filesToCreate.size > 0)
     throw new CommandError(
       'already-running',
       'an agent runs with settings of its own (starling config): stop it first; its routes stay',
@@ -84,13 +84,13 @@ export async function waitUntilUp(
   const until = performance.now() + timeoutMs
   for (; ; await sleep(200)) {
     const status = await withApiClient(socket, fetchStatus, protos)
-    const isLate = performance.now() >= until
+    const hasTimedOut = performance.now() >= until
     if (
       !(status instanceof ApiError) &&
-      (isLate || isNetworkUp(status) || encryptionConflictsWithAllPeers(status))
+      (hasTimedOut || isNetworkUp(status) || encryptionConflictsWithAllPeers(status))
     )
       return status
-    if (isLate || (status instanceof ApiError && (await hasFailed())))
+    if (hasTimedOut || (status instanceof ApiError && (await hasFailed())))
       throw new CommandError(
         'service-failed',
         'the agent does not answer: see journalctl -u starling',
@@ -105,7 +105,7 @@ export async function fetchNodes(socket: string): Promise<readonly PeerInfo[]> {
 }
 
 /** Problems that do not prevent convergence, but leave the host's containers without connectivity. */
-const blocking: ReadonlySet<string> = new Set<ProblemCode>([
+const connectivityProblemCodes: ReadonlySet<string> = new Set<ProblemCode>([
   'joined-alone',
   'forward-dropped',
   'forwarding-off',
@@ -121,7 +121,8 @@ export function isNetworkUp({
   paths,
   routes,
 }: StatusResponse): boolean {
-  if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
+  if (!convergence.converged || problems.some(({ code }) => connectivityProblemCodes.has(code)))
+    return false
   // Without any installed route, the network counts as up only in a single-node cluster. A successful probe is not
   // enough: a peer's bridge address may respond while another route diverts the traffic for the peer's containers.
   if (routes.installed === 0) return nodes === 1
@@ -137,12 +138,15 @@ export function encryptionConflictsWithAllPeers({ problems, nodes }: StatusRespo
 }
 
 export function printNetworkStatus(status: StatusResponse, steps: StepReporter): void {
-  steps.print('network', isNetworkUp(status) ? reachText(status) : summarizeStatus(status).text)
+  steps.print(
+    'network',
+    isNetworkUp(status) ? formatConnectivitySummary(status) : summarizeStatus(status).text,
+  )
   for (const { message, code, mend: fix } of status.problems.slice(0, 3))
     steps.print('warning', `${message} [${code}] -> ${fix}`)
 }
 
-function reachText({ name, claims, nodes, paths }: StatusResponse): string {
+function formatConnectivitySummary({ name, claims, nodes, paths }: StatusResponse): string {
   const all = formatCountedNoun(paths.works + paths.silent + paths.untested, 'path')
   const reach =
     nodes === 1 ? 'it is the only host so far' : `${paths.works} of ${all} passed the test`

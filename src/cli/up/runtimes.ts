@@ -20,8 +20,8 @@ export async function findRuntimes(
   if (config.bridge === '') return []
   const found: DetectedRuntime[] = []
   for (const runtime of await loadContainerRuntimes(features)) {
-    const connection = await runtime.find(config)
-    if (connection) found.push({ ...connection, runtime })
+    const setupPlan = await runtime.planSetup(config)
+    if (setupPlan) found.push({ ...setupPlan, runtime })
   }
   return found
 }
@@ -32,13 +32,13 @@ export async function setUpContainerRuntimes(
   { config }: LoadedConfig,
   steps: StepReporter,
 ): Promise<number> {
-  let code: number = exitCode.fine
-  for (const { runtime, ...connection } of runtimes) {
-    if ('skipped' in connection) steps.print(runtime.name, `left alone: ${connection.skipped}`)
-    else if (steps.isDry)
-      steps.print(runtime.name, `would run starling ${connection.command.join(' ')}`)
+  let code: number = exitCode.success
+  for (const { runtime, ...setupPlan } of runtimes) {
+    if ('skipped' in setupPlan) steps.print(runtime.name, `left alone: ${setupPlan.skipped}`)
+    else if (steps.isDryRun)
+      steps.print(runtime.name, `would run starling ${setupPlan.command.join(' ')}`)
     else {
-      const { isDone, text } = await connect(connection.command, config)
+      const { isDone, text } = await runSubcommand(setupPlan.command, config)
       steps.print(runtime.name, isDone ? text : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }
@@ -49,14 +49,14 @@ export async function setUpContainerRuntimes(
 /**
  * Runs a starling subcommand. Resolves with its output joined into one line, without the purely informational lines.
  */
-function connect(
+function runSubcommand(
   command: readonly string[],
   { socket }: Config,
 ): Promise<{ isDone: boolean; text: string }> {
   const words = [process.argv[1] ?? '', ...command, '--socket', socket]
   return new Promise((resolve) => {
-    execFile(process.execPath, words, (error, out, complaint) => {
-      const lines = `${out}${complaint}`
+    execFile(process.execPath, words, (error, stdout, stderr) => {
+      const lines = `${stdout}${stderr}`
         .replace(/^starling: /gm, '')
         .trim()
         .split('\n')

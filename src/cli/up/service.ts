@@ -32,8 +32,8 @@ export async function readServiceEnvironment({
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // Include the variables that were added to the unit with `systemctl edit`. Those in /etc/default/starling override
   // them.
-  const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
-  return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
+  const unitVariables = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
+  return parseEnv([...unitVariables, text.value ?? ''].join('\n'))
 }
 
 const hasSystemd = (): boolean => existsSync('/run/systemd/system')
@@ -53,15 +53,16 @@ export async function findUnitFilePath(): Promise<string | undefined> {
 /** Reloads systemd's units, and restarts the agent if it is running. */
 export async function reloadSystemdAndRestartService(): Promise<void> {
   if (!hasSystemd()) return
-  await change(['systemctl', 'daemon-reload'], 'load')
-  await change(['systemctl', 'try-restart', 'starling'], 'restart')
+  await runServiceCommand(['systemctl', 'daemon-reload'], 'load')
+  await runServiceCommand(['systemctl', 'try-restart', 'starling'], 'restart')
 }
 
-export const startService = (): Promise<void> => change(serviceStartCommand, 'start')
+export const startService = (): Promise<void> => runServiceCommand(serviceStartCommand, 'start')
 
 export const serviceRestartCommand = ['systemctl', 'restart', 'starling'] as const
 
-export const restartService = (): Promise<void> => change(serviceRestartCommand, 'restart')
+export const restartService = (): Promise<void> =>
+  runServiceCommand(serviceRestartCommand, 'restart')
 
 /** True if the agent has exited since `restartService`, even if systemd keeps restarting it. */
 export async function hasServiceFailed(): Promise<boolean> {
@@ -82,10 +83,11 @@ export async function readLastJournalError(sinceMs: number): Promise<string> {
   return String(entries.findLast(({ level }) => level === 'error')?.msg ?? '')
 }
 
-export const stopService = (): Promise<void> => change(['systemctl', 'stop', 'starling'], 'stop')
+export const stopService = (): Promise<void> =>
+  runServiceCommand(['systemctl', 'stop', 'starling'], 'stop')
 
 export const disableService = (): Promise<void> =>
-  change(['systemctl', 'disable', '--now', 'starling'], 'stop')
+  runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop')
 
 /** True if the service is running or enabled, or if its state cannot be read. */
 export async function isServiceActiveOrEnabled(): Promise<boolean> {
@@ -98,7 +100,7 @@ export async function isServiceActiveOrEnabled(): Promise<boolean> {
   return !shown.isKnown || /=(enabled|activ|reloading)/.test(shown.value)
 }
 
-async function change(
+async function runServiceCommand(
   [program, ...words]: readonly [string, ...string[]],
   verb: string,
 ): Promise<void> {

@@ -43,7 +43,7 @@ import {
 } from './service.ts'
 import { installTarball, isRunningFromTarball } from './tarball.ts'
 
-const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
+const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
 export async function upCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
@@ -51,7 +51,7 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
   if (parseOutputFlags(args).json) {
     printJson({
-      steps: steps.all,
+      steps: steps.reported,
       /** The value for `--join` on other hosts, with the cluster key in it. Empty in a dry run. */
       invitation,
       /** The command that starts the agent, if you must run it yourself. */
@@ -83,12 +83,12 @@ interface Options {
 
 async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
   const schema = settingsSchemaOf(features)
-  const word = extractOption(args, '--join')
-  const file = extractOption(word.rest, '--join-file')
-  const { value: seconds = '60', rest } = extractOption(file.rest, '--timeout')
+  const joinOption = extractOption(args, '--join')
+  const joinFileOption = extractOption(joinOption.rest, '--join-file')
+  const { value: seconds = '60', rest } = extractOption(joinFileOption.rest, '--timeout')
   if (!/^[0-9]{1,4}$/.test(seconds))
     throw new CommandError('usage', '--timeout needs a whole number of seconds')
-  if (word.value !== undefined && file.value !== undefined)
+  if (joinOption.value !== undefined && joinFileOption.value !== undefined)
     throw new CommandError('usage', 'give --join or --join-file, not both')
   // Reject an invitation given without `--join`, because ignoring it would start a second cluster. Do not echo it: it
   // contains the key.
@@ -102,9 +102,9 @@ async function readOptions(args: readonly string[], features: CliFeatures): Prom
       )
     })
   const text =
-    file.value === undefined
-      ? (word.value ?? process.env[invitationEnvVarName])
-      : await read(file.value)
+    joinFileOption.value === undefined
+      ? (joinOption.value ?? process.env[invitationEnvVarName])
+      : await read(joinFileOption.value)
   const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
   return { features, schema, args: rest, invitation, timeoutMs: Number(seconds) * 1_000 }
@@ -115,21 +115,21 @@ async function bringUp(
   steps: StepReporter,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
   const installs = isRunningFromTarball()
-  const [service, used] = await Promise.all([
+  const [service, usedPrefixes] = await Promise.all([
     readServiceEnvironment({ installs }),
     readPrefixesUsedByHost(),
   ])
   const plan = planSettings({
     ...options,
-    others,
+    commandFlags,
     env: process.env,
     serviceEnv: service ?? {},
-    used,
+    usedPrefixes,
   })
   if (installs) await installTarball(steps, options.features)
   const isRunning = await isRunningWithPlannedSettings(plan)
   const link = plan.config.interface
-  if (plan.files.size > 0 && link && !(await doesInterfaceExist(link)))
+  if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
   if (service && plan.path && !service[configFileVariable])
@@ -137,7 +137,7 @@ async function bringUp(
       'service',
       ['add', `${configFileVariable} to ${serviceEnvironmentFile}`],
       () =>
-        writing(serviceEnvironmentFile, () =>
+        wrapWriteErrors(serviceEnvironmentFile, () =>
           appendFile(serviceEnvironmentFile, `\n${configFileVariable}=${plan.path}\n`),
         ),
     )
@@ -146,11 +146,15 @@ async function bringUp(
     steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
   else await steps.perform('service', ['run', serviceStartCommand.join(' ')], startService)
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
-  if (steps.isDry)
+  if (steps.isDryRun)
     return {
       invitation: '',
       agentCommand: '',
-      code: await connectAll(await findRuntimes(plan.config, options.features), plan, steps),
+      code: await setUpDetectedRuntimes(
+        await findRuntimes(plan.config, options.features),
+        plan,
+        steps,
+      ),
     }
   if (agentCommand)
     return {
@@ -160,16 +164,20 @@ async function bringUp(
         plan.config.seeds,
       ),
       agentCommand,
-      code: exitCode.fine,
+      code: exitCode.success,
     }
   // Wait until this host has reached its cluster before setting up the container runtimes. Until then, the host's
   // container subnet may still change.
-  const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await findUnrestrictedForwarding(listOwnNftTables(options.features))
-  if (unlimited.length > 0)
+  const status = await waitForWorkingNetwork(
+    plan,
+    { ...options, hasService: service !== undefined },
+    steps,
+  )
+  const unrestrictedFamilies = await findUnrestrictedForwarding(listOwnNftTables(options.features))
+  if (unrestrictedFamilies.length > 0)
     steps.print(
       'firewall',
-      `${unrestrictedForwardingWarning(unlimited)} -> ${unrestrictedForwardingAdvice}`,
+      `${unrestrictedForwardingWarning(unrestrictedFamilies)} -> ${unrestrictedForwardingAdvice}`,
     )
   const { nextHops, natAddress } = status
   const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
@@ -185,22 +193,26 @@ async function bringUp(
       status,
     ),
     agentCommand,
-    dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
-    code: await connectAll(runtimes, plan, steps),
+    dockerDns: connected.flatMap(({ runtime }) => runtime.manualInstructions?.(status) ?? []),
+    code: await setUpDetectedRuntimes(runtimes, plan, steps),
   }
 }
 
 async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<void> {
-  const { config, files, path = serviceEnvironmentFile } = plan
-  if (files.size === 0) steps.print('settings', `kept ${path}`)
+  const { config, filesToCreate, path = serviceEnvironmentFile } = plan
+  if (filesToCreate.size === 0) steps.print('settings', `kept ${path}`)
   else
-    await steps.perform('settings', ['write', [...files.keys()].join(' and ')], async () => {
-      for (const [file, text] of files)
-        await writing(file, async () => {
-          await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-          await createFile(file, text, 0o600)
-        })
-    })
+    await steps.perform(
+      'settings',
+      ['write', [...filesToCreate.keys()].join(' and ')],
+      async () => {
+        for (const [file, text] of filesToCreate)
+          await wrapWriteErrors(file, async () => {
+            await mkdir(dirname(file), { recursive: true, mode: 0o700 })
+            await createFile(file, text, 0o600)
+          })
+      },
+    )
   for (const warning of plan.warnings) steps.print('warning', warning)
   const admission =
     config.operatorKeys.length > 0
@@ -212,17 +224,17 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
   const state = (isOn: boolean | undefined) => (isOn ? 'on' : 'off')
   steps.print(
     'firewall',
-    `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opens)}`,
+    `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opensForwarding)}`,
   )
 }
 
-const writing = (path: string, write: () => Promise<void>): Promise<void> =>
+const wrapWriteErrors = (path: string, write: () => Promise<void>): Promise<void> =>
   write().catch((thrown) => {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
   })
 
-async function awaitPath(
+async function waitForWorkingNetwork(
   plan: UpCommandPlan,
   { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
   steps: StepReporter,
@@ -247,7 +259,7 @@ async function awaitPath(
   throw new CommandError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${fix}`)
 }
 
-function connectAll(
+function setUpDetectedRuntimes(
   runtimes: readonly DetectedRuntime[],
   plan: UpCommandPlan,
   steps: StepReporter,

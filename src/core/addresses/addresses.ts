@@ -20,7 +20,7 @@ export class ContainerAddresses {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
-  readonly keeping: AddressesInLostSubnets
+  readonly keptAddresses: AddressesInLostSubnets
   readonly #context: AgentContext
   readonly #deps: ContainerAddressesDeps
 
@@ -31,7 +31,7 @@ export class ContainerAddresses {
     this.ipam = ipam
     this.leaks = new LeaseLeakDetector(context, ipam)
     this.unleased = new UnleasedAddressScanner(context, ipam)
-    this.keeping = new AddressesInLostSubnets(
+    this.keptAddresses = new AddressesInLostSubnets(
       context,
       { ...deps, ipam },
       recordUnlessTombstone(deps.store.stored.entry),
@@ -42,21 +42,25 @@ export class ContainerAddresses {
    * Passes the subnets that definitely belong to this node to the kernel and the allocator. Only these subnets get a
    * gateway address on the host's bridge and are used for allocation.
    */
-  serve(): void {
-    const claimed = this.#deps.identity.isYielding ? [] : this.#deps.claimant.confirmed
-    const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
-    const searched = this.#context.phase === 'left' ? [] : this.unleased.subnets
-    this.#deps.kernel.resources.serve({ subnets, searched })
-    this.ipam.allocator.serve(this.#deps.kernel.resources.withholdsAddresses ? [] : subnets)
+  updateServedSubnets(): void {
+    const claimed = this.#deps.identity.isYielding ? [] : this.#deps.claimant.confirmedClaims
+    const subnets = claimed
+      .map(({ prefix }) => prefix)
+      .filter((prefix) => this.#mayAllocateFrom(prefix))
+    const searched = this.#context.phase === 'left' ? [] : this.unleased.subnetsBeingSearched
+    this.#deps.kernel.resources.setActiveSubnets({ subnets, searched })
+    this.ipam.allocator.setActiveSubnets(
+      this.#deps.kernel.resources.withholdsAddresses ? [] : subnets,
+    )
     this.#context.wake('leases')
   }
 
   flush(): void {
-    for (const prefix of this.ipam.used) this.#deps.claimant.use(prefix)
+    for (const prefix of this.ipam.subnetsInUse) this.#deps.claimant.markUsed(prefix)
     this.unleased.flush()
     this.leaks.flush()
     this.ipam.flush()
-    this.keeping.flush()
+    this.keptAddresses.flush()
   }
 
   /**
@@ -66,7 +70,7 @@ export class ContainerAddresses {
    *
    * A node that was wrongly evicted as dead can keep allocating while both are true.
    */
-  #mayServe(prefix: Prefix): boolean {
+  #mayAllocateFrom(prefix: Prefix): boolean {
     const { self } = this.#context.config
     const records = [
       this.#deps.cluster.records.record(self),

@@ -15,125 +15,127 @@ import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 const releasedAddressesMax = 65_536
 
 /**
- * An address that was chosen for a new lease. If the address was used before, `rest` holds its previous lease and the
+ * An address that was chosen for a new lease. If the address was used before, `lastRelease` holds its previous lease and the
  * time of its release.
  */
 export interface AllocatedAddress {
   readonly address: Address
-  readonly rest: ReleasedAddress | undefined
+  readonly lastRelease: ReleasedAddress | undefined
 }
 
 export class FreeAddresses {
   readonly subnet: Prefix
-  #used = 0
+  #usedCount = 0
   /** How many of the used addresses are in reserved ranges. */
-  #usedReserved = 0
-  readonly #reserve: readonly ReservedRange[]
+  #usedReservedCount = 0
+  readonly #reservedRanges: readonly ReservedRange[]
   /** The number of addresses that containers can have: the subnet's usable addresses, minus the gateway address. */
-  readonly #size: bigint
+  readonly #capacity: bigint
   /**
    * The offset in the subnet at which allocation starts. Another host may take over the subnet one day. A random start
    * makes it unlikely that both hosts grant the same addresses.
    */
-  readonly #start: bigint
-  /** The position of the search for unused addresses: how many it has examined so far, beginning at `#start`. */
+  readonly #startOffset: bigint
+  /** The position of the search for unused addresses: how many it has examined so far, beginning at `#startOffset`. */
   #visitedCount = 0n
   /** Addresses that were chosen for a lease, but handed back before the lease was stored. */
-  #returned: Address[] = []
+  #handedBack: Address[] = []
   #released = new Map<string, ReleasedAddress>()
   /** Addresses in use by containers on other nodes. */
-  readonly #withheld = new Map<string, Address>()
+  readonly #usedOnOtherNodes = new Map<string, Address>()
 
-  constructor(subnet: Prefix, reserve: readonly ReservedRange[], rng: Rng) {
+  constructor(subnet: Prefix, reservedRanges: readonly ReservedRange[], rng: Rng) {
     this.subnet = subnet
-    this.#reserve = reserve
-    this.#size = countUsableAddresses(subnet) - 1n
-    this.#start = BigInt(Math.floor(rng() * Number(this.#size)))
+    this.#reservedRanges = reservedRanges
+    this.#capacity = countUsableAddresses(subnet) - 1n
+    this.#startOffset = BigInt(Math.floor(rng() * Number(this.#capacity)))
   }
 
-  get resting(): ReadonlyMap<string, ReleasedAddress> {
+  get releasedAddresses(): ReadonlyMap<string, ReleasedAddress> {
     return this.#released
   }
 
   /**
    * True if the address is in the part of the subnet that can be assigned to containers, whether or not it is free.
    */
-  isUsable({ value }: Address): boolean {
-    const behind = value - this.subnet.first - 2n
-    return behind >= 0n && behind < this.#size
+  isAssignable({ value }: Address): boolean {
+    const offset = value - this.subnet.first - 2n
+    return offset >= 0n && offset < this.#capacity
   }
 
   isReserved({ value }: Address): boolean {
-    return endOfReservedRange(this.#reserve, this.subnet, value) !== undefined
+    return endOfReservedRange(this.#reservedRanges, this.subnet, value) !== undefined
   }
 
-  holds(address: Address): boolean {
+  isInSubnet(address: Address): boolean {
     return containsAddress(this.subnet, address)
   }
 
   /** Excludes addresses from allocation because containers on other nodes use them. */
-  withhold(addresses: Iterable<Address>): void {
+  excludeFromAllocation(addresses: Iterable<Address>): void {
     const wanted = new Map<string, Address>()
-    for (const each of addresses) if (this.isUsable(each)) wanted.set(each.text, each)
-    for (const [text, free] of this.#withheld) {
+    for (const each of addresses) if (this.isAssignable(each)) wanted.set(each.text, each)
+    for (const [text, free] of this.#usedOnOtherNodes) {
       if (wanted.has(text)) continue
-      this.#withheld.delete(text)
-      if (!this.isReserved(free)) this.#returned.push(free)
+      this.#usedOnOtherNodes.delete(text)
+      if (!this.isReserved(free)) this.#handedBack.push(free)
     }
     for (const [text, taken] of wanted) {
-      if (this.#withheld.has(text)) continue
-      this.#withheld.set(text, taken)
+      if (this.#usedOnOtherNodes.has(text)) continue
+      this.#usedOnOtherNodes.set(text, taken)
       this.#released.delete(text)
-      this.#returned = this.#returned.filter((each) => each.text !== text)
+      this.#handedBack = this.#handedBack.filter((each) => each.text !== text)
     }
   }
 
-  isWithheld({ text }: Address): boolean {
-    return this.#withheld.has(text)
+  isUsedOnOtherNode({ text }: Address): boolean {
+    return this.#usedOnOtherNodes.has(text)
   }
 
-  get used(): number {
-    return this.#used
+  get usedCount(): number {
+    return this.#usedCount
   }
 
   /** Takes the next free address, or returns undefined if the subnet is full. */
-  take(isHeld: (text: string) => boolean): AllocatedAddress | undefined {
-    const unused = this.#returned.pop() ?? this.#fresh(isHeld)
-    const taken = unused ? { address: unused, rest: undefined } : this.#longestRested()
-    if (taken) this.#used += 1
+  allocateNext(isHeld: (text: string) => boolean): AllocatedAddress | undefined {
+    const unused = this.#handedBack.pop() ?? this.#nextNeverUsed(isHeld)
+    const taken = unused ? { address: unused, lastRelease: undefined } : this.#takeOldestReleased()
+    if (taken) this.#usedCount += 1
     return taken
   }
 
   /** Takes the lowest never-used address within the prefix `part` or, if there is none, the lowest released one. */
-  takeWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
-    let rested: Address | undefined
+  allocateWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
+    let lowestReleased: Address | undefined
     const last = min(part.last, part.first + BigInt(releasedAddressesMax))
     for (let value = max(part.first, this.subnet.first + 2n); value <= last; value += 1n) {
       const candidate = address(this.subnet.family, value)
       const isOpen =
-        this.isUsable(candidate) && !this.isReserved(candidate) && !this.isWithheld(candidate)
+        this.isAssignable(candidate) &&
+        !this.isReserved(candidate) &&
+        !this.isUsedOnOtherNode(candidate)
       if (!isOpen || isHeld(candidate.text)) continue
-      if (!this.#released.has(candidate.text)) return this.claim(candidate)
-      rested ??= candidate
+      if (!this.#released.has(candidate.text)) return this.markAllocated(candidate)
+      lowestReleased ??= candidate
     }
-    return rested && this.claim(rested)
+    return lowestReleased && this.markAllocated(lowestReleased)
   }
 
   /** Marks a specific address as allocated, because a container requested it or a stored lease holds it. */
-  claim(requested: Address): AllocatedAddress {
-    const rest = this.#released.get(requested.text)
+  markAllocated(requested: Address): AllocatedAddress {
+    const released = this.#released.get(requested.text)
     this.#released.delete(requested.text)
-    this.#returned = this.#returned.filter(({ text }) => text !== requested.text)
-    this.#used += 1
-    if (this.isReserved(requested)) this.#usedReserved += 1
-    return { address: requested, rest }
+    this.#handedBack = this.#handedBack.filter(({ text }) => text !== requested.text)
+    this.#usedCount += 1
+    if (this.isReserved(requested)) this.#usedReservedCount += 1
+    return { address: requested, lastRelease: released }
   }
 
-  /** Rolls back an allocation made by `take` or `claim`, so that the address is available again. */
-  giveBack({ address: taken, rest }: AllocatedAddress): void {
-    this.#end(taken)
-    if (rest) this.#released = new Map([[taken.text, rest], ...this.#released])
-    else if (!this.isReserved(taken)) this.#returned.push(taken)
+  /** Rolls back an allocation made by `allocateNext` or `markAllocated`, so that the address is available again. */
+  rollBack({ address: taken, lastRelease }: AllocatedAddress): void {
+    this.#decrementUsed(taken)
+    if (lastRelease) this.#released = new Map([[taken.text, lastRelease], ...this.#released])
+    else if (!this.isReserved(taken)) this.#handedBack.push(taken)
   }
 
   /**
@@ -141,73 +143,76 @@ export class FreeAddresses {
    * - The released address itself, if it cannot be queued because it is reserved or in use on another node.
    * - The oldest queued address, if it was dropped because the queue is full.
    */
-  release(rest: ReleasedAddress): Address | undefined {
-    this.#end(rest.lease.address)
-    return this.rest(rest)
+  release(released: ReleasedAddress): Address | undefined {
+    this.#decrementUsed(released.lease.address)
+    return this.queueForReuse(released)
   }
 
   /**
    * Queues an unused address for reuse. May return an address that the caller should delete from the store, as
    * `release` does. For an address that still counts as in use, call `release` instead.
    */
-  rest(rest: ReleasedAddress): Address | undefined {
-    const { address: rested } = rest.lease
-    if (this.isReserved(rested) || this.isWithheld(rested)) return rested
-    this.#released.set(rested.text, rest)
-    return this.#released.size > releasedAddressesMax ? this.#longestRested()?.address : undefined
+  queueForReuse(released: ReleasedAddress): Address | undefined {
+    const { address: rested } = released.lease
+    if (this.isReserved(rested) || this.isUsedOnOtherNode(rested)) return rested
+    this.#released.set(rested.text, released)
+    return this.#released.size > releasedAddressesMax
+      ? this.#takeOldestReleased()?.address
+      : undefined
   }
 
   view(): SubnetView {
     const prefix = this.subnet
     const gateway = gatewayOf(prefix)
-    const size = this.#size
-    const used = this.#used
+    const size = this.#capacity
+    const used = this.#usedCount
     const resting = this.#released.size
-    const withheld = [...this.#withheld.values()]
+    const withheld = [...this.#usedOnOtherNodes.values()]
     const open = withheld.filter((each) => !this.isReserved(each)).length
-    const free = size - BigInt(used - this.#usedReserved + resting + open) - this.#reserved()
+    const free =
+      size - BigInt(used - this.#usedReservedCount + resting + open) - this.#countReserved()
     return { prefix, gateway, size, used, resting, withheld: withheld.length, free }
   }
 
-  #fresh(isHeld: (text: string) => boolean): Address | undefined {
-    while (this.#visitedCount < this.#size) {
-      const offset = (this.#start + this.#visitedCount) % this.#size
+  #nextNeverUsed(isHeld: (text: string) => boolean): Address | undefined {
+    while (this.#visitedCount < this.#capacity) {
+      const offset = (this.#startOffset + this.#visitedCount) % this.#capacity
       const value = this.subnet.first + 2n + offset
-      const until = endOfReservedRange(this.#reserve, this.subnet, value)
+      const until = endOfReservedRange(this.#reservedRanges, this.subnet, value)
       if (until !== undefined) {
-        const end = this.subnet.first + 2n + this.#size - 1n
+        const end = this.subnet.first + 2n + this.#capacity - 1n
         this.#visitedCount += (until < end ? until : end) - value + 1n
         continue
       }
       this.#visitedCount += 1n
       const candidate = address(this.subnet.family, value)
-      const isTaken = isHeld(candidate.text) || this.isWithheld(candidate)
+      const isTaken = isHeld(candidate.text) || this.isUsedOnOtherNode(candidate)
       if (!isTaken && !this.#released.has(candidate.text)) return candidate
     }
     return undefined
   }
 
-  #longestRested(): AllocatedAddress | undefined {
-    for (const [text, rest] of this.#released) {
+  #takeOldestReleased(): AllocatedAddress | undefined {
+    for (const [text, released] of this.#released) {
       this.#released.delete(text)
-      return { address: rest.lease.address, rest }
+      return { address: released.lease.address, lastRelease: released }
     }
     return undefined
   }
 
-  #end(held: Address): void {
-    this.#used -= 1
-    if (this.isReserved(held)) this.#usedReserved -= 1
+  #decrementUsed(held: Address): void {
+    this.#usedCount -= 1
+    if (this.isReserved(held)) this.#usedReservedCount -= 1
   }
 
   /**
    * Counts the reserved addresses in the part of the subnet that containers can use. Where reserved ranges overlap,
    * each address counts once.
    */
-  #reserved(): bigint {
+  #countReserved(): bigint {
     const low = this.subnet.first + 2n
-    const high = this.subnet.first + 1n + this.#size
-    const ranges = this.#reserve
+    const high = this.subnet.first + 1n + this.#capacity
+    const ranges = this.#reservedRanges
       .filter(
         ({ type, ...rest }) =>
           type === 'offsets' || ('family' in rest && rest.family === this.subnet.family),

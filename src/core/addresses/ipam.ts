@@ -38,19 +38,19 @@ import {
 } from './lease-writes.ts'
 
 /**
- * If an address goes to a different container within this time of its release, it is counted in `#reusedEarly`. Early
+ * If an address goes to a different container within this time of its release, it is counted in `#earlyReuseCount`. Early
  * reuse is risky, because other hosts may still send packets meant for the previous container.
  */
-const earlyReuseMs = 60_000
+const earlyReuseWindowMs = 60_000
 /**
  * Interval between retries after a failed lease write. Only a retry can reveal that the disk has recovered: after the
  * failure, the agent reports that it is not ready, so container runtimes send no requests that would cause a write.
  */
-const retryMs = 10_000
+const writeRetryIntervalMs = 10_000
 
 type FindFormerHolder = (
   address: Address,
-  rest: ReleasedAddress | undefined,
+  lastRelease: ReleasedAddress | undefined,
 ) => PreviousHolderOfAddress | undefined
 
 export class Ipam {
@@ -61,27 +61,27 @@ export class Ipam {
   readonly #leaseIndex = new LeaseIndex()
   readonly #writes: LeaseWriteQueue
   readonly #retryTimer: Timer
-  #granted: Lease[] = []
+  #newlyGranted: Lease[] = []
   #findFormerHolder: FindFormerHolder | undefined
-  #reusedEarly = 0
+  #earlyReuseCount = 0
   #hasStored: boolean
   readonly #view = this.#makeView()
 
   constructor(context: AgentContext, stored: StoredLeases | string) {
     this.#context = context
     this.#writes = new LeaseWriteQueue(context)
-    this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))
+    this.#retryTimer = context.createTimer('leases-retry', () => this.#writes.add([]))
     this.#readError = typeof stored === 'string' ? stored : undefined
-    const { leases, resting } = typeof stored === 'string' ? nothing : stored
+    const { leases, resting } = typeof stored === 'string' ? noStoredLeases : stored
     this.allocator = new AddressAllocator(context, this.#leaseIndex, this.#writes, resting)
     this.#hasStored = leases.length > 0
-    for (const { lease } of resting) this.#leaseIndex.remember(lease)
-    for (const lease of leases) this.#leaseIndex.hold(lease)
+    for (const { lease } of resting) this.#leaseIndex.rememberName(lease)
+    for (const lease of leases) this.#leaseIndex.activate(lease)
   }
 
   start(): void {
     const reason = this.#readError
-    if (reason) this.#context.report('unreadable', { code: 'leases-unreadable', reason })
+    if (reason) this.#context.reportProblems('unreadable', { code: 'leases-unreadable', reason })
     this.#releaseLeasesOfEarlierBoots()
   }
 
@@ -100,17 +100,17 @@ export class Ipam {
 
   /** True if the address is leased, or is being granted or released. */
   isTaken({ text }: Address): boolean {
-    return this.#leaseIndex.holder(text) !== undefined
+    return this.#leaseIndex.occupyingLease(text) !== undefined
   }
 
-  strays(claimed: readonly Prefix[]): Lease[] {
-    return this.#leaseIndex.strays(claimed)
+  leasesInLostSubnets(claimed: readonly Prefix[]): Lease[] {
+    return this.#leaseIndex.leasesInLostSubnets(claimed)
   }
 
   /** Returns the addresses in use in `subnet` as a packed list, truncated to fit in `bytesMax`. */
-  taken(subnet: Prefix, bytesMax: number): PackedAddressList {
+  packAddressesInUse(subnet: Prefix, bytesMax: number): PackedAddressList {
     const addresses = this.#leaseIndex
-      .taken()
+      .allIncludingPending()
       .sort(compareLeasesByAddress)
       .map(({ address }) => address)
     return packAddresses(subnet, addressesWithin(subnet, addresses), bytesMax)
@@ -120,9 +120,11 @@ export class Ipam {
    * The subnets that have at least one address in use. The list stays empty until the first leases are on disk, so
    * that a crash cannot leave a subnet marked as used without any stored lease.
    */
-  get used(): readonly Prefix[] {
+  get subnetsInUse(): readonly Prefix[] {
     if (!this.#hasStored) return []
-    return this.allocator.served.flatMap(({ used, subnet }) => (used > 0 ? subnet : []))
+    return this.allocator.activeFreeLists.flatMap(({ usedCount, subnet }) =>
+      usedCount > 0 ? subnet : [],
+    )
   }
 
   /**
@@ -131,55 +133,57 @@ export class Ipam {
    */
   allocate(id: number, request: LeaseRequest): void {
     if (this.#readError)
-      return this.#writes.answer(id, refusalResult('leases-unreadable', this.#readError))
-    const earlier = this.#writes.last(attachmentKey(request.attachment))
-    const held = earlier?.holds ?? this.#leaseIndex.of(request.attachment)
-    const takes = this.allocator.plan(request, held)
-    if ('code' in takes) return this.#writes.answer(id, takes)
-    if (takes.length === 0) {
+      return this.#writes.sendReply(id, refusalResult('leases-unreadable', this.#readError))
+    const earlier = this.#writes.latestWriteFor(attachmentKey(request.attachment))
+    const held = earlier?.resultingLeases ?? this.#leaseIndex.leasesOf(request.attachment)
+    const allocations = this.allocator.reserveAddresses(request, held)
+    if ('code' in allocations) return this.#writes.sendReply(id, allocations)
+    if (allocations.length === 0) {
       const waiting = { id, result: resultForGrantedLeases(held) }
-      if (earlier?.holds) this.#writes.join(earlier, waiting)
-      else this.#writes.answer(id, waiting.result)
-    } else if (this.#writes.isSlow) {
-      this.allocator.giveBack(takes)
-      this.#writes.answer(id, refusalForSlowDisk)
-    } else this.#grant(id, { request, held, takes })
+      if (earlier?.resultingLeases) this.#writes.addWaiter(earlier, waiting)
+      else this.#writes.sendReply(id, waiting.result)
+    } else if (this.#writes.isDiskSlow) {
+      this.allocator.rollBack(allocations)
+      this.#writes.sendReply(id, refusalForSlowDisk)
+    } else this.#grant(id, { request, held, takes: allocations })
   }
 
   /**
-   * Releases all addresses of a container's interface. If `only` is set, releases just that address. Replies once any
+   * Releases all addresses of a container's interface. If `onlyAddress` is set, releases just that address. Replies once any
    * disk write has finished.
    */
-  release(id: number, attachment: ContainerAttachment, only: Address | undefined): void {
+  release(id: number, attachment: ContainerAttachment, onlyAddress: Address | undefined): void {
     const writes = this.#writes
     if (this.#readError)
-      return writes.answer(id, refusalResult('leases-unreadable', this.#readError))
-    const all = writes.last(attachmentKey(attachment))?.holds ?? this.#leaseIndex.of(attachment)
-    const held = only ? all.filter(({ address }) => address.text === only.text) : all
+      return writes.sendReply(id, refusalResult('leases-unreadable', this.#readError))
+    const all =
+      writes.latestWriteFor(attachmentKey(attachment))?.resultingLeases ??
+      this.#leaseIndex.leasesOf(attachment)
+    const held = onlyAddress ? all.filter(({ address }) => address.text === onlyAddress.text) : all
     if (held.length === 0 && all.length > 0) {
-      const message = `it holds ${formatLeaseAddresses(all)}, not ${only?.text}`
-      return writes.answer(id, refusalResult('other-address', message))
+      const message = `it holds ${formatLeaseAddresses(all)}, not ${onlyAddress?.text}`
+      return writes.sendReply(id, refusalResult('other-address', message))
     }
-    if (held.length === 0) return this.#releaseAgain(id, attachment, only)
-    if (writes.isSlow) return writes.answer(id, refusalForSlowDisk)
+    if (held.length === 0) return this.#handleRepeatedRelease(id, attachment, onlyAddress)
+    if (writes.isDiskSlow) return writes.sendReply(id, refusalForSlowDisk)
     this.#release(held, [{ id, result: resultForReleasedLeases(held) }])
   }
 
   /**
-   * Rebuilds the leases after they were lost. `held` lists all addresses in use, and each gets a new lease. Addresses
+   * Rebuilds the leases after they were lost. `addressesInUse` lists all addresses in use, and each gets a new lease. Addresses
    * that cannot be granted are skipped.
    */
-  adopt(id: number, held: readonly AddressInUse[]): void {
-    if (this.allocator.serving.length === 0)
-      return this.#writes.answer(id, refusalForMissingSubnet(undefined))
-    if (this.#writes.isSlow) return this.#writes.answer(id, refusalForSlowDisk)
-    const takes: AllocatedAddress[] = []
+  rebuildLeases(id: number, addressesInUse: readonly AddressInUse[]): void {
+    if (this.allocator.activeSubnets.length === 0)
+      return this.#writes.sendReply(id, refusalForMissingSubnet(undefined))
+    if (this.#writes.isDiskSlow) return this.#writes.sendReply(id, refusalForSlowDisk)
+    const allocations: AllocatedAddress[] = []
     const leases: Lease[] = []
-    for (const found of held) {
-      const free = this.allocator.free(found.address)
-      if (!free || this.allocator.refusal(found.address)) continue
-      this.allocator.vacate(found.address)
-      takes.push(free.claim(found.address))
+    for (const found of addressesInUse) {
+      const free = this.allocator.freeListFor(found.address)
+      if (!free || this.allocator.refusalForAddress(found.address)) continue
+      this.allocator.removePlaceholderLease(found.address)
+      allocations.push(free.markAllocated(found.address))
       // The container is running, so tag its lease with the host's current boot id. After a reboot the id differs, and
       // the lease is released.
       const witness = { ...found.witness, bootId: this.#context.config.bootId }
@@ -188,57 +192,59 @@ export class Ipam {
       this.#leaseIndex.beginGrant(lease)
     }
     const result = resultForAdoptedLeases(leases)
-    if (leases.length === 0 && this.#readError === undefined) return this.#writes.answer(id, result)
-    const done = () => {
+    if (leases.length === 0 && this.#readError === undefined)
+      return this.#writes.sendReply(id, result)
+    const commit = () => {
       this.#readError = undefined
-      this.#context.report('unreadable')
+      this.#context.reportProblems('unreadable')
       this.#endGrant(leases)
     }
-    const undo = () => this.#cancelGrant(takes)
+    const undo = () => this.#cancelGrant(allocations)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    this.#writes.add(changes, { waiting: [{ id, result }], done, undo })
+    this.#writes.add(changes, { waiting: [{ id, result }], commit, undo })
   }
 
   /**
    * Creates placeholder leases for addresses that unknown containers are using, so that the addresses are not
    * allocated twice.
    */
-  rebuild(addresses: readonly Address[], subnets: readonly Prefix[]): void {
+  createPlaceholderLeases(addresses: readonly Address[], subnets: readonly Prefix[]): void {
     const witness = { bootId: '', path: '', inode: '' }
     const facts = { name: '', sinceMs: this.#wallMs, witness, seenBy: '', mac: '' }
     const leases = addresses.flatMap((address): Lease[] => {
       const subnet = subnets.find((each) => containsAddress(each, address))
       if (!subnet || this.isTaken(address)) return []
-      this.allocator.free(address)?.claim(address)
+      this.allocator.freeListFor(address)?.markAllocated(address)
       return [{ attachment: attachmentForUnknownContainer(address), address, subnet, ...facts }]
     })
     for (const lease of leases) this.#leaseIndex.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
     // Keep the leases in memory even if the write fails. After a restart, the agent recreates them by scanning the
     // bridge for addresses in use.
-    const done = () => this.#endGrant(leases)
-    this.#writes.add(changes, { done, undo: done })
+    const commit = () => this.#endGrant(leases)
+    this.#writes.add(changes, { commit, undo: commit })
   }
 
   /** Handles the result of the last `persist-leases` effect. */
-  persisted(error: string | undefined): void {
+  handleWriteResult(error: string | undefined): void {
     this.#hasStored ||= error === undefined
     // Retry a failed write, unless the lease file could not be read. Writing would replace that file and lose its
     // contents.
-    if (error !== undefined && this.#readError === undefined) this.#retryTimer.dueIn(retryMs)
-    for (const { changes, holds: isGrant } of this.#writes.written(error)) {
+    if (error !== undefined && this.#readError === undefined)
+      this.#retryTimer.dueIn(writeRetryIntervalMs)
+    for (const { changes, resultingLeases: isGrant } of this.#writes.handleWriteResult(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
-      const unwanted = leases.filter((lease) => this.#leaseIndex.at(lease.address) === lease)
+      const unwanted = leases.filter((lease) => this.#leaseIndex.leaseAt(lease.address) === lease)
       if (isGrant && unwanted.length > 0) this.#release(unwanted, [])
     }
   }
 
   takeGranted(): Lease[] {
-    return this.#granted.splice(0)
+    return this.#newlyGranted.splice(0)
   }
 
-  lease(address: Address): Lease | undefined {
-    return this.#leaseIndex.at(address)
+  leaseAt(address: Address): Lease | undefined {
+    return this.#leaseIndex.leaseAt(address)
   }
 
   /**
@@ -257,8 +263,8 @@ export class Ipam {
    * Records on disk that the container at `address` was seen alive, so that the agent can detect its disappearance
    * even after a restart. `by` is the directory or process tree in which the container's network namespace was found.
    */
-  seen(address: Address, by: string): void {
-    const lease = this.#leaseIndex.at(address)
+  markSeenAlive(address: Address, by: string): void {
+    const lease = this.#leaseIndex.leaseAt(address)
     if (!lease || lease.seenBy === by) return
     this.#leaseIndex.replace(lease, { ...lease, seenBy: by })
     // Ignore a failed disk write. The stored value matters only after a restart, when a container that is still
@@ -267,9 +273,9 @@ export class Ipam {
   }
 
   /** Adds details to a lease. Does nothing if the address has since been granted to another container. */
-  describe(attachment: ContainerAttachment, address: Address, details: LeaseDetails): void {
+  addLeaseDetails(attachment: ContainerAttachment, address: Address, details: LeaseDetails): void {
     const before = this.#leaseIndex
-      .of(attachment)
+      .leasesOf(attachment)
       .find((each) => each.address.text === address.text)
     const lease = before && { ...before, ...details }
     if (!lease || isEqual(before, lease)) return
@@ -278,16 +284,18 @@ export class Ipam {
     this.#writes.add([{ type: 'details', lease }])
   }
 
-  free(lease: Lease): void {
+  releaseLease(lease: Lease): void {
     this.#release([lease], [])
   }
 
-  held(subnet: Prefix): number {
-    return this.#leaseIndex.taken().filter(({ address }) => containsAddress(subnet, address)).length
+  countLeasesIn(subnet: Prefix): number {
+    return this.#leaseIndex
+      .allIncludingPending()
+      .filter(({ address }) => containsAddress(subnet, address)).length
   }
 
   /** Releases all leases. Called when this node leaves the cluster, after which other nodes may claim its subnets. */
-  abandon(): void {
+  releaseAll(): void {
     if (this.#leaseIndex.size > 0) this.#release(this.#leaseIndex.all(), [])
   }
 
@@ -296,14 +304,14 @@ export class Ipam {
   }
 
   isReserved(address: Address): boolean {
-    return this.allocator.free(address)?.isReserved(address) ?? false
+    return this.allocator.freeListFor(address)?.isReserved(address) ?? false
   }
 
   /**
    * Sets the function that looks up which container last had an address. Its result is written to disk as part of each
    * new lease, so that a crash cannot save the lease but lose the previous holder.
    */
-  trackFormerHolders(find: FindFormerHolder): void {
+  setPreviousHolderLookup(find: FindFormerHolder): void {
     this.#findFormerHolder = find
   }
 
@@ -312,9 +320,9 @@ export class Ipam {
   }
 
   #makeView(): IpamView {
-    const book = this.#leaseIndex
-    const subnets = () => this.allocator.served.map((free) => free.view())
-    const reusedEarly = () => this.#reusedEarly
+    const leaseIndex = this.#leaseIndex
+    const subnets = () => this.allocator.activeFreeLists.map((free) => free.view())
+    const reusedEarly = () => this.#earlyReuseCount
     return {
       get reusedEarly() {
         return reusedEarly()
@@ -322,11 +330,11 @@ export class Ipam {
       get subnets() {
         return subnets()
       },
-      leases: () => book.all(),
-      resting: () => this.allocator.resting,
-      of: (attachment) => book.of(attachment),
-      at: (address) => book.at(address),
-      lastAt: (address) => this.allocator.free(address)?.resting.get(address.text),
+      leases: () => leaseIndex.all(),
+      resting: () => this.allocator.releasedAddresses,
+      of: (attachment) => leaseIndex.leasesOf(attachment),
+      at: (address) => leaseIndex.leaseAt(address),
+      lastAt: (address) => this.allocator.freeListFor(address)?.releasedAddresses.get(address.text),
     }
   }
 
@@ -339,11 +347,11 @@ export class Ipam {
     }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly AllocatedAddress[] },
   ): void {
     const sinceMs = this.#wallMs
-    const leases = takes.flatMap(({ address, rest }): Lease[] => {
-      const subnet = this.allocator.free(address)?.subnet
+    const leases = takes.flatMap(({ address, lastRelease }): Lease[] => {
+      const subnet = this.allocator.freeListFor(address)?.subnet
       if (!subnet) return []
       const lease = { attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }
-      const former = this.#findFormerHolder?.(address, rest)
+      const former = this.#findFormerHolder?.(address, lastRelease)
       return [
         {
           ...lease,
@@ -354,62 +362,66 @@ export class Ipam {
       ]
     })
     for (const lease of leases) this.#leaseIndex.beginGrant(lease)
-    const holds = [...held, ...leases].sort(compareLeasesByAddress)
+    const resultingLeases = [...held, ...leases].sort(compareLeasesByAddress)
     const key = attachmentKey(attachment)
-    const isEarly = ({ rest }: AllocatedAddress) =>
-      rest !== undefined &&
-      sinceMs - rest.releasedAtMs < earlyReuseMs &&
-      attachmentKey(rest.lease.attachment) !== key &&
-      (name === '' || rest.lease.name !== name)
-    const done = () => {
-      this.#reusedEarly += takes.filter(isEarly).length
+    const isEarly = ({ lastRelease }: AllocatedAddress) =>
+      lastRelease !== undefined &&
+      sinceMs - lastRelease.releasedAtMs < earlyReuseWindowMs &&
+      attachmentKey(lastRelease.lease.attachment) !== key &&
+      (name === '' || lastRelease.lease.name !== name)
+    const commit = () => {
+      this.#earlyReuseCount += takes.filter(isEarly).length
       this.#endGrant(leases)
     }
     const undo = () => this.#cancelGrant(takes)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    const waiting = [{ id, result: resultForGrantedLeases(holds) }]
-    this.#writes.add(changes, { waiting, attachments: [key], holds, done, undo })
+    const waiting = [{ id, result: resultForGrantedLeases(resultingLeases) }]
+    this.#writes.add(changes, { waiting, attachments: [key], resultingLeases, commit, undo })
   }
 
   #endGrant(leases: readonly Lease[]): void {
     const held = leases.filter((lease) => this.#leaseIndex.endGrant(lease))
-    this.#granted.push(...held)
+    this.#newlyGranted.push(...held)
     const addresses = held.map(({ address }) => address)
     if (held.length > 0) this.#context.emit({ type: 'forget-neighbours', addresses })
     for (const lease of leases) {
       this.#context.emitToFeatures({ type: 'lease-granted', lease })
-      this.#context.note({ code: 'lease-granted', ...factsOf(lease) })
+      this.#context.note({ code: 'lease-granted', ...noteFieldsOf(lease) })
     }
   }
 
-  #cancelGrant(takes: readonly AllocatedAddress[]): void {
-    for (const { address } of takes) this.#leaseIndex.cancelGrant(address)
-    this.allocator.giveBack(takes)
+  #cancelGrant(allocations: readonly AllocatedAddress[]): void {
+    for (const { address } of allocations) this.#leaseIndex.cancelGrant(address)
+    this.allocator.rollBack(allocations)
   }
 
   /**
    * Handles a repeated release request. If the first release is still being written, the reply waits for that write.
    * The write may yet fail, and a caller that was told of success would never retry.
    */
-  #releaseAgain(id: number, attachment: ContainerAttachment, only: Address | undefined): void {
-    const release = this.#writes.last(attachmentKey(attachment))
+  #handleRepeatedRelease(
+    id: number,
+    attachment: ContainerAttachment,
+    only: Address | undefined,
+  ): void {
+    const release = this.#writes.latestWriteFor(attachmentKey(attachment))
     const leaving = this.#leaseIndex
-      .leaving(attachment)
+      .leasesBeingReleased(attachment)
       .filter(({ address }) => !only || address.text === only.text)
     const waiting = { id, result: resultForReleasedLeases(leaving) }
-    if (release && leaving.length > 0) this.#writes.join(release, waiting)
-    else this.#writes.answer(id, waiting.result)
+    if (release && leaving.length > 0) this.#writes.addWaiter(release, waiting)
+    else this.#writes.sendReply(id, waiting.result)
   }
 
   #release(leases: readonly Lease[], waiting: readonly PendingLeaseReply[]): void {
     const releasedAtMs = this.#wallMs
     for (const lease of leases) this.#leaseIndex.beginRelease(lease)
-    const done = () => {
+    const commit = () => {
       for (const lease of leases) {
         this.#leaseIndex.endRelease(lease)
-        this.allocator.rest({ lease, releasedAtMs })
+        this.allocator.release({ lease, releasedAtMs })
         this.#context.emitToFeatures({ type: 'lease-released', lease })
-        this.#context.note({ code: 'lease-released', ...factsOf(lease) })
+        this.#context.note({ code: 'lease-released', ...noteFieldsOf(lease) })
       }
     }
     const undo = () => {
@@ -419,7 +431,7 @@ export class Ipam {
     const changes = leases.map(
       ({ address }) => ({ type: 'release', address, releasedAtMs }) as const,
     )
-    this.#writes.add(changes, { waiting, attachments, done, undo })
+    this.#writes.add(changes, { waiting, attachments, commit, undo })
   }
 
   /**
@@ -428,9 +440,9 @@ export class Ipam {
    */
   #releaseLeasesOfEarlierBoots(): void {
     const { bootId } = this.#context.config
-    const isVoid = ({ attachment, witness }: Lease) =>
+    const isFromEarlierBoot = ({ attachment, witness }: Lease) =>
       attachment.door === 'cni' && witness.bootId !== '' && witness.bootId !== bootId
-    const leases = bootId === '' ? [] : this.#leaseIndex.all().filter(isVoid)
+    const leases = bootId === '' ? [] : this.#leaseIndex.all().filter(isFromEarlierBoot)
     if (leases.length === 0) return
     this.#context.note({ code: 'leases-void', leases: leases.length })
     this.#release(leases, [])
@@ -441,6 +453,6 @@ export class Ipam {
   }
 }
 
-const nothing: StoredLeases = { leases: [], resting: [] }
+const noStoredLeases: StoredLeases = { leases: [], resting: [] }
 
-const factsOf = ({ attachment, address }: Lease) => ({ ...attachment, address: address.text })
+const noteFieldsOf = ({ attachment, address }: Lease) => ({ ...attachment, address: address.text })

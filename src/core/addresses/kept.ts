@@ -50,10 +50,10 @@ export interface LeaseInLostSubnet {
   readonly lostTo: NodeId | undefined
 }
 
-interface Kept {
+interface KeptAddresses {
   readonly leases: readonly LeaseInLostSubnet[]
   /** The addresses in `leases`, packed for publishing in this node's record. */
-  readonly lists: readonly PackedAddressList[]
+  readonly packedLists: readonly PackedAddressList[]
 }
 
 /**
@@ -70,7 +70,7 @@ export interface AddressesInLostSubnetsDeps {
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
   readonly kernel: HostKernel
-  readonly publisher: Pick<RecordPublisher, 'publishCalmlyIn'>
+  readonly publisher: Pick<RecordPublisher, 'scheduleNonUrgentPublish'>
 }
 
 export class AddressesInLostSubnets {
@@ -82,46 +82,46 @@ export class AddressesInLostSubnets {
    * published instead.
    */
   readonly #keptBeforeRestart: readonly PackedAddressList[]
-  #kept: Kept = { leases: [], lists: [] }
+  #kept: KeptAddresses = { leases: [], packedLists: [] }
   /**
    * This node's decisions on which node owns each address, as published in its record. They are needed when this node
    * takes over a subnet in which other nodes' containers still use addresses.
    */
-  #awarded: readonly AddressOwnershipDecision[]
-  #leftTo: ReadonlySet<NodeId> = new Set()
+  #ownershipDecisions: readonly AddressOwnershipDecision[]
+  #nodesKeepingAddresses: ReadonlySet<NodeId> = new Set()
   /**
    * True if `kept` or `awarded` may have changed in another node's record. `kept` lists the addresses that a node
    * still uses in a subnet that it has lost. `awarded` says which node gets each of those addresses.
    */
   #haveRecordsChanged = true
-  /** The value of `ipam.revision` at the last flush, used to detect changes to the leases. */
-  #revision = -1
+  /** The value of `ipam.lastIpamRevision` at the last flush, used to detect changes to the leases. */
+  #lastIpamRevision = -1
 
   constructor(
     context: AgentContext,
     deps: AddressesInLostSubnetsDeps,
-    former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
+    previousRecord: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context
     this.#deps = deps
-    this.#keptBeforeRestart = former?.kept ?? []
-    this.#awarded = former?.awarded ?? []
+    this.#keptBeforeRestart = previousRecord?.kept ?? []
+    this.#ownershipDecisions = previousRecord?.awarded ?? []
   }
 
   get leases(): readonly LeaseInLostSubnet[] {
     return this.#kept.leases
   }
 
-  get contents(): Pick<NodeRecord, 'kept' | 'awarded'> {
-    return { kept: this.#kept.lists, awarded: this.#awarded }
+  get recordFields(): Pick<NodeRecord, 'kept' | 'awarded'> {
+    return { kept: this.#kept.packedLists, awarded: this.#ownershipDecisions }
   }
 
-  keepsIn(prefixes: readonly Prefix[]): boolean {
+  hasKeptAddressesIn(prefixes: readonly Prefix[]): boolean {
     const { leases } = this.#kept
     return leases.some(({ lease }) => prefixes.some((each) => overlaps(lease.subnet, each)))
   }
 
-  changed(): void {
+  markRecordsChanged(): void {
     this.#haveRecordsChanged = true
     this.#context.wake('keeping')
   }
@@ -133,42 +133,50 @@ export class AddressesInLostSubnets {
    */
   flush(): void {
     const { ipam, kernel } = this.#deps
-    const isDue = this.#haveRecordsChanged
-    if (!isDue && this.#revision === ipam.revision) return
+    const haveRecordsChanged = this.#haveRecordsChanged
+    if (!haveRecordsChanged && this.#lastIpamRevision === ipam.revision) return
     const kept = this.#kept
-    const awarded = this.#awarded
+    const awarded = this.#ownershipDecisions
     this.#haveRecordsChanged = false
-    this.#revision = ipam.revision
-    this.#updateKeptAddresses(isDue)
-    this.#award()
-    if (isDue || this.#kept !== kept || this.#awarded !== awarded) {
-      kernel.resources.keep(subnetsOf(this.#kept), this.#answers())
+    this.#lastIpamRevision = ipam.revision
+    this.#updateKeptAddresses(haveRecordsChanged)
+    this.#assignContestedAddresses()
+    if (haveRecordsChanged || this.#kept !== kept || this.#ownershipDecisions !== awarded) {
+      kernel.resources.keepGatewaysFor(subnetsOf(this.#kept), this.#neighbourProxyConfig())
     }
   }
 
   /**
    * Recomputes the kept addresses: those that local containers still use after this node has lost their subnet.
-   * `isDue` is true if other nodes' records may have changed, and false if only local leases have.
+   * `haveRecordsChanged` is true if other nodes' records may have changed, and false if only local leases have.
    */
-  #updateKeptAddresses(isDue: boolean): void {
+  #updateKeptAddresses(haveRecordsChanged: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
     // While the stored leases are unreadable, we cannot tell which addresses our containers still use in subnets that
     // this node has lost. Keep publishing the addresses that were listed before the agent restarted.
     if (ipam.isUnreadable) {
-      this.#kept = { leases: [], lists: this.#keptBeforeRestart }
+      this.#kept = { leases: [], packedLists: this.#keptBeforeRestart }
       return
     }
-    const strays = this.#context.isMet('membership') ? ipam.strays(this.#claimed) : []
-    if (strays.length + before.leases.length + before.lists.length === 0) return
-    // Do not rebuild the address lists if the leases in subnets that this node has lost (`strays`) are unchanged. This
+    const leasesInLostSubnets = this.#context.isMet('membership')
+      ? ipam.leasesInLostSubnets(this.#claimedSubnets)
+      : []
+    if (leasesInLostSubnets.length + before.leases.length + before.packedLists.length === 0) return
+    // Do not rebuild the address lists if the leases in subnets that this node has lost (`leasesInLostSubnets`) are unchanged. This
     // is the common case, because most lease changes are in the current subnet.
-    if (!isDue && isSame(strays, before.leases)) return
-    const lists = listsOf(strays)
+    if (!haveRecordsChanged && areSameLeases(leasesInLostSubnets, before.leases)) return
+    const lists = packLeasesBySubnet(leasesInLostSubnets)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))
-    const leases = strays.map((lease) => ({ lease, lostTo: this.#lostTo(lease, listed) }))
-    this.#kept = { leases, lists: areAddressListsEqual(lists, before.lists) ? before.lists : lists }
-    if (this.#kept.lists !== before.lists) this.#context.wake('record')
+    const leases = leasesInLostSubnets.map((lease) => ({
+      lease,
+      lostTo: this.#findNewOwner(lease, listed),
+    }))
+    this.#kept = {
+      leases,
+      packedLists: areAddressListsEqual(lists, before.packedLists) ? before.packedLists : lists,
+    }
+    if (this.#kept.packedLists !== before.packedLists) this.#context.wake('record')
     this.#reportChanges(before)
   }
 
@@ -176,21 +184,21 @@ export class AddressesInLostSubnets {
    * Checks a lease in a subnet that this node has lost. Returns the node that has taken over the lease's address, or
    * undefined if this node may keep the address. The subnet's new holder, if there is one, decides who gets it.
    *
-   * `contents` holds the addresses that this node publishes as still in use.
+   * `publishedAddresses` holds the addresses that this node publishes as still in use.
    */
-  #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
+  #findNewOwner({ address }: Lease, publishedAddresses: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
     const { self } = this.#context.config
     const holder = cluster.holder(singleAddressPrefix(address))?.origin
     const keeper =
       holder === undefined
-        ? cluster.keepers.keeper(singleAddressPrefix(address), holder, self)
-        : (cluster.keepers.awardee(address, holder) ??
-          (contents.has(address.text) ? undefined : holder))
+        ? cluster.keptAddressOwners.resolveOwner(singleAddressPrefix(address), holder, self)
+        : (cluster.keptAddressOwners.ownerChosenBy(address, holder) ??
+          (publishedAddresses.has(address.text) ? undefined : holder))
     return keeper === self ? undefined : keeper
   }
 
-  #reportChanges(before: Kept): void {
+  #reportChanges(before: KeptAddresses): void {
     const context = this.#context
     const { leases } = this.#kept
     const known = new Set(before.leases.filter(isLost).map(({ lease }) => lease.address.text))
@@ -201,7 +209,10 @@ export class AddressesInLostSubnets {
       context.note({ code: 'address-lost', address, ...lease.attachment, node, name })
     }
     const lost = leases.filter(isLost).length
-    context.report('addresses-lost', lost > 0 && { code: 'addresses-lost', addresses: lost })
+    context.reportProblems(
+      'addresses-lost',
+      lost > 0 && { code: 'addresses-lost', addresses: lost },
+    )
     const [first] = leases
     if (!first || before.leases.length > 0) return
     const holder = this.#deps.cluster.holder(singleAddressPrefix(first.lease.address))?.origin
@@ -215,37 +226,38 @@ export class AddressesInLostSubnets {
    * Other nodes may still have containers in a subnet that this node now owns. This method assigns each of those
    * containers' addresses to one node. If an address goes to another node, the local allocator must not grant it.
    */
-  #award(): void {
+  #assignContestedAddresses(): void {
     const { cluster, ipam } = this.#deps
     const { isInSync, config } = this.#context
-    if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
-    const before = ownersIn(this.#awarded)
+    if (cluster.keptAddressOwners.isEmpty && this.#ownershipDecisions.length === 0) return
+    const before = ownersByAddress(this.#ownershipDecisions)
     // Do not decide which node gets each contested address until this node is in sync with the cluster and can read
     // its leases. Meanwhile, do not allocate the addresses that earlier decisions gave to other nodes.
-    if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
+    if (!isInSync || ipam.isUnreadable)
+      return ipam.allocator.excludeFromAllocation(this.#addressesAssignedToOthers())
     const awards: AddressOwnershipDecision[] = []
     const contested: AssignedAddress[] = []
-    for (const prefix of this.#claimed) {
-      const owned = this.#ownedIn(prefix, before)
+    for (const prefix of this.#claimedSubnets) {
+      const owned = this.#chooseOwnersIn(prefix, before)
       contested.push(...owned)
-      awards.push(...this.#awardsIn(prefix, owned, before))
+      awards.push(...this.#packOwnershipDecisions(prefix, owned, before))
     }
-    const left = contested.filter(({ owner }) => owner !== config.self)
-    ipam.allocator.withhold(left.map(({ address }) => address))
+    const assignedToOthers = contested.filter(({ owner }) => owner !== config.self)
+    ipam.allocator.excludeFromAllocation(assignedToOthers.map(({ address }) => address))
     const contents = awards.slice(0, recordLimits.awarded)
-    if (areOwnershipDecisionsEqual(contents, this.#awarded)) return
-    this.#reportLeft(left)
+    if (areOwnershipDecisionsEqual(contents, this.#ownershipDecisions)) return
+    this.#logAddressesKeptByOthers(assignedToOthers)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
-    this.#awarded = contents
+    this.#ownershipDecisions = contents
     // If a contested address now belongs to a different node, publish immediately, because a container may lose the
     // address. Changes that only affect neighbour discovery can wait.
     if (isUrgent) this.#context.wake('record')
-    else this.#deps.publisher.publishCalmlyIn(deferredPublishMs)
+    else this.#deps.publisher.scheduleNonUrgentPublish(deferredPublishMs)
   }
 
-  #leftBefore(): Address[] {
+  #addressesAssignedToOthers(): Address[] {
     const { self } = this.#context.config
-    const others = this.#awarded.filter(({ node }) => node !== self)
+    const others = this.#ownershipDecisions.filter(({ node }) => node !== self)
     return others.flatMap((award) => [...addressesIn(award)])
   }
 
@@ -256,36 +268,36 @@ export class AddressesInLostSubnets {
    * 2. the previous owner;
    * 3. the node with the lowest id.
    */
-  #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
+  #chooseOwnersIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
     const { cluster, ipam, kernel } = this.#deps
     const { host } = kernel.router
-    const { records, keepers } = cluster
+    const { records, keptAddressOwners } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
     // If a node's record has disappeared, let the node keep the addresses that we assigned to it. Its containers may
     // still be running.
-    for (const award of this.#awarded) {
+    for (const award of this.#ownershipDecisions) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {
         keeping.set(address.text, { address, nodes: [award.node] })
       }
     }
-    for (const { address, node } of keepers.keptIn(prefix)) {
+    for (const { address, node } of keptAddressOwners.keptAddressesIn(prefix)) {
       if (node === self || !records.record(node)) continue
-      if (!isContainerAddress(address, prefix) || host.has(address)) continue
+      if (!isContainerAddress(address, prefix) || host.hasAddress(address)) continue
       const known = keeping.get(address.text)
       if (known) known.nodes.push(node)
       else keeping.set(address.text, { address, nodes: [node] })
     }
     return [...keeping.values()].flatMap(({ address, nodes }): AssignedAddress[] => {
       if (ipam.isTaken(address)) return [{ address, owner: self }]
-      const former = before.get(address.text) ?? keepers.formerAwardee(address)
+      const former = before.get(address.text) ?? keptAddressOwners.ownerChosenByDeparted(address)
       const owner = former !== undefined && nodes.includes(former) ? former : nodes.sort()[0]
       return owner === undefined ? [] : [{ address, owner }]
     })
   }
 
-  #awardsIn(
+  #packOwnershipDecisions(
     prefix: Prefix,
     owned: readonly AssignedAddress[],
     before: ReadonlyMap<string, NodeId>,
@@ -295,40 +307,40 @@ export class AddressesInLostSubnets {
     const sorted = [...owned].sort((a, b) => compareAddresses(a.address, b.address))
     const others = new Set(sorted.map(({ owner }) => owner))
     others.delete(self)
-    let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
+    let bytesLeft = Math.floor(recordLimits.awardedBytes / this.#claimedSubnets.length)
     const awards: AddressOwnershipDecision[] = []
-    // This node's record lists which node owns which addresses in the subnet, but has only `room` bytes for that.
+    // This node's record lists which node owns which addresses in the subnet, but has only `bytesLeft` bytes for that.
     // Nodes that already owned addresses go first and take the space they need. The other nodes share what is left.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),
     )
     for (const [index, node] of [self, ...inOrder].entries()) {
-      const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
+      const bytesMax = known.has(node) ? bytesLeft : bytesLeft / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
       // For IPv6, list every address that this node uses in the subnet. The subnet's previous owner needs the full
       // list, to add a proxy NDP entry for each address. Without those entries, its remaining containers in the subnet
       // cannot reach ours.
       const isAll = node === self && prefix.family === 6
       const list = isAll
-        ? this.#deps.ipam.taken(prefix, room / 2)
-        : packAddresses(prefix, addresses, most)
-      room -= list.packed.length
+        ? this.#deps.ipam.packAddressesInUse(prefix, bytesLeft / 2)
+        : packAddresses(prefix, addresses, bytesMax)
+      bytesLeft -= list.packed.length
       if (list.packed.length > 0) awards.push({ node, ...list })
     }
     return awards
   }
 
   /**
-   * Logs an event when another node is first allowed to keep addresses in this node's subnets. `left` lists all
+   * Logs an event when another node is first allowed to keep addresses in this node's subnets. `keptByOthers` lists all
    * addresses that other nodes currently keep there.
    */
-  #reportLeft(left: readonly AssignedAddress[]): void {
-    const before = this.#leftTo
-    this.#leftTo = new Set(left.map(({ owner }) => owner))
-    for (const node of this.#leftTo) {
+  #logAddressesKeptByOthers(keptByOthers: readonly AssignedAddress[]): void {
+    const before = this.#nodesKeepingAddresses
+    this.#nodesKeepingAddresses = new Set(keptByOthers.map(({ owner }) => owner))
+    for (const node of this.#nodesKeepingAddresses) {
       if (before.has(node)) continue
-      const addresses = left.filter(({ owner }) => owner === node).length
+      const addresses = keptByOthers.filter(({ owner }) => owner === node).length
       const name = this.#nameOf(node)
       this.#context.note({ code: 'addresses-left', addresses, node, name })
     }
@@ -339,19 +351,22 @@ export class AddressesInLostSubnets {
    * on-link, even if some of its addresses are on another host. Proxy ARP follows the routing table, but proxy NDP
    * needs an entry for each address.
    */
-  #answers(): NeighbourProxyConfig {
+  #neighbourProxyConfig(): NeighbourProxyConfig {
     const { cluster } = this.#deps
     const { self } = this.#context.config
     const subnets = subnetsOf(this.#kept)
-    const given = this.#awarded.filter(({ node }) => node !== self)
-    if (subnets.length + this.#awarded.length === 0) return disabledNeighbourProxyConfig
+    const given = this.#ownershipDecisions.filter(({ node }) => node !== self)
+    if (subnets.length + this.#ownershipDecisions.length === 0) return disabledNeighbourProxyConfig
     const addresses = given
       .filter(({ prefix }) => prefix.family === 6)
       .flatMap((award) => [...addressesIn(award)])
     for (const subnet of subnets) {
       const holder = subnet.family === 6 ? cluster.holder(subnet)?.origin : undefined
       if (holder === undefined) continue
-      for (const { address, node } of cluster.keepers.awardedIn(subnet, holder)) {
+      for (const { address, node } of cluster.keptAddressOwners.awardedAddressesIn(
+        subnet,
+        holder,
+      )) {
         if (node !== self) addresses.push(address)
       }
     }
@@ -361,7 +376,7 @@ export class AddressesInLostSubnets {
     return { arp, neighbours: addresses.sort(compareAddresses) }
   }
 
-  get #claimed(): Prefix[] {
+  get #claimedSubnets(): Prefix[] {
     return this.#deps.claimant.claims.map(({ prefix }) => prefix)
   }
 
@@ -370,12 +385,12 @@ export class AddressesInLostSubnets {
   }
 }
 
-const isSame = (leases: readonly Lease[], before: readonly LeaseInLostSubnet[]): boolean =>
+const areSameLeases = (leases: readonly Lease[], before: readonly LeaseInLostSubnet[]): boolean =>
   leases.length === before.length && leases.every((lease, at) => lease === before[at]?.lease)
 
 const isLost = ({ lostTo }: LeaseInLostSubnet): boolean => lostTo !== undefined
 
-function listsOf(leases: readonly Lease[]): PackedAddressList[] {
+function packLeasesBySubnet(leases: readonly Lease[]): PackedAddressList[] {
   const subnets = new Map(leases.map(({ subnet }) => [subnet.text, subnet]))
   const lists: PackedAddressList[] = []
   let room: number = recordLimits.keptBytes
@@ -390,8 +405,11 @@ function listsOf(leases: readonly Lease[]): PackedAddressList[] {
   return lists
 }
 
-function subnetsOf({ leases, lists }: Kept): Prefix[] {
-  const all = [...leases.map(({ lease }) => lease.subnet), ...lists.map(({ prefix }) => prefix)]
+function subnetsOf({ leases, packedLists }: KeptAddresses): Prefix[] {
+  const all = [
+    ...leases.map(({ lease }) => lease.subnet),
+    ...packedLists.map(({ prefix }) => prefix),
+  ]
   return [...new Map(all.map((subnet) => [subnet.text, subnet])).values()]
 }
 
@@ -399,7 +417,7 @@ function subnetsOf({ leases, lists }: Kept): Prefix[] {
 const isContainerAddress = ({ value }: Address, { first, last, family }: Prefix): boolean =>
   value > first + 1n && (family === 6 || value < last)
 
-function ownersIn(awards: readonly AddressOwnershipDecision[]): Map<string, NodeId> {
+function ownersByAddress(awards: readonly AddressOwnershipDecision[]): Map<string, NodeId> {
   const owners = new Map<string, NodeId>()
   for (const award of awards) {
     for (const { text } of addressesIn(award)) owners.set(text, award.node)

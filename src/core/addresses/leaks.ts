@@ -15,9 +15,9 @@ import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './
  * As a safeguard, leases are not freed automatically if more than a quarter of them seem to have leaked at once.
  * Batches of up to this many leases are exempt from that safeguard.
  */
-const alwaysFreedMax = 8
+const exemptBatchSizeMax = 8
 
-type Check =
+type ContainerCheck =
   /**
    * The first check that a new lease's container exists. A container must have been seen alive once before a later
    * check can declare it gone.
@@ -31,115 +31,115 @@ export class LeaseLeakDetector {
   readonly #context: AgentContext
   readonly #ipam: Ipam
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
-  readonly #leakMs: Millis
-  readonly #neighbourCheck: LeaseLivenessProber
+  readonly #leakTimeoutMs: Millis
+  readonly #livenessProber: LeaseLivenessProber
   readonly #timer: Timer
-  #check: Check | undefined
-  #unseen: readonly Lease[] = []
+  #pendingCheck: ContainerCheck | undefined
+  #uncheckedLeases: readonly Lease[] = []
   /** True while an ARP or NDP probe is in progress. */
   #isProbing = false
   /** The leases that may have leaked, and whose addresses are now being probed with ARP or NDP. */
-  #probing: readonly Lease[] = []
+  #leasesBeingProbed: readonly Lease[] = []
   /** The possibly leaked leases whose addresses did not answer the last ARP or NDP probe. */
-  #silent: readonly Lease[] = []
-  #checkAt: Millis
+  #unresponsiveLeases: readonly Lease[] = []
+  #nextCheckAt: Millis
   /** When each leased address's container was first found to be missing, keyed by address. */
   #missingSince = new Map<string, Millis>()
   /**
    * Leases that look leaked but were not freed. Too many appeared at once, which suggests a fault other than a leak.
    * The key is the reason for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
    */
-  readonly #heldBack = new Map<string, readonly Lease[]>()
+  readonly #unfreedSuspects = new Map<string, readonly Lease[]>()
 
   constructor(context: AgentContext, ipam: Ipam) {
-    const { leakMs } = context.config.timing
+    const { leakMs: leakTimeoutMs } = context.config.timing
     this.#context = context
     this.#ipam = ipam
-    this.#leakMs = leakMs
-    this.#neighbourCheck = new LeaseLivenessProber(leakMs, context.now)
-    // Wait a full `leakMs` after startup before the first check for leaked addresses, so that the agent has time to
+    this.#leakTimeoutMs = leakTimeoutMs
+    this.#livenessProber = new LeaseLivenessProber(leakTimeoutMs, context.now)
+    // Wait a full `leakTimeoutMs` after startup before the first check for leaked addresses, so that the agent has time to
     // observe the host.
-    this.#checkAt = context.now + leakMs
-    this.#timer = context.timer('leaks', () => context.wake('leases'))
+    this.#nextCheckAt = context.now + leakTimeoutMs
+    this.#timer = context.createTimer('leaks', () => context.wake('leases'))
   }
 
   flush(): void {
     const granted = this.#ipam.takeGranted()
     for (const { address } of granted) this.#missingSince.delete(address.text)
-    this.#unseen = [...this.#unseen, ...granted.filter(hasKnownNamespace)]
-    if (!this.#check) this.#checkWhereDue()
-    const isBusy = this.#check !== undefined || this.#isEvaluating
-    this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#checkAt)
+    this.#uncheckedLeases = [...this.#uncheckedLeases, ...granted.filter(hasKnownNamespace)]
+    if (!this.#pendingCheck) this.#startDueCheck()
+    const isBusy = this.#pendingCheck !== undefined || this.#isEvaluating
+    this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#nextCheckAt)
   }
 
-  inspected(answers: readonly ContainerLivenessResult[]): void {
-    const check = this.#check
+  handleInspectionResults(answers: readonly ContainerLivenessResult[]): void {
+    const check = this.#pendingCheck
     if (!check) return
-    this.#check = undefined
+    this.#pendingCheck = undefined
     this.#context.wake('leases')
     for (const { address, life, by } of answers) {
-      if (life === 'alive') this.#ipam.seen(address, by)
+      if (life === 'alive') this.#ipam.markSeenAlive(address, by)
     }
     if (check.type === 'meet') return
-    const missed = this.#missedOf(answers)
+    const missed = this.#findMissingContainers(answers)
     if (check.type === 'evaluate') this.#evaluateMissing(missed)
-    else this.#free(check.candidates, missed)
+    else this.#freeConfirmedLeaks(check.candidates, missed)
   }
 
   /** Handles the result of an ARP or NDP probe. A container that answers is alive, whatever the other checks found. */
-  probed(silent: readonly Address[]): void {
+  handleProbeResult(silent: readonly Address[]): void {
     this.#isProbing = false
     this.#context.wake('leases')
-    const isThere = (lease: Lease) => this.#ipam.lease(lease.address) === lease
-    const unanswered = this.#neighbourCheck.evaluate(silent)?.filter(isThere)
+    const isThere = (lease: Lease) => this.#ipam.leaseAt(lease.address) === lease
+    const unanswered = this.#livenessProber.findLeasesSilentTwice(silent)?.filter(isThere)
     if (unanswered)
-      for (const lease of this.#unlessTooMany('silent', unanswered)) this.#freeOne(lease)
+      for (const lease of this.#dropIfImplausiblyMany('silent', unanswered)) this.#freeOne(lease)
     const isSilent = ({ address }: Lease) => silent.some(({ text }) => text === address.text)
-    for (const lease of this.#probing) {
+    for (const lease of this.#leasesBeingProbed) {
       if (!isSilent(lease)) this.#missingSince.delete(lease.address.text)
     }
-    this.#silent = this.#probing.filter(isSilent)
-    this.#probing = []
+    this.#unresponsiveLeases = this.#leasesBeingProbed.filter(isSilent)
+    this.#leasesBeingProbed = []
   }
 
   problems(): Problem[] {
-    const leases = this.#heldBackCount
+    const leases = this.#unfreedSuspectCount
     return leases > 0 ? [{ code: 'leaks-held-back', leases }] : []
   }
 
-  get #heldBackCount(): number {
+  get #unfreedSuspectCount(): number {
     // Count only the suspected leaks whose leases still exist. The operator may have released some in the meantime.
-    const all = [...this.#heldBack.values()].flat()
-    return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
+    const all = [...this.#unfreedSuspects.values()].flat()
+    return all.filter((lease) => this.#ipam.leaseAt(lease.address) === lease).length
   }
 
   get #isEvaluating(): boolean {
-    return this.#isProbing || this.#silent.length > 0
+    return this.#isProbing || this.#unresponsiveLeases.length > 0
   }
 
-  #checkWhereDue(): void {
+  #startDueCheck(): void {
     const { now } = this.#context
-    if (this.#silent.length > 0) {
-      this.#checkAll({ type: 'confirm', candidates: this.#silent })
-      this.#silent = []
-    } else if (this.#checkAt <= now && !this.#isEvaluating) {
-      this.#checkAt = now + this.#leakMs
+    if (this.#unresponsiveLeases.length > 0) {
+      this.#checkAll({ type: 'confirm', candidates: this.#unresponsiveLeases })
+      this.#unresponsiveLeases = []
+    } else if (this.#nextCheckAt <= now && !this.#isEvaluating) {
+      this.#nextCheckAt = now + this.#leakTimeoutMs
       this.#checkAll({ type: 'evaluate' })
     } else {
       // Between periodic checks, look for the containers of new leases immediately. A container can be declared gone
       // only if it was once seen alive, and a short-lived container could exit before the next periodic check.
-      this.#checkOn(this.#unseen, { type: 'meet' })
+      this.#inspectContainers(this.#uncheckedLeases, { type: 'meet' })
     }
   }
 
-  #checkAll(check: Check): void {
-    this.#checkOn(this.#ipam.view().leases().filter(hasKnownNamespace), check)
+  #checkAll(check: ContainerCheck): void {
+    this.#inspectContainers(this.#ipam.view().leases().filter(hasKnownNamespace), check)
   }
 
-  #checkOn(leases: readonly Lease[], check: Check): void {
-    this.#unseen = []
-    if (leases.length === 0) return check.type === 'evaluate' ? this.#probe([]) : undefined
-    this.#check = check
+  #inspectContainers(leases: readonly Lease[], pendingCheck: ContainerCheck): void {
+    this.#uncheckedLeases = []
+    if (leases.length === 0) return pendingCheck.type === 'evaluate' ? this.#probe([]) : undefined
+    this.#pendingCheck = pendingCheck
     const questions = leases.map(({ address, witness }) => {
       const { path, inode } = witness
       return { address, path, inode }
@@ -147,19 +147,19 @@ export class LeaseLeakDetector {
     this.#context.emit({ type: 'inspect-containers', questions })
   }
 
-  #missedOf(answers: readonly ContainerLivenessResult[]): readonly Address[] {
-    const lives = new Set<string>()
+  #findMissingContainers(answers: readonly ContainerLivenessResult[]): readonly Address[] {
+    const liveInterfaces = new Set<string>()
     for (const { address, life } of answers) {
-      const lease = this.#ipam.lease(address)
-      if (lease && life === 'alive') lives.add(interfaceOf(lease))
+      const lease = this.#ipam.leaseAt(address)
+      if (lease && life === 'alive') liveInterfaces.add(interfaceKeyOf(lease))
     }
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
-      const lease = this.#ipam.lease(address)
+      const lease = this.#ipam.leaseAt(address)
       if (!lease) return false
       // `elsewhere` means that the inode of the container's network namespace was found, but at a different path. The
       // kernel reuses inodes, so the namespace may belong to another container. Treat this container as gone if a live
       // one has the same inode and interface name.
-      if (life === 'elsewhere') return lives.has(interfaceOf(lease))
+      if (life === 'elsewhere') return liveInterfaces.has(interfaceKeyOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }
     return answers.filter(isMissed).map(({ address }) => address)
@@ -169,22 +169,23 @@ export class LeaseLeakDetector {
     const { now } = this.#context
     const before = this.#missingSince
     this.#missingSince = new Map(missed.map(({ text }) => [text, before.get(text) ?? now]))
-    const isLong = ({ text }: Address) => now - (before.get(text) ?? now) >= this.#leakMs
-    const candidates = missed.filter(isLong).flatMap((address) => this.#ipam.lease(address) ?? [])
-    this.#probe(this.#unlessTooMany('missed', candidates))
+    const isLong = ({ text }: Address) => now - (before.get(text) ?? now) >= this.#leakTimeoutMs
+    const candidates = missed.filter(isLong).flatMap((address) => this.#ipam.leaseAt(address) ?? [])
+    this.#probe(this.#dropIfImplausiblyMany('missed', candidates))
   }
 
   /**
    * Returns `candidates`, the leases suspected of having leaked. If there are implausibly many, some other fault is
    * likely, so this returns an empty list and none are freed.
    */
-  #unlessTooMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
-    const most = Math.max(alwaysFreedMax, Math.floor(this.#ipam.size / 4))
-    const wasHeldBack = this.#heldBackCount > 0
-    const isMany = candidates.length > most
-    this.#heldBack.set(why, isMany ? candidates : [])
+  #dropIfImplausiblyMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
+    const plausibleMax = Math.max(exemptBatchSizeMax, Math.floor(this.#ipam.size / 4))
+    const wasHeldBack = this.#unfreedSuspectCount > 0
+    const isMany = candidates.length > plausibleMax
+    this.#unfreedSuspects.set(why, isMany ? candidates : [])
     if (!isMany) return candidates
-    if (!wasHeldBack) this.#context.note({ code: 'leaks-held-back', leases: this.#heldBackCount })
+    if (!wasHeldBack)
+      this.#context.note({ code: 'leaks-held-back', leases: this.#unfreedSuspectCount })
     return []
   }
 
@@ -194,26 +195,26 @@ export class LeaseLeakDetector {
    */
   #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
-    const all = [...candidates, ...this.#neighbourCheck.take(held, this.#context.now)]
+    const all = [...candidates, ...this.#livenessProber.takeLeasesToProbe(held, this.#context.now)]
     if (all.length === 0) return
     this.#isProbing = true
-    this.#probing = candidates
+    this.#leasesBeingProbed = candidates
     const questions = all.map(({ address, subnet }) => ({ address, from: gatewayOf(subnet) }))
     this.#context.emit({ type: 'probe-addresses', questions })
   }
 
-  #free(candidates: readonly Lease[], missed: readonly Address[]): void {
+  #freeConfirmedLeaks(candidates: readonly Lease[], missed: readonly Address[]): void {
     for (const lease of candidates) {
       const { text } = lease.address
       this.#missingSince.delete(text)
       // Skip a lease that was released during the check. Its address may already belong to another container.
-      if (this.#ipam.lease(lease.address) !== lease) continue
+      if (this.#ipam.leaseAt(lease.address) !== lease) continue
       if (missed.some((address) => address.text === text)) this.#freeOne(lease)
     }
   }
 
   #freeOne(lease: Lease): void {
-    this.#ipam.free(lease)
+    this.#ipam.releaseLease(lease)
     this.#context.note({ code: 'lease-leaked', address: lease.address.text, ...lease.attachment })
   }
 }
@@ -221,7 +222,7 @@ export class LeaseLeakDetector {
 const hasKnownNamespace = ({ attachment, witness }: Lease): boolean =>
   attachment.door === 'cni' && witness.path !== '' && witness.inode !== ''
 
-const interfaceOf = ({ attachment, witness }: Lease): string =>
+const interfaceKeyOf = ({ attachment, witness }: Lease): string =>
   `${witness.inode} ${attachment.ifname}`
 
 /**
@@ -231,13 +232,13 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
 const checksPerProbeRound = 10
 
 export class LeaseLivenessProber {
-  readonly #everyMs: Millis
+  readonly #intervalMs: Millis
   #dueAt: Millis
   #probed: readonly Lease[] = []
-  #silent: readonly Lease[] = []
+  #silentLastRound: readonly Lease[] = []
 
   constructor(pollMs: Millis, now: Millis) {
-    this.#everyMs = checksPerProbeRound * pollMs
+    this.#intervalMs = checksPerProbeRound * pollMs
     this.#dueAt = now + pollMs
   }
 
@@ -245,9 +246,9 @@ export class LeaseLivenessProber {
    * Returns the leases whose addresses should now be probed by ARP or NDP. Empty if the next round of probes is not
    * due yet.
    */
-  take(held: readonly Lease[], now: Millis): readonly Lease[] {
+  takeLeasesToProbe(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
-    this.#dueAt = now + this.#everyMs
+    this.#dueAt = now + this.#intervalMs
     // Probe a Docker lease only if it has a MAC address. A missing MAC address means that the container is not on a
     // starling network, so it could not answer a probe on starling's bridge.
     this.#probed = held.filter(
@@ -262,13 +263,13 @@ export class LeaseLivenessProber {
    * Requiring two failures gives a restarting container time to come back. A paused container is safe, because it
    * still answers.
    */
-  evaluate(silent: readonly Address[]): readonly Lease[] | undefined {
+  findLeasesSilentTwice(silent: readonly Address[]): readonly Lease[] | undefined {
     if (this.#probed.length === 0) return undefined
-    const now = this.#probed.filter(({ address }) =>
+    const silentNow = this.#probed.filter(({ address }) =>
       silent.some(({ text }) => text === address.text),
     )
-    const gone = now.filter((lease) => this.#silent.includes(lease))
-    this.#silent = now
+    const gone = silentNow.filter((lease) => this.#silentLastRound.includes(lease))
+    this.#silentLastRound = silentNow
     this.#probed = []
     return gone
   }

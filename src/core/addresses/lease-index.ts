@@ -16,21 +16,21 @@ import {
 export class LeaseIndex {
   readonly #leases = new Map<string, Lease>()
   readonly #granting = new Map<string, Lease>()
-  readonly #leaving = new Map<string, Lease>()
+  readonly #releasing = new Map<string, Lease>()
   /** The leases in `#leases`, indexed by the container interface (attachment) that they belong to. */
   readonly #byAttachment = new Map<string, readonly Lease[]>()
   /**
    * The leases sorted by address. This list and the grouping by container are updated incrementally, because features
    * read them after each change.
    */
-  readonly #sorted: Lease[] = []
+  readonly #sortedByAddress: Lease[] = []
   readonly #byContainer = new Map<string, ContainerLeases>()
   readonly #containers: ContainerLeases[] = []
-  #listed: readonly ContainerLeases[] | undefined
+  #containersSnapshot: readonly ContainerLeases[] | undefined
   /** The address that was last granted to each container name, keyed by address family and name. */
-  readonly #byName = new Map<string, Address>()
-  /** Maps each address to its key in `#byName`, so that both entries can be removed together. */
-  readonly #nameOf = new Map<string, string>()
+  readonly #lastAddressByName = new Map<string, Address>()
+  /** Maps each address to its key in `#lastAddressByName`, so that both entries can be removed together. */
+  readonly #nameKeyByAddress = new Map<string, string>()
   /** The subnets of all current leases. May also contain subnets whose leases have all been released. */
   readonly #subnets = new Set<string>()
   #revision = 0
@@ -40,7 +40,7 @@ export class LeaseIndex {
   }
 
   all(): Lease[] {
-    return [...this.#sorted]
+    return [...this.#sortedByAddress]
   }
 
   /**
@@ -48,44 +48,44 @@ export class LeaseIndex {
    * of their leases changes, so callers can compare by reference.
    */
   containers(): readonly ContainerLeases[] {
-    this.#listed ??= [...this.#containers]
-    return this.#listed
+    this.#containersSnapshot ??= [...this.#containers]
+    return this.#containersSnapshot
   }
 
   /**
    * Returns the leases that are active, being granted or being released. A lease can be in two of those states, so
    * duplicates are removed.
    */
-  taken(): Lease[] {
-    return [...new Map([...this.#leases, ...this.#granting, ...this.#leaving]).values()]
+  allIncludingPending(): Lease[] {
+    return [...new Map([...this.#leases, ...this.#granting, ...this.#releasing]).values()]
   }
 
-  of(attachment: ContainerAttachment): readonly Lease[] {
+  leasesOf(attachment: ContainerAttachment): readonly Lease[] {
     return this.#byAttachment.get(attachmentKey(attachment)) ?? []
   }
 
-  leaving(attachment: ContainerAttachment): Lease[] {
+  leasesBeingReleased(attachment: ContainerAttachment): Lease[] {
     const key = attachmentKey(attachment)
-    return [...this.#leaving.values()].filter((lease) => attachmentKey(lease.attachment) === key)
+    return [...this.#releasing.values()].filter((lease) => attachmentKey(lease.attachment) === key)
   }
 
-  at({ text }: Address): Lease | undefined {
+  leaseAt({ text }: Address): Lease | undefined {
     return this.#leases.get(text)
   }
 
   /** Returns the lease that occupies the address, even if that lease is still being granted or released. */
-  holder(text: string): Lease | undefined {
-    return this.#leases.get(text) ?? this.#granting.get(text) ?? this.#leaving.get(text)
+  occupyingLease(text: string): Lease | undefined {
+    return this.#leases.get(text) ?? this.#granting.get(text) ?? this.#releasing.get(text)
   }
 
-  lastOf(name: string, family: Family): Address | undefined {
-    return name === '' ? undefined : this.#byName.get(nameKey(family, name))
+  lastAddressOf(name: string, family: Family): Address | undefined {
+    return name === '' ? undefined : this.#lastAddressByName.get(nameKey(family, name))
   }
 
-  strays(claimed: readonly Prefix[]): Lease[] {
+  leasesInLostSubnets(claimed: readonly Prefix[]): Lease[] {
     const lost = [...this.#subnets].filter((text) => claimed.every((each) => each.text !== text))
     if (lost.length === 0) return []
-    const strays = this.taken().filter(({ subnet }) => lost.includes(subnet.text))
+    const strays = this.allIncludingPending().filter(({ subnet }) => lost.includes(subnet.text))
     for (const text of lost) {
       if (strays.every(({ subnet }) => subnet.text !== text)) this.#subnets.delete(text)
     }
@@ -96,40 +96,40 @@ export class LeaseIndex {
     return this.#revision
   }
 
-  hold(lease: Lease): void {
+  activate(lease: Lease): void {
     this.#revision += 1
     this.#subnets.add(lease.subnet.text)
-    this.#unlist(lease.address)
+    this.#removeByAddress(lease.address)
     this.#leases.set(lease.address.text, lease)
-    this.#sorted.splice(
-      sortedPositionOf(lease, this.#sorted, (each) => each),
+    this.#sortedByAddress.splice(
+      sortedPositionOf(lease, this.#sortedByAddress, (each) => each),
       0,
       lease,
     )
-    this.#regroup(lease, (leases) => [...leases, lease].sort(compareLeasesByAddress))
+    this.#updateContainerLeases(lease, (leases) => [...leases, lease].sort(compareLeasesByAddress))
     const key = attachmentKey(lease.attachment)
     const others = this.#byAttachment.get(key) ?? []
     this.#byAttachment.set(key, [...others, lease].sort(compareLeasesByAddress))
-    this.remember(lease)
+    this.rememberName(lease)
   }
 
   replace(before: Lease, after: Lease): void {
-    this.#drop(before)
-    this.hold(after)
+    this.#deactivate(before)
+    this.activate(after)
   }
 
   beginGrant(lease: Lease): void {
     this.#revision += 1
     this.#subnets.add(lease.subnet.text)
     this.#granting.set(lease.address.text, lease)
-    this.remember(lease)
+    this.rememberName(lease)
   }
 
   /** Marks a pending lease as granted. Returns false instead if the lease is already being released. */
   endGrant(lease: Lease): boolean {
     this.#granting.delete(lease.address.text)
-    if (this.#leaving.has(lease.address.text)) return false
-    this.hold(lease)
+    if (this.#releasing.has(lease.address.text)) return false
+    this.activate(lease)
     return true
   }
 
@@ -139,57 +139,58 @@ export class LeaseIndex {
   }
 
   beginRelease(lease: Lease): void {
-    this.#leaving.set(lease.address.text, lease)
-    this.#drop(lease)
+    this.#releasing.set(lease.address.text, lease)
+    this.#deactivate(lease)
   }
 
   endRelease({ address }: Lease): void {
     this.#revision += 1
-    this.#leaving.delete(address.text)
+    this.#releasing.delete(address.text)
   }
 
   cancelRelease(lease: Lease): void {
-    this.#leaving.delete(lease.address.text)
+    this.#releasing.delete(lease.address.text)
     // Undo the release by reactivating the lease. Skip a lease whose grant has not reached the disk yet, because
     // `cancelGrant` cleans that lease up.
-    if (!this.#granting.has(lease.address.text)) this.hold(lease)
+    if (!this.#granting.has(lease.address.text)) this.activate(lease)
   }
 
-  remember({ name, address }: Lease): void {
-    this.forget(address)
+  rememberName({ name, address }: Lease): void {
+    this.forgetName(address)
     if (name === '') return
     const key = nameKey(address.family, name)
-    this.#byName.set(key, address)
-    this.#nameOf.set(address.text, key)
+    this.#lastAddressByName.set(key, address)
+    this.#nameKeyByAddress.set(address.text, key)
   }
 
-  forget({ text }: Address): void {
-    const key = this.#nameOf.get(text)
-    this.#nameOf.delete(text)
-    if (key !== undefined && this.#byName.get(key)?.text === text) this.#byName.delete(key)
+  forgetName({ text }: Address): void {
+    const key = this.#nameKeyByAddress.get(text)
+    this.#nameKeyByAddress.delete(text)
+    if (key !== undefined && this.#lastAddressByName.get(key)?.text === text)
+      this.#lastAddressByName.delete(key)
   }
 
-  #drop(lease: Lease): void {
-    this.#unlist(lease.address)
+  #deactivate(lease: Lease): void {
+    this.#removeByAddress(lease.address)
     const key = attachmentKey(lease.attachment)
     const left = this.#byAttachment.get(key)?.filter((each) => each !== lease) ?? []
     if (left.length > 0) this.#byAttachment.set(key, left)
     else this.#byAttachment.delete(key)
   }
 
-  #unlist({ text }: Address): void {
+  #removeByAddress({ text }: Address): void {
     const lease = this.#leases.get(text)
     if (!lease) return
     this.#leases.delete(text)
-    this.#sorted.splice(
-      sortedPositionOf(lease, this.#sorted, (each) => each),
+    this.#sortedByAddress.splice(
+      sortedPositionOf(lease, this.#sortedByAddress, (each) => each),
       1,
     )
-    this.#regroup(lease, (leases) => leases.filter((each) => each !== lease))
+    this.#updateContainerLeases(lease, (leases) => leases.filter((each) => each !== lease))
   }
 
-  #regroup(lease: Lease, change: (leases: readonly Lease[]) => Lease[]): void {
-    this.#listed = undefined
+  #updateContainerLeases(lease: Lease, change: (leases: readonly Lease[]) => Lease[]): void {
+    this.#containersSnapshot = undefined
     const key = containerKey(lease)
     const before = this.#byContainer.get(key)
     const placeFor = (first: Lease) => sortedPositionOf(first, this.#containers, ([each]) => each)

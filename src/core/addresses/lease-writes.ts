@@ -17,16 +17,16 @@ export interface PendingLeaseReply {
   readonly result: CommandResult
 }
 
-interface Work {
+interface WriteOptions {
   readonly waiting?: readonly PendingLeaseReply[]
   readonly attachments?: readonly string[]
   /** All leases that the container's interface will have after this write. Undefined if the write grants nothing. */
-  readonly holds?: readonly Lease[]
-  done?(): void
+  readonly resultingLeases?: readonly Lease[]
+  commit?(): void
   undo?(): void
 }
 
-export interface QueuedLeaseWrite extends Work {
+export interface QueuedLeaseWrite extends WriteOptions {
   readonly changes: readonly LeaseChange[]
   readonly waiting: PendingLeaseReply[]
   readonly dueAt: Millis
@@ -35,43 +35,43 @@ export interface QueuedLeaseWrite extends Work {
 export class LeaseWriteQueue {
   readonly #context: AgentContext
   readonly #timer: Timer
-  #next: QueuedLeaseWrite[] = []
-  #pending: readonly QueuedLeaseWrite[] = []
+  #queued: QueuedLeaseWrite[] = []
+  #inFlight: readonly QueuedLeaseWrite[] = []
   /** The newest unfinished write for each container interface, keyed by `attachmentKey`. */
-  readonly #last = new Map<string, QueuedLeaseWrite>()
+  readonly #latestByAttachment = new Map<string, QueuedLeaseWrite>()
   /** True if a request timed out while waiting for leases to be written to disk, and no write has finished since. */
-  isSlow = false
+  isDiskSlow = false
 
   constructor(context: AgentContext) {
     this.#context = context
-    this.#timer = context.timer('leases', () => this.#expire())
+    this.#timer = context.createTimer('leases', () => this.#failTimedOutRequests())
   }
 
   get isBusy(): boolean {
-    return this.#next.length + this.#pending.length > 0
+    return this.#queued.length + this.#inFlight.length > 0
   }
 
-  add(changes: readonly LeaseChange[], work: Work = {}): void {
+  add(changes: readonly LeaseChange[], options: WriteOptions = {}): void {
     const dueAt = this.#context.now + writeTimeoutMs
-    const write = { ...work, changes, waiting: [...(work.waiting ?? [])], dueAt }
-    this.#next.push(write)
-    for (const key of work.attachments ?? []) this.#last.set(key, write)
-    if (work.waiting) this.#timer.dueIn(writeTimeoutMs)
+    const write = { ...options, changes, waiting: [...(options.waiting ?? [])], dueAt }
+    this.#queued.push(write)
+    for (const key of options.attachments ?? []) this.#latestByAttachment.set(key, write)
+    if (options.waiting) this.#timer.dueIn(writeTimeoutMs)
     this.#context.wake('leases')
   }
 
-  last(attachment: string): QueuedLeaseWrite | undefined {
-    return this.#last.get(attachment)
+  latestWriteFor(attachment: string): QueuedLeaseWrite | undefined {
+    return this.#latestByAttachment.get(attachment)
   }
 
   /** Makes a repeated request wait for the write that the original request queued. */
-  join(write: QueuedLeaseWrite, waiting: PendingLeaseReply): void {
-    if (this.isSlow) return this.answer(waiting.id, refusalForSlowDisk)
+  addWaiter(write: QueuedLeaseWrite, waiting: PendingLeaseReply): void {
+    if (this.isDiskSlow) return this.sendReply(waiting.id, refusalForSlowDisk)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)
   }
 
-  answer(id: number, result: CommandResult): void {
+  sendReply(id: number, result: CommandResult): void {
     this.#context.emit({ type: 'reply', id, result })
   }
 
@@ -79,28 +79,33 @@ export class LeaseWriteQueue {
    * Handles the result of a disk write. Returns the writes that succeeded too late, after all their requests had timed
    * out. No requester knows about the leases in those writes, so the caller must release them.
    */
-  written(error: string | undefined): readonly QueuedLeaseWrite[] {
+  handleWriteResult(error: string | undefined): readonly QueuedLeaseWrite[] {
     const context = this.#context
-    const writes = this.#pending
-    this.#pending = []
+    const writes = this.#inFlight
+    this.#inFlight = []
     this.#forget(writes)
-    this.isSlow = false
-    context.report('slow')
+    this.isDiskSlow = false
+    context.reportProblems('slow')
     context.wake('leases')
-    context.report('leases', error !== undefined && { code: 'leases-unwritable', reason: error })
-    const unwanted = error === undefined ? this.#finish(writes) : this.#fail(writes, error)
-    this.#timer.dueAt(firstDue(this.#next))
+    context.reportProblems(
+      'leases',
+      error !== undefined && { code: 'leases-unwritable', reason: error },
+    )
+    const unwanted =
+      error === undefined ? this.#finish(writes) : this.#rollBackWrites(writes, error)
+    this.#timer.dueAt(earliestReplyDeadline(this.#queued))
     return unwanted
   }
 
   /** Sends an error to callers that have timed out. Their addresses stay reserved until the write finishes. */
-  #expire(): void {
+  #failTimedOutRequests(): void {
     const context = this.#context
-    this.isSlow = true
-    context.report('slow', { code: 'leases-slow' })
-    const all = [...this.#pending, ...this.#next]
-    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, refusalForSlowDisk)
-    this.#timer.dueAt(firstDue(all))
+    this.isDiskSlow = true
+    context.reportProblems('slow', { code: 'leases-slow' })
+    const all = [...this.#inFlight, ...this.#queued]
+    for (const write of all)
+      if (write.dueAt <= context.now) this.#replyToWaiters(write, refusalForSlowDisk)
+    this.#timer.dueAt(earliestReplyDeadline(all))
   }
 
   /**
@@ -108,17 +113,17 @@ export class LeaseWriteQueue {
    * first.
    */
   flush(anew: boolean): void {
-    if (this.#pending.length > 0 || this.#next.length === 0) return
-    this.#pending = this.#next
-    this.#next = []
-    const changes = this.#pending.flatMap((write) => write.changes)
+    if (this.#inFlight.length > 0 || this.#queued.length === 0) return
+    this.#inFlight = this.#queued
+    this.#queued = []
+    const changes = this.#inFlight.flatMap((write) => write.changes)
     this.#context.emit({ type: 'persist-leases', changes, anew })
   }
 
   #forget(writes: readonly QueuedLeaseWrite[]): void {
     for (const write of writes) {
       for (const key of write.attachments ?? []) {
-        if (this.#last.get(key) === write) this.#last.delete(key)
+        if (this.#latestByAttachment.get(key) === write) this.#latestByAttachment.delete(key)
       }
     }
   }
@@ -126,28 +131,28 @@ export class LeaseWriteQueue {
   #finish(writes: readonly QueuedLeaseWrite[]): readonly QueuedLeaseWrite[] {
     const unwanted = writes.filter(({ waiting }) => waiting.length === 0)
     for (const write of writes) {
-      write.done?.()
-      this.#reply(write)
+      write.commit?.()
+      this.#replyToWaiters(write)
     }
     return unwanted
   }
 
   /** Undoes the failed writes, and also all queued writes, which may depend on them. */
-  #fail(writes: readonly QueuedLeaseWrite[], error: string): readonly QueuedLeaseWrite[] {
-    const all = [...writes, ...this.#next.splice(0)]
-    this.#last.clear()
+  #rollBackWrites(writes: readonly QueuedLeaseWrite[], error: string): readonly QueuedLeaseWrite[] {
+    const all = [...writes, ...this.#queued.splice(0)]
+    this.#latestByAttachment.clear()
     for (const write of all.toReversed()) write.undo?.()
     const result = refusalResult('leases-unwritable', `the leases cannot be written: ${error}`)
-    for (const write of all) this.#reply(write, result)
+    for (const write of all) this.#replyToWaiters(write, result)
     return []
   }
 
-  #reply({ waiting }: QueuedLeaseWrite, instead?: CommandResult): void {
-    for (const { id, result } of waiting.splice(0)) this.answer(id, instead ?? result)
+  #replyToWaiters({ waiting }: QueuedLeaseWrite, instead?: CommandResult): void {
+    for (const { id, result } of waiting.splice(0)) this.sendReply(id, instead ?? result)
   }
 }
 
-const firstDue = (writes: readonly QueuedLeaseWrite[]): Millis =>
+const earliestReplyDeadline = (writes: readonly QueuedLeaseWrite[]): Millis =>
   writes.find(({ waiting }) => waiting.length > 0)?.dueAt ?? Number.POSITIVE_INFINITY
 
 export const resultForGrantedLeases = (leases: readonly Lease[]): CommandResult => ({

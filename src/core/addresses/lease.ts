@@ -154,7 +154,7 @@ export type LeaseRefusalReason =
  */
 export const isPlaceholderLease = ({
   attachment: { door, id },
-}: Pick<Lease, 'attachment'>): boolean => door === 'manual' && id.startsWith(foundPrefix)
+}: Pick<Lease, 'attachment'>): boolean => door === 'manual' && id.startsWith(placeholderIdPrefix)
 
 /**
  * Creates a placeholder attachment (the identifier of a container's interface) when only the container's address is
@@ -163,11 +163,11 @@ export const isPlaceholderLease = ({
 export const attachmentForUnknownContainer = ({ text }: Address): ContainerAttachment => ({
   door: 'manual',
   network: '',
-  id: `${foundPrefix}${text}`,
+  id: `${placeholderIdPrefix}${text}`,
   ifname: '',
 })
 
-const foundPrefix = 'found-'
+const placeholderIdPrefix = 'found-'
 
 /** Formats the identifier of a container's interface for display, as in `cni pods/4f2a.../eth0`. */
 export const formatAttachment = ({ door, network, id, ifname }: ContainerAttachment): string =>

@@ -32,8 +32,10 @@ export const maxDnsNameLength = 200
 
 /** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */
 export function toDnsNames(texts: readonly string[], project = ''): DnsNames | undefined {
-  const names = [...new Set(texts.map(dnsName))].filter(isDnsName).slice(0, maxDnsNamesPerContainer)
-  return names.length === 0 ? undefined : { names, project: dnsName(project) }
+  const names = [...new Set(texts.map(normalizeDnsName))]
+    .filter(isDnsName)
+    .slice(0, maxDnsNamesPerContainer)
+  return names.length === 0 ? undefined : { names, project: normalizeDnsName(project) }
 }
 
 /**
@@ -45,7 +47,7 @@ export function containerDnsNames({
   aliases = [],
   project = '',
 }: Workload): DnsNames | undefined {
-  const usable = aliases.filter((alias) => dnsName(alias) !== '')
+  const usable = aliases.filter((alias) => normalizeDnsName(alias) !== '')
   return toDnsNames([name, ...usable.map((alias) => `${alias}.${project}`)], project)
 }
 
@@ -69,7 +71,7 @@ export const isDnsName = (text: string): boolean =>
  * Normalizes a string to a DNS name. Underscores are kept, because runtimes allow them and applications look up such
  * names.
  */
-const dnsName = (text: string): string =>
+const normalizeDnsName = (text: string): string =>
   text
     .toLowerCase()
     .split('.')

@@ -25,7 +25,7 @@ export function findReadinessProblem(view: AgentView): NodeReadinessProblem | un
       isTemporary: view.own.claims.length > 0,
     }
   }
-  const code = problem(view, ['leases-unwritable', 'leases-slow', 'bridge-failed'])
+  const code = findProblemCode(view, ['leases-unwritable', 'leases-slow', 'bridge-failed'])
   if (code === undefined) return undefined
   return { reason: `containers cannot be attached (${code})`, isTemporary: true }
 }
@@ -34,14 +34,16 @@ export function findReadinessProblem(view: AgentView): NodeReadinessProblem | un
 export const isFullyReady = (view: AgentView): boolean =>
   view.phase === 'in-sync' &&
   findReadinessProblem(view) === undefined &&
-  problem(view, ['forwarding-off']) === undefined &&
+  findProblemCode(view, ['forwarding-off']) === undefined &&
   view.own.pools.every(({ prefix }) =>
     view.ipam.subnets.some((subnet) => subnet.prefix.family === prefix.family),
   )
 
 /** True if the stored leases are unreadable, so a container may have leases that the agent does not know about. */
 export const areLeasesUnreadable = (view: AgentView): boolean =>
-  problem(view, ['leases-unreadable']) !== undefined
+  findProblemCode(view, ['leases-unreadable']) !== undefined
 
-const problem = ({ problems }: AgentView, codes: readonly ProblemCode[]): string | undefined =>
-  problems.find(({ code }) => codes.includes(code))?.code
+const findProblemCode = (
+  { problems }: AgentView,
+  codes: readonly ProblemCode[],
+): string | undefined => problems.find(({ code }) => codes.includes(code))?.code

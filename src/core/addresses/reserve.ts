@@ -28,16 +28,16 @@ export function parseReservedRange(text: string): ReservedRange | undefined {
   const prefix = parsePrefix(text)
   if (prefix) return { type: 'addresses', ...prefix }
   const range = parseAddressRange(text)
-  return range && addresses(range.first, range.last)
+  return range && addressRange(range.first, range.last)
 }
 
 export function endOfReservedRange(
-  reserves: readonly ReservedRange[],
+  reservedRanges: readonly ReservedRange[],
   subnet: Prefix,
   value: bigint,
 ): bigint | undefined {
   let until: bigint | undefined
-  for (const reserve of reserves) {
+  for (const reserve of reservedRanges) {
     if (reserve.type === 'addresses' && reserve.family !== subnet.family) continue
     const base = reserve.type === 'offsets' ? subnet.first : 0n
     const last = base + reserve.last
@@ -47,7 +47,7 @@ export function endOfReservedRange(
   return until
 }
 
-const addresses = (first: Address, last: Address): ReservedRange => ({
+const addressRange = (first: Address, last: Address): ReservedRange => ({
   type: 'addresses',
   family: first.family,
   first: first.value,

@@ -62,8 +62,8 @@ export type Label = readonly [key: string, value: string]
 
 /** Builds a `Workload`, omitting empty fields. */
 export const createWorkload = (
-  facts: { [Key in keyof Workload]?: Workload[Key] | undefined },
-): Workload => Object.fromEntries(Object.entries(facts).filter(([, value]) => value?.length))
+  fields: { [Key in keyof Workload]?: Workload[Key] | undefined },
+): Workload => Object.fromEntries(Object.entries(fields).filter(([, value]) => value?.length))
 
 /** Returns the labels that begin with `starling.`, with their keys in lower case. */
 export const pickStarlingLabels = (labels: Iterable<readonly [string, unknown]>): Label[] =>
@@ -75,8 +75,8 @@ export const pickStarlingLabels = (labels: Iterable<readonly [string, unknown]>)
  * Builds the `Workload` of a Nomad job. Each launch of a periodic or dispatched job adds a suffix to the job id, as in
  * `backup/periodic-1700000000`. The project name is the id without the suffix.
  */
-export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', string>): Workload {
-  const { namespace, job, group } = given
+export function nomadWorkload(jobInfo: Record<'namespace' | 'job' | 'group', string>): Workload {
+  const { namespace, job, group } = jobInfo
   const launch = /(?<=.)\/(periodic-\d+|dispatch-(.*-)?\d+-[0-9a-f]{8}(\/periodic-\d+)?)$/
   return createWorkload({
     name: job,
@@ -110,10 +110,12 @@ export function userDefinedAliases(
   aliases: readonly string[],
   { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
 ): string[] {
-  const isMadeUp = ['-', '_'].some((mark) =>
+  const isGeneratedName = ['-', '_'].some((mark) =>
     name.toLowerCase().startsWith(project.toLowerCase() + mark),
   )
-  return aliases.filter((alias) => alias !== id.slice(0, 12) && !(isMadeUp && alias === name))
+  return aliases.filter(
+    (alias) => alias !== id.slice(0, 12) && !(isGeneratedName && alias === name),
+  )
 }
 
 /**

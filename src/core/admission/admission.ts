@@ -28,14 +28,14 @@ import {
 } from './credential.ts'
 import type { TrustStore } from './trust.ts'
 
-const sweepMs = 60_000
+const sweepIntervalMs = 60_000
 /**
  * The maximum number of refused peers' addresses to remember. Without a limit, an attacker could grow the list by
  * connecting from many addresses.
  */
-const refusedMax = 16
-const refusedMs = 600_000
-const expiresSoonMs = 7 * 24 * 3_600_000
+const refusedAddressesMax = 16
+const refusalRetentionMs = 600_000
+const expiryWarningMs = 7 * 24 * 3_600_000
 
 export interface AdmissionDeps {
   readonly records: RecordMap
@@ -44,8 +44,8 @@ export interface AdmissionDeps {
   readonly own: OwnRecord
   readonly store: OwnStateStore
   /** Called with the prefixes whose claims must be re-evaluated. */
-  reevaluate(prefixes: Iterable<Prefix>): void
-  expelled(): void
+  reevaluateClaims(prefixes: Iterable<Prefix>): void
+  onNodesExpelled(): void
 }
 
 export class AdmissionControl {
@@ -54,7 +54,7 @@ export class AdmissionControl {
   readonly #deps: AdmissionDeps
   readonly #sweepTimer: Timer
   /** For each remote host address, the last peer that was refused admission from there, and when. */
-  readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
+  readonly #lastRefusalByHost = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
   /** For each join token that was used twice, the two nodes that used it. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
   /** The certificate that each connected peer showed in its handshake. */
@@ -64,39 +64,39 @@ export class AdmissionControl {
     this.#context = context
     this.trust = trust
     this.#deps = deps
-    this.#sweepTimer = context.timer('trust', () => this.#sweep())
+    this.#sweepTimer = context.createTimer('trust', () => this.#sweep())
   }
 
   start(): void {
     this.#checkOwnCertificate()
     this.checkOpenAdmission()
-    if (this.#context.config.admission) this.#sweepTimer.dueIn(sweepMs)
+    if (this.#context.config.admission) this.#sweepTimer.dueIn(sweepIntervalMs)
   }
 
   #sweep(): void {
     this.#checkOwnCertificate()
     this.#expelUnauthorized()
-    for (const [address, { at }] of this.#refusedAt) {
-      if (this.#context.now - at < refusedMs) continue
-      this.#refusedAt.delete(address)
-      this.#context.report(`refused/${address}`)
+    for (const [address, { at }] of this.#lastRefusalByHost) {
+      if (this.#context.now - at < refusalRetentionMs) continue
+      this.#lastRefusalByHost.delete(address)
+      this.#context.reportProblems(`refused/${address}`)
     }
-    this.#sweepTimer.dueIn(sweepMs)
+    this.#sweepTimer.dueIn(sweepIntervalMs)
   }
 
   /**
    * Returns why another node's entry (its record or tombstone) is refused, or undefined if it is admitted. `remainMs`
    * is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: RecordOrTombstone, remainMs: Millis): DistrustReason | undefined {
-    return this.trust.refuses(body, remainMs, this.#context.wallMs)
+  reasonToRefuseEntry(body: RecordOrTombstone, remainMs: Millis): DistrustReason | undefined {
+    return this.trust.reasonToRefuseEntry(body, remainMs, this.#context.wallMs)
   }
 
   /** Installs credentials from the operator. They are on the disk before the command is answered. */
-  install(credentials: readonly Uint8Array[]): CommandResult {
+  installCredentials(credentials: readonly Uint8Array[]): CommandResult {
     const results = credentials.map((bytes) => this.#installOne(bytes))
     if (results.some(({ ok }) => ok)) {
-      this.#deps.store.changed()
+      this.#deps.store.markChanged()
       this.#checkOwnCertificate()
       this.#expelUnauthorized()
     }
@@ -111,23 +111,23 @@ export class AdmissionControl {
    * Called when a record is admitted. If the node joined with a token, records the token's use and informs the other
    * nodes.
    */
-  tokenUsed({ origin, certificate }: NodeRecord): void {
-    const credential = this.trust.certificateOf(origin, certificate)
+  recordTokenUse({ origin, certificate }: NodeRecord): void {
+    const credential = this.trust.verifyCertificate(origin, certificate)
     if (typeof credential === 'object' && credential.token)
-      this.learn([credential.bytes], undefined)
+      this.receiveCredentials([credential.bytes], undefined)
   }
 
   /** Called when a node's certificate is refused because another node has already used the same join token. */
-  reportTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
-    const credential = this.trust.certificateOf(node, certificate)
-    if (typeof credential === 'object') this.#reportTokenTwice(credential)
+  reportTokenReuse(node: NodeId, certificate: Uint8Array | undefined): void {
+    const credential = this.trust.verifyCertificate(node, certificate)
+    if (typeof credential === 'object') this.#reportTokenUsedTwice(credential)
   }
 
   /**
    * Sends a peer the digest of our stored revocations and join token uses, so that it can detect differences from its
    * own. Called in every anti-entropy round.
    */
-  compare(peer: NodeId): void {
+  sendTrustDigest(peer: NodeId): void {
     if (this.trust.mode !== 'signed') return
     this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
   }
@@ -141,62 +141,66 @@ export class AdmissionControl {
   }
 
   /** Stores credentials received from a peer or in a record, and forwards those that are new. */
-  learn(credentials: readonly Uint8Array[], from: NodeId | undefined): void {
+  receiveCredentials(credentials: readonly Uint8Array[], from: NodeId | undefined): void {
     if (this.trust.mode !== 'signed') return
-    const news = credentials.filter((bytes) => {
-      const learned = this.trust.learn(bytes)
-      if (learned.rival) this.#reportTokenTwice(learned.rival)
-      if (learned.revoked) this.#revoked(learned.revoked)
-      return learned.news
+    const newCredentials = credentials.filter((bytes) => {
+      const learned = this.trust.storeCredential(bytes)
+      if (learned.displacedCertificate) this.#reportTokenUsedTwice(learned.displacedCertificate)
+      if (learned.revoked) this.#handleRevocation(learned.revoked)
+      return learned.isNew
     })
-    if (news.length === 0) return
-    this.#deps.store.changed()
-    this.#broadcast(news, from)
+    if (newCredentials.length === 0) return
+    this.#deps.store.markChanged()
+    this.#broadcast(newCredentials, from)
     this.#checkOwnCertificate()
     this.#expelUnauthorized()
   }
 
-  peerRefused({ peer, address, certificate }: Extract<AgentEvent, { type: 'peer-refused' }>): void {
+  handlePeerRefused({
+    peer,
+    address,
+    certificate,
+  }: Extract<AgentEvent, { type: 'peer-refused' }>): void {
     const shown = certificate.length === 0 ? undefined : certificate
-    const why = this.trust.standing(peer, shown, this.#context.wallMs) ?? 'no-certificate'
-    if (why === 'token-used') this.reportTokenUsed(peer, shown)
+    const why = this.trust.reasonToDistrust(peer, shown, this.#context.wallMs) ?? 'no-certificate'
+    if (why === 'token-used') this.reportTokenReuse(peer, shown)
     const host = hostOf(address)
-    const isKnown = this.#refusedAt.has(host)
-    if (!isKnown && this.#refusedAt.size >= refusedMax) return
-    this.#refusedAt.set(host, { peer, at: this.#context.now })
+    const isKnown = this.#lastRefusalByHost.has(host)
+    if (!isKnown && this.#lastRefusalByHost.size >= refusedAddressesMax) return
+    this.#lastRefusalByHost.set(host, { peer, at: this.#context.now })
     // Report each address only once, even if the peer there keeps changing its name.
     if (isKnown) return
-    const credential = this.trust.certificateOf(peer, shown)
+    const credential = this.trust.verifyCertificate(peer, shown)
     const name = typeof credential === 'object' ? credential.name : ''
     const problem = { code: 'peer-refused', node: peer, name, address, why } as const
-    this.#context.report(`refused/${host}`, problem)
+    this.#context.reportProblems(`refused/${host}`, problem)
   }
 
   /**
    * Called when a peer is admitted to the cluster. Clears any `peer-refused` problem that was reported for the peer or
    * for its address.
    */
-  peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
+  handlePeerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
     if (certificate) this.#peerCertificates.set(peer, certificate)
     // Check the peer's certificate again, because it may have been revoked during the handshake.
     this.#disconnectIfUnauthorized(peer)
-    for (const [host, refused] of this.#refusedAt) {
+    for (const [host, refused] of this.#lastRefusalByHost) {
       if (refused.peer !== peer && host !== hostOf(address)) continue
-      this.#refusedAt.delete(host)
-      this.#context.report(`refused/${host}`)
+      this.#lastRefusalByHost.delete(host)
+      this.#context.reportProblems(`refused/${host}`)
     }
   }
 
-  disconnected(peer: NodeId): void {
+  handleDisconnect(peer: NodeId): void {
     this.#peerCertificates.delete(peer)
   }
 
   /** Explains why the node with this certificate is refused, or returns undefined. */
-  refusalOf(peer: NodeId, certificate: Uint8Array): string | undefined {
+  explainRefusal(peer: NodeId, certificate: Uint8Array): string | undefined {
     if (this.trust.mode !== 'signed') return undefined
     const shown = certificate.length === 0 ? undefined : certificate
-    const fault = this.trust.standing(peer, shown, this.#context.wallMs)
-    return fault ? describeDistrustReason(fault) : undefined
+    const reason = this.trust.reasonToDistrust(peer, shown, this.#context.wallMs)
+    return reason ? describeDistrustReason(reason) : undefined
   }
 
   problems(): Problem[] {
@@ -205,11 +209,11 @@ export class AdmissionControl {
     const { self: node, name } = config
     const problems: Problem[] = []
     const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
-    const endsMs = isCertified ? trust.own?.notAfterMs : undefined
-    if (endsMs !== undefined && endsMs - wallMs < expiresSoonMs) {
+    const endsMs = isCertified ? trust.ownCertificate?.notAfterMs : undefined
+    if (endsMs !== undefined && endsMs - wallMs < expiryWarningMs) {
       problems.push({ code: 'certificate-expires', node, name, inMs: endsMs - wallMs })
     }
-    const prefixes = this.#deps.own.forbidden.map(({ text }) => text)
+    const prefixes = this.#deps.own.forbiddenPrefixes.map(({ text }) => text)
     if (prefixes.length > 0) problems.push({ code: 'announce-not-allowed', prefixes })
     return problems
   }
@@ -223,27 +227,32 @@ export class AdmissionControl {
     const listen = admission?.listen ?? []
     // True if the agent listens on this family's wildcard address. Listening on `::` does not cover IPv4, because that
     // socket is IPv6-only.
-    const isEverywhere = (family: Family) =>
+    const listensOnWildcard = (family: Family) =>
       listen.some((at) => at.family === family && at.value === 0n)
     const reachable = [
-      ...this.#deps.own.uplink.nextHops.filter((hop) => isEverywhere(hop.family)),
+      ...this.#deps.own.uplink.nextHops.filter((hop) => listensOnWildcard(hop.family)),
       ...listen.filter(({ value }) => value !== 0n),
     ]
-    const open = reachable.filter((address) => !isPrivate(address)).map(({ text }) => text)
-    if (this.trust.mode === 'open' && admission && open.length > 0) {
-      this.#context.report('open', { code: 'open-admission', addresses: [...new Set(open)] })
-    } else this.#context.report('open')
+    const publicAddresses = reachable
+      .filter((address) => !isPrivate(address))
+      .map(({ text }) => text)
+    if (this.trust.mode === 'open' && admission && publicAddresses.length > 0) {
+      this.#context.reportProblems('open', {
+        code: 'open-admission',
+        addresses: [...new Set(publicAddresses)],
+      })
+    } else this.#context.reportProblems('open')
   }
 
   #installOne(bytes: Uint8Array): CommandResult {
     const { trust } = this
     const { config, wallMs } = this.#context
-    const credential = config.admission?.read(bytes) ?? 'foreign-operator'
+    const credential = config.admission?.verifyCredential(bytes) ?? 'foreign-operator'
     if (typeof credential === 'string')
       return refusalResult(credential, `it is refused: ${describeDistrustReason(credential)}`)
     if (credential.kind === 'revocation') return this.#installRevocation(credential)
-    const fault = trust.standing(config.self, bytes, wallMs)
-    if (fault) return refusalResult(fault, `it is refused: ${describeDistrustReason(fault)}`)
+    const reason = trust.reasonToDistrust(config.self, bytes, wallMs)
+    if (reason) return refusalResult(reason, `it is refused: ${describeDistrustReason(reason)}`)
     if (credential.name !== config.name) {
       return refusalResult(
         'wrong-name',
@@ -251,10 +260,10 @@ export class AdmissionControl {
       )
     }
     const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
-    if (isCertified && (trust.own?.serial ?? -1) > credential.serial) {
+    if (isCertified && (trust.ownCertificate?.serial ?? -1) > credential.serial) {
       return refusalResult('older-certificate', 'this node has a certificate that was signed later')
     }
-    trust.carry(bytes)
+    trust.setCertificate(bytes)
     return successResult(`installed the certificate of ${credential.name}`)
   }
 
@@ -269,14 +278,14 @@ export class AdmissionControl {
         `it is refused: ${describeDistrustReason('foreign-cluster')}`,
       )
     }
-    if (trust.revocations >= credentialLimits.kept) {
+    if (trust.revocationCount >= credentialLimits.stored) {
       return refusalResult(
         'too-many-revocations',
-        `${credentialLimits.kept} revocations are kept: make a new operator key and certify the nodes anew`,
+        `${credentialLimits.stored} revocations are kept: make a new operator key and certify the nodes anew`,
       )
     }
-    if (!trust.learn(bytes).news) return successResult(`${subject} was revoked before`)
-    this.#revoked(subject)
+    if (!trust.storeCredential(bytes).isNew) return successResult(`${subject} was revoked before`)
+    this.#handleRevocation(subject)
     this.#broadcast([bytes], undefined)
     return successResult(`revoked ${subject}; the cluster is told`)
   }
@@ -289,27 +298,30 @@ export class AdmissionControl {
 
   #sendCredentials(peer: NodeId, credentials: readonly Uint8Array[]): void {
     let part: Uint8Array[] = []
-    let weight = 0
+    let batchBytes = 0
     const flush = (): void => {
       if (part.length > 0) this.#context.send(peer, { type: 'papers', credentials: part })
       part = []
-      weight = 0
+      batchBytes = 0
     }
     for (const bytes of credentials) {
-      if (weight + bytes.length > syncLimits.targetBytes || part.length >= credentialLimits.sent)
+      if (
+        batchBytes + bytes.length > syncLimits.targetBytes ||
+        part.length >= credentialLimits.perMessage
+      )
         flush()
       part.push(bytes)
-      weight += bytes.length + 8
+      batchBytes += bytes.length + 8
     }
     flush()
   }
 
-  #reportTokenTwice(loser: Pick<Certificate, 'token' | 'node' | 'name'>): void {
+  #reportTokenUsedTwice(loser: Pick<Certificate, 'token' | 'node' | 'name'>): void {
     const { token, node, name } = loser
-    const holder = this.trust.holderOf(loser)
+    const holder = this.trust.otherUserOfToken(loser)
     if (!token || !holder || this.trust.isRevoked(holder)) return
     this.#reusedTokens.set(token, [holder.node, node])
-    this.#context.report(`token/${token}`, {
+    this.#context.reportProblems(`token/${token}`, {
       code: 'token-used-twice',
       token,
       admitted: holder.node,
@@ -323,13 +335,13 @@ export class AdmissionControl {
    * Called when the operator revokes a node or a join token. Frees any subnets that the revoked node's certificate
    * assigned to it.
    */
-  #revoked(subject: NodeId): void {
+  #handleRevocation(subject: NodeId): void {
     for (const [token, users] of this.#reusedTokens) {
       if (token !== subject && !users.includes(subject)) continue
       this.#reusedTokens.delete(token)
-      this.#context.report(`token/${token}`)
+      this.#context.reportProblems(`token/${token}`)
     }
-    this.#deps.reevaluate(this.trust.pins)
+    this.#deps.reevaluateClaims(this.trust.pinnedSubnets)
   }
 
   /** Forgets all nodes that are no longer admitted, which removes their routes and frees their subnets. */
@@ -338,13 +350,14 @@ export class AdmissionControl {
     const { records } = this.#deps
     const { config, now } = this.#context
     for (const peer of this.#peerCertificates.keys()) this.#disconnectIfUnauthorized(peer)
-    for (const { entry, remainMs } of records.allCarried(now)) {
+    for (const { entry, remainMs } of records.allEntriesWithTtl(now)) {
       const { body } = entry
-      const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
+      const why =
+        remainMs > 0 && body.origin !== config.self && this.reasonToRefuseEntry(body, remainMs)
       if (!why || !records.forget(body.origin)) continue
       this.#context.emit({ type: 'disconnect', peer: body.origin })
       this.#deps.cache.storeSoon(0)
-      this.#deps.expelled()
+      this.#deps.onNodesExpelled()
       if (body.kind !== 'record') continue
       this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })
     }
@@ -357,19 +370,25 @@ export class AdmissionControl {
   #disconnectIfUnauthorized(peer: NodeId): void {
     const certificate = this.#peerCertificates.get(peer)
     if (!certificate || this.#deps.records.record(peer)) return
-    if (this.refusalOf(peer, certificate)) this.#context.emit({ type: 'disconnect', peer })
+    if (this.explainRefusal(peer, certificate)) this.#context.emit({ type: 'disconnect', peer })
   }
 
   #checkOwnCertificate(): void {
     const { self: node, name } = this.#context.config
-    const why = this.trust.ownFault(this.#context.wallMs)
+    const why = this.trust.ownDistrustReason(this.#context.wallMs)
     if (!why) {
       this.#context.markMet('admission')
-      return this.#context.report('admission')
+      return this.#context.reportProblems('admission')
     }
     this.#context.markUnmet('admission')
-    const certified = this.trust.own?.name ?? ''
-    this.#context.report('admission', { code: 'not-admitted-self', node, name, why, certified })
+    const certified = this.trust.ownCertificate?.name ?? ''
+    this.#context.reportProblems('admission', {
+      code: 'not-admitted-self',
+      node,
+      name,
+      why,
+      certified,
+    })
   }
 }
 

@@ -59,9 +59,9 @@ export const credentialLimits = {
   pinned: 2,
   announce: 32,
   /** The most revocations that a node stores, and also the most used join tokens that it remembers. */
-  kept: 4_096,
+  stored: 4_096,
   /** The maximum number of credentials in a message to a peer. */
-  sent: 64,
+  perMessage: 64,
 } as const
 
 export type DistrustReason =
@@ -76,8 +76,8 @@ export type DistrustReason =
   | 'wrong-prefix'
   | 'wrong-announce'
 
-export function describeDistrustReason(fault: DistrustReason): string {
-  switch (fault) {
+export function describeDistrustReason(reason: DistrustReason): string {
+  switch (reason) {
     case 'no-certificate':
       return 'it has no certificate of the operator'
     case 'malformed':
@@ -103,6 +103,6 @@ export function describeDistrustReason(fault: DistrustReason): string {
     case 'wrong-announce':
       return 'it announces a prefix that its certificate does not allow'
     default:
-      return unreachable(fault)
+      return unreachable(reason)
   }
 }

@@ -38,7 +38,7 @@ import {
  * records that are still in transit. While the restriction lasts, only existing members and nodes with the new key are
  * admitted.
  */
-const lingerMs = 60_000
+const rosterLingerMs = 60_000
 
 export interface KeyRotationDeps {
   readonly records: RecordMap
@@ -49,7 +49,7 @@ export interface KeyRotationDeps {
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
   /** Called after a key rotation has removed nodes from the cluster. */
-  expelled(): void
+  onNodesExpelled(): void
 }
 
 export class KeyRotation {
@@ -60,34 +60,35 @@ export class KeyRotation {
   #keyring: Keyring | undefined
   #sharedKeyId = ''
   /** The key rotations whose old keys are still accepted, oldest first. */
-  #unfinished: readonly KeyRotationSpec[] = []
+  #unfinishedRotations: readonly KeyRotationSpec[] = []
   /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
-  #enforced: readonly KeyRotationSpec[] = []
+  #enforcedRotations: readonly KeyRotationSpec[] = []
   /**
    * The members that the latest key rotation is still waiting for, because they have not switched to the new key.
    * Indexed by `keyedHashOfNodeId`.
    */
-  #awaited = new Map<string, NodeAwaitingNewKey>()
+  #awaitedMembers = new Map<string, NodeAwaitingNewKey>()
   /** The nodes whose records do not yet prove that they have the new key. */
-  readonly #unswitched = new Set<NodeId>()
+  readonly #nodesWithoutNewKey = new Set<NodeId>()
   /** The nodes whose key is newer than this node's key. */
-  readonly #ahead = new Set<NodeId>()
+  readonly #nodesWithNewerKey = new Set<NodeId>()
   /** The nodes that have the new key and no longer accept the old key. */
-  readonly #finished = new Set<NodeId>()
+  readonly #nodesDoneRotating = new Set<NodeId>()
   /** The id of the key with which each peer connected. */
-  readonly #connectedWith = new Map<NodeId, string>()
+  readonly #keyIdByPeer = new Map<NodeId, string>()
 
   constructor(context: AgentContext, deps: KeyRotationDeps) {
     this.#context = context
     this.#deps = deps
-    this.#lingerTimer = context.timer('roster', () => {
-      this.#enforced = this.#unfinished
+    this.#lingerTimer = context.createTimer('roster', () => {
+      this.#enforcedRotations = this.#unfinishedRotations
     })
     const { keyring } = context.config
     const stored = deps.store.stored.rotation
     this.#sharedKeyId = stored?.sharedKeyId ?? ''
-    if (keyring) this.#adopt(keyring)
-    if (stored && stored.keyId === keyring?.key.id) this.#awaited = byTag(stored.awaited)
+    if (keyring) this.#applyKeyring(keyring)
+    if (stored && stored.keyId === keyring?.key.id)
+      this.#awaitedMembers = indexByTag(stored.awaited)
   }
 
   /** The ids of the cluster keys that this node accepts, newest first. */
@@ -96,11 +97,15 @@ export class KeyRotation {
   }
 
   /** The progress of the key rotation, which is saved to disk so that it survives a restart. */
-  get stored(): Pick<OwnStateStore['stored'], 'rotation'> {
+  get progressToStore(): Pick<OwnStateStore['stored'], 'rotation'> {
     if (!this.#keyring?.rotations.length) return {}
     const keyId = this.#keyring.key.id
     return {
-      rotation: { keyId, sharedKeyId: this.#sharedKeyId, awaited: [...this.#awaited.values()] },
+      rotation: {
+        keyId,
+        sharedKeyId: this.#sharedKeyId,
+        awaited: [...this.#awaitedMembers.values()],
+      },
     }
   }
 
@@ -117,23 +122,23 @@ export class KeyRotation {
   /** Switches to the keyring that the operator has written, and removes the nodes that it locks out. */
   switchTo(keyring: Keyring): void {
     if (keyring.key.id === this.#keyring?.key.id) return
-    const { records, peers, cache, store, expelled } = this.#deps
+    const { records, peers, cache, store, onNodesExpelled } = this.#deps
     const { config, now } = this.#context
-    this.#adopt(keyring)
+    this.#applyKeyring(keyring)
     this.#context.note({ code: 'key-switched' })
-    for (const { entry, remainMs } of records.allCarried(now)) {
+    for (const { entry, remainMs } of records.allEntriesWithTtl(now)) {
       const { body } = entry
-      if (body.origin === config.self || !this.refuses(body, remainMs)) continue
+      if (body.origin === config.self || !this.isEntryLockedOut(body, remainMs)) continue
       records.forget(body.origin)
       if (body.kind === 'record')
         this.#context.note({ code: 'node-locked-out', node: body.origin, name: body.name })
     }
     for (const peer of peers.ids()) this.#disconnectIfRefused(peer)
-    for (const { body } of records.entries()) this.#classify(body.origin, body)
-    this.review()
-    store.changed()
+    for (const { body } of records.entries()) this.#updateNodeKeyStatus(body.origin, body)
+    this.retireUnneededKeys()
+    store.markChanged()
     cache.storeSoon(0)
-    expelled()
+    onNodesExpelled()
     this.#context.wake('record')
   }
 
@@ -141,7 +146,7 @@ export class KeyRotation {
    * True if another node's record or tombstone must be rejected because a key rotation has locked out its author.
    * `remainMs` is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: RecordOrTombstone, remainMs: Millis): boolean {
+  isEntryLockedOut(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
     // The entry is a tombstone, which says that a node has left or was evicted. Check its author only if it evicts a
@@ -160,19 +165,19 @@ export class KeyRotation {
     return this.#admits(peer, ({ id }) => id === keyId)
   }
 
-  connected(peer: NodeId, keyId = ''): void {
-    this.#connectedWith.set(peer, keyId)
+  handleConnect(peer: NodeId, keyId = ''): void {
+    this.#keyIdByPeer.set(peer, keyId)
     // Check the peer again, because this node may have switched keys during the handshake.
     this.#disconnectIfRefused(peer)
   }
 
-  disconnected(peer: NodeId): void {
-    this.#connectedWith.delete(peer)
+  handleDisconnect(peer: NodeId): void {
+    this.#keyIdByPeer.delete(peer)
   }
 
-  changed({ node, after }: RecordChange): void {
-    this.#classify(node, after?.body)
-    this.review()
+  handleRecordChange({ node, after }: RecordChange): void {
+    this.#updateNodeKeyStatus(node, after?.body)
+    this.retireUnneededKeys()
   }
 
   /**
@@ -181,8 +186,8 @@ export class KeyRotation {
    * In that case the two nodes may legitimately hold different records. A rotation can exclude members from the
    * cluster, and only a node that has switched to the new key has dropped those members' records.
    */
-  hasOtherKey(node: NodeId): boolean {
-    return this.#unswitched.has(node) || this.#ahead.has(node)
+  usesDifferentKey(node: NodeId): boolean {
+    return this.#nodesWithoutNewKey.has(node) || this.#nodesWithNewerKey.has(node)
   }
 
   /**
@@ -190,35 +195,42 @@ export class KeyRotation {
    * call this, so a host that was merely offline can still return with the old key.
    */
   stopAwaiting(node: NodeId): void {
-    if (this.#keyring) this.#strike(keyedHashOfNodeId(this.#keyring.key, node))
+    if (this.#keyring) this.#removeAwaited(keyedHashOfNodeId(this.#keyring.key, node))
   }
 
   /**
-   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record. `text`
+   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record. `idOrName`
    * is the node's id or name. Returns false if no absent node matches.
    */
-  stopAwaitingAbsent(text: string): boolean {
-    const found = this.#absent.filter(({ id, name }) => text === id || text === name)
-    for (const { tag } of found) this.#strike(tag)
-    this.review()
+  stopAwaitingAbsent(idOrName: string): boolean {
+    const found = this.#absentAwaitedNodes.filter(
+      ({ id, name }) => idOrName === id || idOrName === name,
+    )
+    for (const { tag } of found) this.#removeAwaited(tag)
+    this.retireUnneededKeys()
     return found.length > 0
   }
 
   /** Retires the old keys once no node needs them. */
-  review(): void {
-    if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // We have no records of the nodes that remain in `#awaited`, so we cannot see whether they have switched keys.
+  retireUnneededKeys(): void {
+    if (
+      !this.#keyring ||
+      this.#unfinishedRotations.length === 0 ||
+      this.#nodesWithoutNewKey.size > 0
+    )
+      return
+    // We have no records of the nodes that remain in `#awaitedMembers`, so we cannot see whether they have switched keys.
     // Stop waiting for them once any other node has finished the rotation, because a node finishes only when nobody
     // needs the old key.
-    const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
-    if (this.#awaited.size > 0 && !isVouchedFor) return
+    const hasAnotherNodeFinished = this.#nodesDoneRotating.size > 0 && this.#context.isInSync
+    if (this.#awaitedMembers.size > 0 && !hasAnotherNodeFinished) return
     this.#sharedKeyId = this.#keyring.key.id
-    this.#unfinished = []
-    this.#awaited.clear()
-    this.#showProofs()
-    this.#lingerTimer.dueIn(lingerMs)
+    this.#unfinishedRotations = []
+    this.#awaitedMembers.clear()
+    this.#updateOwnKeyProofs()
+    this.#lingerTimer.dueIn(rosterLingerMs)
     this.#context.note({ code: 'key-retired' })
-    this.#deps.store.changed()
+    this.#deps.store.markChanged()
     this.#deps.publishLater()
   }
 
@@ -226,44 +238,52 @@ export class KeyRotation {
     const namesOf = (nodes: Iterable<NodeId>) =>
       [...nodes].map((node) => this.#deps.records.nameOf(node)).sort()
     const problems: Problem[] = []
-    if (this.#ahead.size > 0) problems.push({ code: 'key-outdated', nodes: namesOf(this.#ahead) })
-    if (this.#unfinished.length === 0) return problems
-    const absent = this.#absent.map(({ id, name }) => ({ id, name }))
-    return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
+    if (this.#nodesWithNewerKey.size > 0)
+      problems.push({ code: 'key-outdated', nodes: namesOf(this.#nodesWithNewerKey) })
+    if (this.#unfinishedRotations.length === 0) return problems
+    const absent = this.#absentAwaitedNodes.map(({ id, name }) => ({ id, name }))
+    return [...problems, { code: 'key-rotating', nodes: namesOf(this.#nodesWithoutNewKey), absent }]
   }
 
   /** The nodes that have not switched to the new cluster key, and for which we have no record. */
-  get #absent(): NodeAwaitingNewKey[] {
+  get #absentAwaitedNodes(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
-    const present = new Set([...this.#unswitched].map((node) => keyedHashOfNodeId(key, node)))
-    return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
+    const present = new Set(
+      [...this.#nodesWithoutNewKey].map((node) => keyedHashOfNodeId(key, node)),
+    )
+    return [...this.#awaitedMembers.values()].filter(({ tag }) => !present.has(tag))
   }
 
   /** The current key and the old keys that are still accepted, newest first. */
   get #acceptedKeys(): ClusterKey[] {
     if (!this.#keyring) return []
-    return [this.#keyring.key, ...this.#unfinished.map(({ former }) => former).reverse()]
+    return [
+      this.#keyring.key,
+      ...this.#unfinishedRotations.map(({ previousKey }) => previousKey).reverse(),
+    ]
   }
 
-  #adopt(keyring: Keyring): void {
+  #applyKeyring(keyring: Keyring): void {
     const { key, rotations } = keyring
     const lastFinished = rotations.findLastIndex((each) => each.key.id === this.#sharedKeyId)
     this.#keyring = keyring
-    this.#finished.clear()
-    this.#unfinished = rotations.slice(lastFinished + 1)
-    this.#enforced = this.#unfinished
-    this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
-    // `#awaited` holds the nodes that still have to switch to the new key. Remove this node, and every node that an
+    this.#nodesDoneRotating.clear()
+    this.#unfinishedRotations = rotations.slice(lastFinished + 1)
+    this.#enforcedRotations = this.#unfinishedRotations
+    this.#awaitedMembers = indexByTag(
+      [...(this.#unfinishedRotations.at(-1)?.roster ?? [])].map(placeholderForUnseenNode),
+    )
+    // `#awaitedMembers` holds the nodes that still have to switch to the new key. Remove this node, and every node that an
     // unfinished key rotation has locked out. The latest rotation's member list (roster) may still include nodes that
     // an earlier rotation locked out.
-    const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
+    const lockedOut = this.#unfinishedRotations.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
-      this.#awaited.delete(keyedHashOfNodeId(key, node))
-    this.#showProofs()
+      this.#awaitedMembers.delete(keyedHashOfNodeId(key, node))
+    this.#updateOwnKeyProofs()
   }
 
-  #showProofs(): void {
+  #updateOwnKeyProofs(): void {
     const proofs = this.#acceptedKeys
       .slice(0, recordLimits.keyProofs)
       .map((key) => key.proofFor(this.#context.config.self))
@@ -275,7 +295,7 @@ export class KeyRotation {
   }
 
   #admitsRecord(record: NodeRecord): boolean {
-    return this.#admits(record.origin, (key) => proves(record, key))
+    return this.#admits(record.origin, (key) => provesKey(record, key))
   }
 
   /**
@@ -286,67 +306,76 @@ export class KeyRotation {
     for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {
       if (hasKey(rotation.key)) return true
       if (rotation.lockedOut.includes(node)) return false
-      if (this.#enforced.includes(rotation) && !isOnRoster(rotation, node)) return false
+      if (this.#enforcedRotations.includes(rotation) && !isOnRoster(rotation, node)) return false
     }
     return true
   }
 
   #disconnectIfRefused(peer: NodeId): void {
-    if (!this.admitsPeer(peer, this.#connectedWith.get(peer) ?? ''))
+    if (!this.admitsPeer(peer, this.#keyIdByPeer.get(peer) ?? ''))
       this.#context.emit({ type: 'disconnect', peer })
   }
 
   /** Updates which cluster keys a node is known to have, from its latest record or tombstone. */
-  #classify(node: NodeId, body: RecordOrTombstone | undefined): void {
+  #updateNodeKeyStatus(node: NodeId, body: RecordOrTombstone | undefined): void {
     if (!this.#keyring || node === this.#context.config.self) return
-    for (const nodes of [this.#unswitched, this.#ahead, this.#finished]) nodes.delete(node)
-    if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
-    if (!body || this.#unfinished.length === 0) return
+    for (const nodes of [
+      this.#nodesWithoutNewKey,
+      this.#nodesWithNewerKey,
+      this.#nodesDoneRotating,
+    ])
+      nodes.delete(node)
+    if (body?.kind === 'record' && this.#hasNewerKey(body)) this.#nodesWithNewerKey.add(node)
+    if (!body || this.#unfinishedRotations.length === 0) return
     const { key } = this.#keyring
     const tag = keyedHashOfNodeId(key, node)
     if (body.kind === 'tombstone') {
       const ended = body.ended.body
-      const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
-      if (body.reason === 'left' || isReinstalled || proves(ended, key)) this.#strike(tag)
-    } else if (proves(body, key)) {
-      this.#strike(tag)
-      if (body.keys?.serial && body.keys.proofs.length === 1) this.#finished.add(node)
+      const isReinstalled =
+        this.#deps.records.findAddressTakeover(ended)?.record.name === ended.name
+      if (body.reason === 'left' || isReinstalled || provesKey(ended, key)) this.#removeAwaited(tag)
+    } else if (provesKey(body, key)) {
+      this.#removeAwaited(tag)
+      if (body.keys?.serial && body.keys.proofs.length === 1) this.#nodesDoneRotating.add(node)
     } else {
-      this.#unswitched.add(node)
-      if (this.#awaited.get(tag)?.name === body.name) return
-      this.#awaited.set(tag, { tag, id: node, name: body.name })
-      this.#deps.store.changed()
+      this.#nodesWithoutNewKey.add(node)
+      if (this.#awaitedMembers.get(tag)?.name === body.name) return
+      this.#awaitedMembers.set(tag, { tag, id: node, name: body.name })
+      this.#deps.store.markChanged()
     }
   }
 
-  #strike(tag: string): void {
-    if (this.#awaited.delete(tag)) this.#deps.store.changed()
+  #removeAwaited(tag: string): void {
+    if (this.#awaitedMembers.delete(tag)) this.#deps.store.markChanged()
   }
 
   /**
    * True if `record` shows that its node has a newer cluster key than ours. The key may come from a later key
    * rotation, or from a concurrent rotation that supersedes ours.
    */
-  #isAhead(record: NodeRecord): boolean {
+  #hasNewerKey(record: NodeRecord): boolean {
     const { origin, keys } = record
     if (!this.#keyring || !keys || keys.proofs.length < 2) return false
     const { key, rotations } = this.#keyring
     if (keys.proofs[0] === key.proofFor(origin)) return false
-    if (proves(record, key)) return true
-    return keys.serial > this.#serial && rotations.some(({ former }) => proves(record, former))
+    if (provesKey(record, key)) return true
+    return (
+      keys.serial > this.#serial &&
+      rotations.some(({ previousKey }) => provesKey(record, previousKey))
+    )
   }
 }
 
-const unseen = (tag: string): NodeAwaitingNewKey => ({
+const placeholderForUnseenNode = (tag: string): NodeAwaitingNewKey => ({
   tag,
   id: `unseen-${tag}`,
   name: `unseen-${tag}`,
 })
 
-const byTag = (nodes: readonly NodeAwaitingNewKey[]): Map<string, NodeAwaitingNewKey> =>
+const indexByTag = (nodes: readonly NodeAwaitingNewKey[]): Map<string, NodeAwaitingNewKey> =>
   new Map(nodes.map((node) => [node.tag, node]))
 
-const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
+const provesKey = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
 const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>

@@ -21,7 +21,7 @@ export interface KeyRotationSpec {
   readonly serial: number
   readonly key: ClusterKey
   /** The cluster key that this host used before the rotation. */
-  readonly former: ClusterKey
+  readonly previousKey: ClusterKey
   /** The nodes that may keep using the former key until they switch, each identified by its `keyedHashOfNodeId`. */
   readonly roster: ReadonlySet<string>
   readonly lockedOut: readonly NodeId[]

@@ -21,17 +21,17 @@ import {
 } from './credential.ts'
 
 export interface CredentialUpdateResult {
-  readonly news: boolean
+  readonly isNew: boolean
   /**
    * A join token admits only one node. If two certificates were issued with the same token, this is the certificate of
    * the node that was displaced.
    */
-  readonly rival?: Credential<Certificate> | undefined
+  readonly displacedCertificate?: Credential<Certificate> | undefined
   readonly revoked?: NodeId
 }
 
 /** How long a certificate is still accepted after it expires, to allow for wrong clocks. */
-const graceMs = 24 * 3_600_000
+const expiryGraceMs = 24 * 3_600_000
 /** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
 const earliestValidTimestampMs = 1_577_836_800_000
 
@@ -42,15 +42,15 @@ export class TrustStore {
   readonly #tokenUses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
   /** The certificates in which the operator has assigned (pinned) a subnet to the node. */
-  readonly #pinning = new Map<NodeId, Credential<Certificate>>()
+  readonly #pinningCertificateByNode = new Map<NodeId, Credential<Certificate>>()
   /** For each subnet, the certificates in which the operator has assigned that subnet to a node. */
-  readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
+  readonly #certificatesBySubnet = new Map<string, Map<NodeId, Credential<Certificate>>>()
   #certificate: Uint8Array | undefined
 
   constructor(config: CoreConfig, { certificate, credentials = [] }: OwnNodeState) {
     this.#config = config
-    this.#certificate = this.#newer(certificate, config.admission?.certificate)
-    for (const bytes of credentials) this.learn(bytes)
+    this.#certificate = this.#newerCertificate(certificate, config.admission?.certificate)
+    for (const bytes of credentials) this.storeCredential(bytes)
   }
 
   get mode(): AdmissionMode {
@@ -62,7 +62,7 @@ export class TrustStore {
   }
 
   /** Returns the `certificate` field for this node's record, or an empty object if the node has no certificate. */
-  get shown(): { certificate?: Uint8Array } {
+  get certificateField(): { certificate?: Uint8Array } {
     return this.#certificate ? { certificate: this.#certificate } : {}
   }
 
@@ -70,7 +70,7 @@ export class TrustStore {
     return this.#digest.root
   }
 
-  get revocations(): number {
+  get revocationCount(): number {
     return this.#revocations.size
   }
 
@@ -84,8 +84,8 @@ export class TrustStore {
       .map(({ bytes }) => bytes)
   }
 
-  pinned(family: Family): Prefix | undefined {
-    return this.own?.pinned.find((prefix) => prefix.family === family)
+  ownPinnedSubnet(family: Family): Prefix | undefined {
+    return this.ownCertificate?.pinned.find((prefix) => prefix.family === family)
   }
 
   /**
@@ -94,22 +94,23 @@ export class TrustStore {
    */
   updatePins(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
     if (this.mode !== 'signed') return []
-    const before = this.#pinning.get(node)
-    const credential = this.certificateOf(node, bytes)
+    const before = this.#pinningCertificateByNode.get(node)
+    const credential = this.verifyCertificate(node, bytes)
     const after =
       typeof credential === 'object' && credential.pinned.length > 0 ? credential : undefined
     if (before?.hash === after?.hash) return []
     for (const { text } of before?.pinned ?? []) {
-      const credentials = this.#pins.get(text)
+      const credentials = this.#certificatesBySubnet.get(text)
       credentials?.delete(node)
-      if (credentials?.size === 0) this.#pins.delete(text)
+      if (credentials?.size === 0) this.#certificatesBySubnet.delete(text)
     }
     for (const { text } of after?.pinned ?? []) {
-      const credentials = this.#pins.get(text) ?? new Map<NodeId, Credential<Certificate>>()
-      if (after) this.#pins.set(text, credentials.set(node, after))
+      const credentials =
+        this.#certificatesBySubnet.get(text) ?? new Map<NodeId, Credential<Certificate>>()
+      if (after) this.#certificatesBySubnet.set(text, credentials.set(node, after))
     }
-    if (after) this.#pinning.set(node, after)
-    else this.#pinning.delete(node)
+    if (after) this.#pinningCertificateByNode.set(node, after)
+    else this.#pinningCertificateByNode.delete(node)
     return [...(before?.pinned ?? []), ...(after?.pinned ?? [])]
   }
 
@@ -117,38 +118,41 @@ export class TrustStore {
    * Returns the node to which the operator assigned the subnet. If the certificates of several nodes name it, the
    * newest unrevoked one decides.
    */
-  pinnedTo({ text }: Prefix): NodeId | undefined {
+  assigneeOf({ text }: Prefix): NodeId | undefined {
     let newest: Credential<Certificate> | undefined
-    for (const credential of this.#pins.get(text)?.values() ?? []) {
+    for (const credential of this.#certificatesBySubnet.get(text)?.values() ?? []) {
       if (!this.isRevoked(credential) && (!newest || isNewer(credential, newest)))
         newest = credential
     }
     return newest?.node
   }
 
-  get pins(): Prefix[] {
-    return [...this.#pinning.values()].flatMap(({ pinned }) => pinned)
+  get pinnedSubnets(): Prefix[] {
+    return [...this.#pinningCertificateByNode.values()].flatMap(({ pinned }) => pinned)
   }
 
-  get own(): Certificate | undefined {
-    const credential = this.#certificate && this.#read(this.#certificate)
+  get ownCertificate(): Certificate | undefined {
+    const credential = this.#certificate && this.#verifyCredential(this.#certificate)
     return typeof credential === 'object' && credential.kind === 'certificate'
       ? credential
       : undefined
   }
 
-  ownFault(wallMs: Millis): DistrustReason | undefined {
+  ownDistrustReason(wallMs: Millis): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
     const { self, name } = this.#config
-    const fault = this.standing(self, this.#certificate, wallMs)
-    return fault ?? (this.own?.name === name ? undefined : 'wrong-name')
+    const reason = this.reasonToDistrust(self, this.#certificate, wallMs)
+    return reason ?? (this.ownCertificate?.name === name ? undefined : 'wrong-name')
   }
 
   mayAnnounce(prefix: Prefix): boolean {
-    return this.mode !== 'signed' || (this.own !== undefined && isAllowed(prefix, this.own))
+    return (
+      this.mode !== 'signed' ||
+      (this.ownCertificate !== undefined && isAllowedByCertificate(prefix, this.ownCertificate))
+    )
   }
 
-  carry(certificate: Uint8Array): void {
+  setCertificate(certificate: Uint8Array): void {
     this.#certificate = certificate
   }
 
@@ -156,34 +160,34 @@ export class TrustStore {
    * Decodes a certificate and checks that this cluster's operator issued it for `node`. Returns the certificate, or the
    * reason why it is invalid.
    */
-  certificateOf(
+  verifyCertificate(
     node: NodeId,
     bytes: Uint8Array | undefined,
   ): Credential<Certificate> | DistrustReason {
     if (!bytes) return 'no-certificate'
-    const credential = this.#read(bytes)
+    const credential = this.#verifyCredential(bytes)
     if (typeof credential === 'string') return credential
     if (credential.kind !== 'certificate') return 'malformed'
     if (credential.cluster !== this.#config.cluster) return 'foreign-cluster'
     return credential.node === node ? credential : 'other-node'
   }
 
-  standing(
+  reasonToDistrust(
     node: NodeId,
     bytes: Uint8Array | undefined,
     wallMs: Millis,
   ): DistrustReason | undefined {
-    const certificate = this.certificateOf(node, bytes)
+    const certificate = this.verifyCertificate(node, bytes)
     if (typeof certificate === 'string') return certificate
     if (this.isRevoked(certificate)) return 'revoked'
     const { notAfterMs = Number.POSITIVE_INFINITY } = certificate
-    if (wallMs > earliestValidTimestampMs && wallMs > notAfterMs + graceMs) return 'expired'
-    const holder = this.holderOf(certificate)
-    return holder && precedes(holder, certificate) ? 'token-used' : undefined
+    if (wallMs > earliestValidTimestampMs && wallMs > notAfterMs + expiryGraceMs) return 'expired'
+    const holder = this.otherUserOfToken(certificate)
+    return holder && winsTokenConflict(holder, certificate) ? 'token-used' : undefined
   }
 
   /** If a node other than `node` has already used this join token, returns that other node's certificate. */
-  holderOf({
+  otherUserOfToken({
     token,
     node,
   }: Pick<Certificate, 'token' | 'node'>): Credential<Certificate> | undefined {
@@ -195,55 +199,62 @@ export class TrustStore {
    * Returns why a node's record or tombstone is refused, or undefined if it is admitted. `remainMs` is its remaining
    * lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: RecordOrTombstone, remainMs: Millis, wallMs: Millis): DistrustReason | undefined {
+  reasonToRefuseEntry(
+    body: RecordOrTombstone,
+    remainMs: Millis,
+    wallMs: Millis,
+  ): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
-    if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
-    const wasMember = this.#refusesRecord(body.ended.body, wallMs)
-    if (wasMember && !wasOnceAdmitted(wasMember)) return wasMember
-    const fault = this.standing(body.author, body.certificate, wallMs)
+    if (body.kind === 'record') return this.#reasonToRefuseRecord(body, wallMs)
+    const recordFault = this.#reasonToRefuseRecord(body.ended.body, wallMs)
+    if (recordFault && !wasOnceAdmitted(recordFault)) return recordFault
+    const reason = this.reasonToDistrust(body.author, body.certificate, wallMs)
     // Accept two kinds of tombstone even if their author is no longer admitted: one that announces the author's own
     // departure, and one that has expired. Some nodes may already have them, so refusing them would keep the cluster
     // from converging.
-    return fault && wasOnceAdmitted(fault) && (body.reason === 'left' || remainMs <= 0)
+    return reason && wasOnceAdmitted(reason) && (body.reason === 'left' || remainMs <= 0)
       ? undefined
-      : fault
+      : reason
   }
 
   /**
    * Stores a revocation, or a certificate that was issued with a join token. The certificate shows which node used the
    * token. Other credentials are ignored.
    */
-  learn(bytes: Uint8Array): CredentialUpdateResult {
-    const credential = this.#read(bytes)
+  storeCredential(bytes: Uint8Array): CredentialUpdateResult {
+    const credential = this.#verifyCredential(bytes)
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
-      return nothing
+      return noUpdate
     if (credential.kind === 'revocation') {
-      const news = this.#storeIfPreferred(
+      const isNew = this.#storeIfPreferred(
         this.#revocations,
         credential.subject,
         credential,
         isNewer,
       )
-      return news ? { news, revoked: credential.subject } : nothing
+      return isNew ? { isNew, revoked: credential.subject } : noUpdate
     }
     const { token } = credential
-    if (!token) return nothing
+    if (!token) return noUpdate
     const before = this.#tokenUses.get(token)
-    const news = this.#storeIfPreferred(this.#tokenUses, token, credential, precedes)
-    return { news, rival: news && before?.node !== credential.node ? before : undefined }
+    const news = this.#storeIfPreferred(this.#tokenUses, token, credential, winsTokenConflict)
+    return {
+      isNew: news,
+      displacedCertificate: news && before?.node !== credential.node ? before : undefined,
+    }
   }
 
-  #refusesRecord(record: NodeRecord, wallMs: Millis): DistrustReason | undefined {
-    const certificate = this.certificateOf(record.origin, record.certificate)
+  #reasonToRefuseRecord(record: NodeRecord, wallMs: Millis): DistrustReason | undefined {
+    const certificate = this.verifyCertificate(record.origin, record.certificate)
     if (typeof certificate === 'string') return certificate
-    const fault = this.standing(record.origin, record.certificate, wallMs)
-    if (fault) return fault
+    const reason = this.reasonToDistrust(record.origin, record.certificate, wallMs)
+    if (reason) return reason
     if (record.name !== certificate.name) return 'wrong-name'
     const isPinnedElsewhere = record.claims.some(({ prefix }) =>
       certificate.pinned.some((pin) => pin.family === prefix.family && pin.text !== prefix.text),
     )
     if (isPinnedElsewhere) return 'wrong-prefix'
-    return record.extras.every((extra) => isAllowed(extra, certificate))
+    return record.extras.every((extra) => isAllowedByCertificate(extra, certificate))
       ? undefined
       : 'wrong-announce'
   }
@@ -262,12 +273,12 @@ export class TrustStore {
     kept: Map<NodeId, P>,
     key: NodeId,
     credential: P,
-    goesBefore: (a: P, b: P) => boolean,
+    takesPrecedence: (a: P, b: P) => boolean,
   ): boolean {
     const before = kept.get(key)
-    if (before ? before.hash === credential.hash || !goesBefore(credential, before) : false)
+    if (before ? before.hash === credential.hash || !takesPrecedence(credential, before) : false)
       return false
-    if (!before && kept.size >= credentialLimits.kept) return false
+    if (!before && kept.size >= credentialLimits.stored) return false
     if (before) this.#digest.toggle(before.hash, before.hash)
     this.#digest.toggle(credential.hash, credential.hash)
     kept.set(key, credential)
@@ -275,26 +286,26 @@ export class TrustStore {
   }
 
   /** Returns whichever of the two certificates was signed later. */
-  #newer(a: Uint8Array | undefined, b: Uint8Array | undefined): Uint8Array | undefined {
+  #newerCertificate(a: Uint8Array | undefined, b: Uint8Array | undefined): Uint8Array | undefined {
     if (!a || !b) return a ?? b
-    const first = this.#read(a)
-    const second = this.#read(b)
+    const first = this.#verifyCredential(a)
+    const second = this.#verifyCredential(b)
     if (typeof first === 'string') return b
     return typeof second === 'string' || first.serial >= second.serial ? a : b
   }
 
-  #read(bytes: Uint8Array): Credential | InvalidCredentialReason {
-    return this.#config.admission?.read(bytes) ?? 'foreign-operator'
+  #verifyCredential(bytes: Uint8Array): Credential | InvalidCredentialReason {
+    return this.#config.admission?.verifyCredential(bytes) ?? 'foreign-operator'
   }
 }
 
 /** True if this reason for refusing a node implies that the node was once a valid member. */
-const wasOnceAdmitted = (fault: DistrustReason): boolean =>
-  fault === 'revoked' || fault === 'expired' || fault === 'token-used'
+const wasOnceAdmitted = (reason: DistrustReason): boolean =>
+  reason === 'revoked' || reason === 'expired' || reason === 'token-used'
 
-const nothing: CredentialUpdateResult = { news: false }
+const noUpdate: CredentialUpdateResult = { isNew: false }
 
-const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
+const isAllowedByCertificate = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
   [...announce, ...pinned].some((allowed) => contains(allowed, prefix))
 
 /** Compares credentials by serial number. The hash breaks ties, so that all nodes pick the same one. */
@@ -305,10 +316,10 @@ const isNewer = (a: Credential, b: Credential): boolean =>
  * Decides which of two nodes that used the same join token is admitted. Nodes may disagree on who used it first, so a
  * hash decides instead. The result is arbitrary, but the same everywhere.
  */
-function precedes(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
-  const first = rank(a)
-  const second = rank(b)
+function winsTokenConflict(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
+  const first = tokenConflictHash(a)
+  const second = tokenConflictHash(b)
   return first !== second ? first < second : a.hash < b.hash
 }
 
-const rank = ({ token, node }: Certificate): string => textHash(`${token}/${node}`)
+const tokenConflictHash = ({ token, node }: Certificate): string => textHash(`${token}/${node}`)

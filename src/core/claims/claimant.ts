@@ -29,11 +29,11 @@ import {
 interface OwnClaim {
   readonly claim: SubnetClaim
   /** The time at which a tentative claim will be confirmed, unless a rival claim appears. */
-  readonly settlesAt: Millis
-  /** The upper limit for `settlesAt`: the claim's confirmation cannot be postponed beyond this time. */
-  readonly settlesAtMost: Millis
+  readonly confirmAt: Millis
+  /** The upper limit for `confirmAt`: the claim's confirmation cannot be postponed beyond this time. */
+  readonly confirmAtLatest: Millis
   /** Set once every live node has seen the claim, and no other node claims the same subnet. */
-  readonly isAgreed?: true
+  readonly isSeenAndUnopposed?: true
 }
 
 export interface SubnetClaimantDeps extends SubnetChooserDeps {
@@ -44,39 +44,39 @@ export interface SubnetClaimantDeps extends SubnetChooserDeps {
  * Delay before a node that lost a race chooses another subnet. Competing claims arrive in a burst, and the delay avoids
  * publishing a new choice after each of them.
  */
-const rechooseMs = 25
+const rechooseDelayMs = 25
 /**
  * A timer confirms each subnet claim. If that timer is late by more than this, the host is starved of CPU and may not
  * have read a rival claim yet. Confirmation is then postponed.
  */
-const latenessMsMax = 50
+const timerLatenessMsMax = 50
 /**
  * The longest wait before a subnet claim is confirmed, in multiples of `settleMs`. The wait is extended while nodes
  * race for subnets or the host is starved of CPU.
  */
-const settleTimesMax = 5
+const settleMultiplierMax = 5
 /**
  * When two nodes claim one subnet, the other nodes vote on who held it first. If this node is losing the vote, it
  * waits this long before giving up the subnet, because the first votes to arrive may not reflect the majority.
  */
-const reportWaitMs = 1_000
+const voteWaitMs = 1_000
 
 export class SubnetClaimant {
   readonly #context: AgentContext
   readonly #deps: SubnetClaimantDeps
-  readonly #choice: SubnetChooser
+  readonly #chooser: SubnetChooser
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
   /**
    * When this node began to wait for its turn to choose a subnet, by address family. A node has to wait if other nodes
    * are about to take the last free subnets.
    */
-  readonly #waitingSince = new Map<Family, Millis>()
+  readonly #awaitingTurnSince = new Map<Family, Millis>()
   /**
    * The time at which this node began to lose the vote on its subnet, by address family. When two nodes claim the same
    * subnet, the other nodes vote on which had it first.
    */
-  readonly #outvotedAt = new Map<Family, Millis>()
+  readonly #losingVoteSince = new Map<Family, Millis>()
   /** The address families in which the operator has withdrawn this node's subnet claim. */
   readonly #withdrawnFamilies = new Set<Family>()
   /** The address families in which the last search found no free subnet. */
@@ -89,12 +89,12 @@ export class SubnetClaimant {
   constructor(context: AgentContext, deps: SubnetClaimantDeps, restored: readonly SubnetClaim[]) {
     this.#context = context
     this.#deps = deps
-    this.#choice = new SubnetChooser(context, deps)
+    this.#chooser = new SubnetChooser(context, deps)
     for (const claim of restored) {
       const isOurs = context.config.pools.some((pool) => isSubnetOfPool(pool, claim.prefix))
-      if (isOurs) this.#set(claim)
+      if (isOurs) this.#setClaim(claim)
     }
-    this.#timer = context.timer('claim', () => context.wake('claims'))
+    this.#timer = context.createTimer('claim', () => context.wake('claims'))
   }
 
   get claims(): SubnetClaim[] {
@@ -103,7 +103,7 @@ export class SubnetClaimant {
       .sort((a, b) => a.prefix.family - b.prefix.family)
   }
 
-  get confirmed(): SubnetClaim[] {
+  get confirmedClaims(): SubnetClaim[] {
     return this.claims.filter(({ state }) => state === 'confirmed')
   }
 
@@ -111,13 +111,13 @@ export class SubnetClaimant {
     return this.#exclusions
   }
 
-  get complete(): boolean {
-    return this.confirmed.length === this.#context.config.pools.length
+  get hasSubnetInEveryPool(): boolean {
+    return this.confirmedClaims.length === this.#context.config.pools.length
   }
 
   /** True if a change of these prefixes may affect this node's claims. */
-  isConcernedBy(prefixes: readonly Prefix[]): boolean {
-    if (!this.complete) return true
+  isAffectedBy(prefixes: readonly Prefix[]): boolean {
+    if (!this.hasSubnetInEveryPool) return true
     return this.claims.some((claim) => prefixes.some((each) => overlaps(claim.prefix, each)))
   }
 
@@ -127,8 +127,8 @@ export class SubnetClaimant {
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
     if (!this.#deps.store.isStored) return next
-    for (const { claim, settlesAt } of this.#claims.values()) {
-      if (claim.state === 'tentative') next = Math.min(next, settlesAt)
+    for (const { claim, confirmAt } of this.#claims.values()) {
+      if (claim.state === 'tentative') next = Math.min(next, confirmAt)
     }
     return next
   }
@@ -140,14 +140,14 @@ export class SubnetClaimant {
    * may still claim a subnet inside them. Otherwise reservations made by other nodes could leave this node without a
    * subnet.
    */
-  exclude(reserved: readonly Prefix[]): void {
+  updateExclusions(reserved: readonly Prefix[]): void {
     const context = this.#context
     const exclusions: Prefix[] = []
     for (const pool of context.config.pools) {
-      const held = this.confirmed.map(({ prefix }) => prefix)
+      const held = this.confirmedClaims.map(({ prefix }) => prefix)
       const found = subnetsOverlappingHostNetworks(
         pool,
-        [...this.#deps.locals(pool.prefix), ...reserved],
+        [...this.#deps.localNetworks(pool.prefix), ...reserved],
         held,
       )
       exclusions.push(...found)
@@ -167,9 +167,9 @@ export class SubnetClaimant {
    * Renews this node's subnet claims if the cluster has freed the subnets, as it does when it wrongly evicts this
    * node. Skips subnets that another node has claimed in the meantime.
    */
-  refence(): void {
+  renewFreedClaims(): void {
     for (const own of this.#claims.values()) {
-      if (this.#isFencedAlone(own.claim)) this.#raiseFence(own)
+      if (this.#isFreedAndUnclaimed(own.claim)) this.#renewClaim(own)
     }
   }
 
@@ -177,7 +177,7 @@ export class SubnetClaimant {
    * Marks a claim as used when the first address of its subnet is granted. The mark is published, because a used claim
    * beats an unused one in a conflict.
    */
-  use({ family, text }: Prefix): void {
+  markUsed({ family, text }: Prefix): void {
     const own = this.#claims.get(family)
     if (!own || own.claim.used || own.claim.prefix.text !== text) return
     this.#claims.set(family, { ...own, claim: { ...own.claim, used: true } })
@@ -185,31 +185,35 @@ export class SubnetClaimant {
   }
 
   /** Returns a free subnet of each pool for a joining node, skipping those already `offered` to other joining nodes. */
-  vacant(offered: readonly Prefix[]): Prefix[] {
-    return this.#choice.vacant([...offered, ...this.claims.map(({ prefix }) => prefix)])
+  findSubnetsToOffer(offered: readonly Prefix[]): Prefix[] {
+    return this.#chooser.findSubnetsToOffer([
+      ...offered,
+      ...this.claims.map(({ prefix }) => prefix),
+    ])
   }
 
-  offered(subnets: readonly Prefix[]): void {
-    this.#choice.offered(subnets)
+  handleSubnetOffer(subnets: readonly Prefix[]): void {
+    this.#chooser.rememberOffer(subnets)
   }
 
   /**
    * Called when every live node has reported the same set of records as this node, and so has seen its claims. Claims
    * without a rival can then be confirmed immediately.
    */
-  agreed(): void {
+  handleClusterAgreement(): void {
     const { now, config } = this.#context
     const { records, ownership } = this.#deps.cluster
     for (const { prefix } of records.record(config.self)?.claims ?? []) {
       const own = this.#claims.get(prefix.family)
-      if (own?.claim.prefix.text !== prefix.text || ownership.standings(prefix).length > 1) continue
-      this.#claims.set(prefix.family, { ...own, settlesAt: now, isAgreed: true })
+      if (own?.claim.prefix.text !== prefix.text || ownership.rankedClaims(prefix).length > 1)
+        continue
+      this.#claims.set(prefix.family, { ...own, confirmAt: now, isSeenAndUnopposed: true })
       this.#context.wake('claims')
     }
   }
 
   /** Withdraws a claim. The node claims no replacement until `resume` is called. */
-  giveUp({ family, text }: Prefix): void {
+  withdrawClaim({ family, text }: Prefix): void {
     this.#claims.delete(family)
     this.#withdrawnFamilies.add(family)
     this.#context.note({ code: 'claim-given-up', prefix: text })
@@ -220,7 +224,7 @@ export class SubnetClaimant {
     this.#context.wake('claims')
   }
 
-  end(): void {
+  clearClaims(): void {
     this.#claims.clear()
     this.#rechooseAt = Number.POSITIVE_INFINITY
   }
@@ -233,93 +237,95 @@ export class SubnetClaimant {
    *
    * `cluster.ownership` must already include this node's published claims.
    */
-  review(): void {
+  advanceClaims(): void {
     const context = this.#context
     const isDue = this.#rechooseAt <= context.now
     if (isDue) this.#rechooseAt = Number.POSITIVE_INFINITY
     for (const pool of context.config.pools) {
-      if (this.#reviewPool(pool, isDue)) context.wake('record', 'subnets')
-      this.#report(pool)
+      if (this.#advanceClaimInPool(pool, isDue)) context.wake('record', 'subnets')
+      this.#reportPoolProblems(pool)
     }
     this.#timer.dueAt(this.#dueAt)
   }
 
-  #reviewPool(pool: Pool, isDue: boolean): boolean {
+  #advanceClaimInPool(pool: Pool, isRechooseDue: boolean): boolean {
     const { family } = pool.prefix
     const own = this.#claims.get(family)
-    if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaited))
+    if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaitingFirstList))
       return false
     if (!own) {
       // If the last search found no free subnet, wait briefly before searching again. Searching a full pool is slow,
       // so a burst of changes in the cluster should trigger only one search.
-      if (this.#exhaustedFamilies.has(family) && !isDue) return this.#rechooseSoon()
-      return this.#choose(pool)
+      if (this.#exhaustedFamilies.has(family) && !isRechooseDue) return this.#rechooseSoon()
+      return this.#claimFreeSubnet(pool)
     }
     const { claim } = own
     const { cluster, trust, store } = this.#deps
-    const pinned = trust.pinned(family)
+    const pinned = trust.ownPinnedSubnet(family)
     // This node's certificate assigns (pins) it a different subnet. Switch to that one, because other nodes accept no
     // other claim from this node.
     if (pinned && pinned.text !== claim.prefix.text) {
-      this.#choose(pool)
+      this.#claimFreeSubnet(pool)
       return true
     }
-    if (this.#isFencedAlone(claim)) return this.#raiseFence(own)
+    if (this.#isFreedAndUnclaimed(claim)) return this.#renewClaim(own)
     const winner = cluster.holder(claim.prefix)?.origin
     const isLost = winner !== undefined && winner !== this.#context.config.self
     if (isLost && claim.state === 'confirmed') {
-      if (this.#mayStillWin(claim.prefix)) return false
+      if (this.#shouldAwaitMoreVotes(claim.prefix)) return false
       const name = cluster.records.nameOf(winner)
       this.#context.note({ code: 'claim-lost', prefix: claim.prefix.text, winner, name })
-      this.#choose(pool)
+      this.#claimFreeSubnet(pool)
       return true
     }
-    this.#outvotedAt.delete(family)
+    this.#losingVoteSince.delete(family)
     if (claim.state === 'confirmed') return false
-    if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
-      if (isDue) return this.#choose(pool)
+    if (isLost || this.#chooser.isExcluded(pool, claim.prefix)) {
+      if (isRechooseDue) return this.#claimFreeSubnet(pool)
       // Restart the claim's confirmation delay by setting the claim again. The conflict may disappear before we choose
       // another subnet, and the claim must not then be confirmed immediately.
-      this.#set(claim)
+      this.#setClaim(claim)
       return this.#rechooseSoon()
     }
-    if (this.#context.now < own.settlesAt || !store.isStored) return false
-    return !own.isAgreed && this.#postponeConfirmation(pool, own) ? false : this.#confirm(own)
+    if (this.#context.now < own.confirmAt || !store.isStored) return false
+    return !own.isSeenAndUnopposed && this.#postponeConfirmation(pool, own)
+      ? false
+      : this.#confirm(own)
   }
 
   /**
    * True if this node should wait for more votes before giving up a contested subnet. Other nodes vote on who held the
    * subnet first. This node is losing so far, but late votes may change the result.
    */
-  #mayStillWin(prefix: Prefix): boolean {
+  #shouldAwaitMoreVotes(prefix: Prefix): boolean {
     const { now, config } = this.#context
-    const standings = this.#deps.cluster.ownership.standings(prefix)
+    const standings = this.#deps.cluster.ownership.rankedClaims(prefix)
     const own = standings.find(({ origin }) => origin === config.self)
     if (own?.lostBy !== 'witnesses') return false
-    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + reportWaitMs
-    this.#outvotedAt.set(prefix.family, untilMs - reportWaitMs)
+    const untilMs = (this.#losingVoteSince.get(prefix.family) ?? now) + voteWaitMs
+    this.#losingVoteSince.set(prefix.family, untilMs - voteWaitMs)
     if (untilMs > now) this.#rechooseAt = Math.min(this.#rechooseAt, untilMs)
     return untilMs > now
   }
 
   #rechooseSoon(): false {
-    this.#rechooseAt = Math.min(this.#rechooseAt, this.#context.now + rechooseMs)
+    this.#rechooseAt = Math.min(this.#rechooseAt, this.#context.now + rechooseDelayMs)
     return false
   }
 
-  #choose(pool: Pool): boolean {
+  #claimFreeSubnet(pool: Pool): boolean {
     const { family } = pool.prefix
     const had = this.#claims.delete(family)
-    const rank = this.#rank(pool)
-    const prefix = this.#choice.choose(pool, rank)
+    const rank = this.#countSubnetsToSkip(pool)
+    const prefix = this.#chooser.choose(pool, rank)
     if (!prefix) {
-      this.#wait(pool, rank)
+      this.#handleNoSubnetFound(pool, rank)
       return had
     }
     this.#exhaustedFamilies.delete(family)
-    this.#waitingSince.delete(family)
+    this.#awaitingTurnSince.delete(family)
     const fence = this.#deps.cluster.records.fenceOf(prefix)
-    this.#set({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
+    this.#setClaim({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
     this.#context.note({ code: 'claim-tentative', prefix: prefix.text, fence })
     return true
   }
@@ -329,26 +335,30 @@ export class SubnetClaimant {
    * choose too, and skipping keeps us from picking the same subnet. After waiting for `settleMs`, this node assumes
    * that they are gone and skips none.
    */
-  #rank(pool: Pool): number {
+  #countSubnetsToSkip(pool: Pool): number {
     const { now, config } = this.#context
-    const waitedMs = now - (this.#waitingSince.get(pool.prefix.family) ?? now)
+    const waitedMs = now - (this.#awaitingTurnSince.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return countFreeSubnetsToSkip(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
+    return countFreeSubnetsToSkip(
+      this.#deps.cluster.ownership.tentativeLosersIn(pool.prefix),
+      config.self,
+    )
   }
 
   /**
    * Called when this node found no subnet to claim. The pool may not be full, because the search skipped the first
-   * `rank` free subnets to leave them for other nodes. Retries soon if any subnet is free, and otherwise marks the
+   * `skipCount` free subnets to leave them for other nodes. Retries soon if any subnet is free, and otherwise marks the
    * pool as full.
    */
-  #wait(pool: Pool, rank: number): void {
+  #handleNoSubnetFound(pool: Pool, skipCount: number): void {
     const { family } = pool.prefix
-    if (rank > 0 && this.#choice.free(pool, 0)) {
+    if (skipCount > 0 && this.#chooser.findFree(pool, 0)) {
       this.#rechooseSoon()
-      if (!this.#waitingSince.has(family)) this.#waitingSince.set(family, this.#context.now)
+      if (!this.#awaitingTurnSince.has(family))
+        this.#awaitingTurnSince.set(family, this.#context.now)
       return
     }
-    this.#waitingSince.delete(family)
+    this.#awaitingTurnSince.delete(family)
     this.#exhaustedFamilies.add(family)
   }
 
@@ -356,11 +366,11 @@ export class SubnetClaimant {
    * Stores `claim` as this node's subnet claim for its address family, and restarts the wait before the claim may be
    * confirmed.
    */
-  #set(claim: SubnetClaim): void {
+  #setClaim(claim: SubnetClaim): void {
     const { now, config } = this.#context
     const { settleMs } = config.timing
-    const settlesAtMost = now + settleMs * settleTimesMax
-    this.#claims.set(claim.prefix.family, { claim, settlesAt: now + settleMs, settlesAtMost })
+    const confirmAtLatest = now + settleMs * settleMultiplierMax
+    this.#claims.set(claim.prefix.family, { claim, confirmAt: now + settleMs, confirmAtLatest })
   }
 
   /**
@@ -370,17 +380,17 @@ export class SubnetClaimant {
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context
-    const isStarved = now - own.settlesAt > latenessMsMax
-    const isRacing = this.#deps.cluster.ownership.losers(pool.prefix).length > 0
-    if (!(isStarved || isRacing) || now >= own.settlesAtMost) return false
-    const settlesAt = Math.min(now + config.timing.settleMs / 2, own.settlesAtMost)
-    this.#claims.set(pool.prefix.family, { ...own, settlesAt })
+    const isStarved = now - own.confirmAt > timerLatenessMsMax
+    const isRacing = this.#deps.cluster.ownership.tentativeLosersIn(pool.prefix).length > 0
+    if (!(isStarved || isRacing) || now >= own.confirmAtLatest) return false
+    const confirmAt = Math.min(now + config.timing.settleMs / 2, own.confirmAtLatest)
+    this.#claims.set(pool.prefix.family, { ...own, confirmAt })
     return true
   }
 
   #confirm({ claim }: OwnClaim): true {
     const { now, startedAt } = this.#context
-    this.#set({ ...claim, state: 'confirmed', confirmedAtMs: this.#wallMs })
+    this.#setClaim({ ...claim, state: 'confirmed', confirmedAtMs: this.#wallMs })
     const { text: prefix } = claim.prefix
     this.#context.note({ code: 'claim-confirmed', prefix, afterMs: now - startedAt })
     return true
@@ -394,7 +404,7 @@ export class SubnetClaimant {
    * True if the prefix was freed after this node claimed it, but no other node has claimed it since. This happens when
    * a wrongly evicted node comes back before anybody takes its subnet.
    */
-  #isFencedAlone({ fence, prefix }: SubnetClaim): boolean {
+  #isFreedAndUnclaimed({ fence, prefix }: SubnetClaim): boolean {
     const { records, ownership } = this.#deps.cluster
     if (fence >= records.fenceOf(prefix)) return false
     const { self } = this.#context.config
@@ -407,7 +417,7 @@ export class SubnetClaimant {
    * often the prefix was freed). The claim gets a new timestamp, so it loses to any node that confirmed the prefix in
    * the meantime.
    */
-  #raiseFence(own: OwnClaim): true {
+  #renewClaim(own: OwnClaim): true {
     const fence = this.#deps.cluster.records.fenceOf(own.claim.prefix)
     const confirmedAtMs = own.claim.state === 'confirmed' ? this.#wallMs : 0
     const claim = { ...own.claim, fence, confirmedAtMs }
@@ -415,14 +425,14 @@ export class SubnetClaimant {
     return true
   }
 
-  #report(pool: Pool): void {
+  #reportPoolProblems(pool: Pool): void {
     const { family } = pool.prefix
     const chosen = this.#claims.get(family)?.claim.prefix
-    const names = chosen ? this.#choice.excluders(pool, chosen) : []
+    const names = chosen ? this.#chooser.namesOfExcludingNodes(pool, chosen) : []
     const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
     const isCovered = excludedFractionOfPool(this.#exclusions, pool) >= 1
     const other = this.#context.config.pools.find(({ prefix }) => prefix.family !== family)
-    this.#context.report(
+    this.#context.reportProblems(
       `claim/${family}`,
       isCovered && { code: 'exclusions-too-broad', pool: formatPool(pool) },
       !isCovered &&

@@ -31,7 +31,7 @@ import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './owne
 import { type ContestedClaim, PrefixHolderTracker, VotesOnPrefixHolders } from './tenure.ts'
 
 /** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
-const pollMs = 1_000
+const contestCheckIntervalMs = 1_000
 
 /** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */
 export interface PrefixClaimsAndAnnouncers {
@@ -44,35 +44,38 @@ export interface PrefixClaimsAndAnnouncers {
    * When a node loses a subnet, its running containers keep their addresses. If `prefix` is one of those addresses,
    * returns the node that may go on using it.
    */
-  keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
-  readonly world: PrefixOwnerLookup
+  keptAddressOwner(policy: {
+    readonly self: NodeId
+    isGone(node: NodeId): boolean
+  }): NodeId | undefined
+  readonly ownerLookup: PrefixOwnerLookup
   record(origin: NodeId): NodeRecord | undefined
 }
 
 export class ClusterState implements PrefixOwnerLookup {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
-  readonly tenure: PrefixHolderTracker
-  readonly keepers: AddressOwnersInLostSubnets
+  readonly holderTracker: PrefixHolderTracker
+  readonly keptAddressOwners: AddressOwnersInLostSubnets
   readonly #announcers = new AnnouncersByPrefix()
-  readonly #witnesses = new VotesOnPrefixHolders()
+  readonly #votes = new VotesOnPrefixHolders()
   readonly #context: AgentContext
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers
   readonly #contestTimer: Timer
   /** Prefixes that may belong to a different node than at the last call of `flush`. */
-  readonly #reevaluated = new Map<string, Prefix>()
+  readonly #prefixesToReview = new Map<string, Prefix>()
   /** Prefixes whose route must be re-evaluated in the next `flush`, although no node's claim to them has changed. */
-  readonly #touched = new Map<string, Prefix>()
-  /** When `timePassed` last re-evaluated the contested prefixes. */
-  #checkedAt = Number.NEGATIVE_INFINITY
+  readonly #prefixesToReroute = new Map<string, Prefix>()
+  /** When `recheckContestedPrefixes` last re-evaluated the contested prefixes. */
+  #contestsCheckedAt = Number.NEGATIVE_INFINITY
 
   constructor(
     context: AgentContext,
     records: RecordMap,
     trust: TrustStore,
     peers: ConnectedPeers,
-    isEnding: (node: NodeId) => boolean,
+    isEvictionPending: (node: NodeId) => boolean,
   ) {
     const { config } = context
     this.#context = context
@@ -80,81 +83,91 @@ export class ClusterState implements PrefixOwnerLookup {
     this.#peers = peers
     this.records = records
     const rules = {
-      isOurs: (prefix: Prefix) => config.pools.some((pool) => isSubnetOfPool(pool, prefix)),
+      isPoolSubnet: (prefix: Prefix) => config.pools.some((pool) => isSubnetOfPool(pool, prefix)),
       fenceOf: (prefix: Prefix) => records.fenceOf(prefix),
       isPinned: ({ origin, claim }: ClaimWithOwner) =>
-        context.isSigned && trust.pinnedTo(claim.prefix) === origin,
+        context.requiresCertificates && trust.assigneeOf(claim.prefix) === origin,
     }
-    this.keepers = new AddressOwnersInLostSubnets(rules.isOurs)
+    this.keptAddressOwners = new AddressOwnersInLostSubnets(rules.isPoolSubnet)
     this.ownership = new PrefixOwnership({
       ...rules,
-      isHeld: (owned) => this.tenure.isHeld(owned, context.now),
-      support: ({ origin, claim }) => this.#witnesses.count(claim.prefix, origin),
+      isProtected: (owned) => this.holderTracker.isProtected(owned, context.now),
+      countVotes: ({ origin, claim }) => this.#votes.countVotes(claim.prefix, origin),
     })
-    this.tenure = new PrefixHolderTracker(config.self, config.timing.tenureMs, {
+    this.holderTracker = new PrefixHolderTracker(config.self, config.timing.tenureMs, {
       ownership: this.ownership,
-      witnesses: this.#witnesses,
+      votes: this.#votes,
       rules,
-      isEnded: ({ origin, claim }) => records.isEnded(origin, claim),
-      isEnding,
+      hasDepartedSinceClaim: ({ origin, claim }) => records.hasLeftSinceClaim(origin, claim),
+      isEvictionPending,
     })
-    this.#contestTimer = context.timer('contest', () => this.reevaluate(this.tenure.contested))
+    this.#contestTimer = context.createTimer('contest', () =>
+      this.reevaluateHolders(this.holderTracker.contestedPrefixes),
+    )
   }
 
   /**
    * Updates the ownership indexes after a node's record has changed. Must be called for every such change, and at no
    * other time.
    */
-  changed({ node, before, after, fences }: RecordChange): void {
-    this.reevaluate(fences)
+  handleRecordChange({ node, before, after, fences }: RecordChange): void {
+    this.reevaluateHolders(fences)
     if (before === after) return
-    const was = recordUnlessTombstone(before)
-    const is = recordUnlessTombstone(after)
+    const oldRecord = recordUnlessTombstone(before)
+    const newRecord = recordUnlessTombstone(after)
     const { config, now } = this.#context
-    if (this.#context.isSigned) this.reevaluate(this.#trust.updatePins(node, certificateIn(after)))
-    if (!is) this.tenure.forget(node)
-    else if (!was && node !== config.self) this.tenure.met(node, now)
-    const published = { before: was?.witnessed ?? [], after: is?.witnessed ?? [] }
+    if (this.#context.requiresCertificates)
+      this.reevaluateHolders(this.#trust.updatePins(node, certificateIn(after)))
+    if (!newRecord) this.holderTracker.forget(node)
+    else if (!oldRecord && node !== config.self) this.holderTracker.recordFirstSeen(node, now)
+    const published = { before: oldRecord?.witnessed ?? [], after: newRecord?.witnessed ?? [] }
     if (published.before.length + published.after.length > 0) {
-      const witnessed = this.#witnesses.update(node, published)
-      this.reevaluate(witnessed.filter((each) => this.ownership.isClaimed(each)))
+      const witnessed = this.#votes.update(node, published)
+      this.reevaluateHolders(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
     // Re-evaluate the node's subnet claims and announced prefixes only if they have changed. If the node has a new
-    // name, new addresses or new tunnel settings (`isMoved`), re-evaluate both regardless.
-    const isMoved = !was || !is || was.name !== is.name || !hasSameUnderlay(was, is)
-    if (isMoved || !areSameClaims(was.claims, is.claims)) {
-      const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }
+    // name, new addresses or new tunnel settings (`hasNameOrUnderlayChanged`), re-evaluate both regardless.
+    const hasNameOrUnderlayChanged =
+      !oldRecord ||
+      !newRecord ||
+      oldRecord.name !== newRecord.name ||
+      !hasSameUnderlay(oldRecord, newRecord)
+    if (hasNameOrUnderlayChanged || !areSameClaims(oldRecord.claims, newRecord.claims)) {
+      const claims = { before: oldRecord?.claims ?? [], after: newRecord?.claims ?? [] }
       this.#queueForReview(this.ownership.update(node, claims))
     }
-    if (isMoved || !areSame(was.extras, is.extras)) {
-      const extras = { before: was?.extras ?? [], after: is?.extras ?? [] }
-      this.touch(this.#announcers.update(node, extras))
+    if (hasNameOrUnderlayChanged || !areSamePrefixes(oldRecord.extras, newRecord.extras)) {
+      const extras = { before: oldRecord?.extras ?? [], after: newRecord?.extras ?? [] }
+      this.scheduleRouteReview(this.#announcers.update(node, extras))
     }
-    if (namesKeepers(before) || namesKeepers(after)) {
-      this.touch(this.keepers.update(node, after?.body).map(singleAddressPrefix))
+    if (hasKeptOrAwardedAddresses(before) || hasKeptOrAwardedAddresses(after)) {
+      this.scheduleRouteReview(
+        this.keptAddressOwners.update(node, after?.body).map(singleAddressPrefix),
+      )
     }
-    if (isMoved) this.touch(keptBy(is))
+    if (hasNameOrUnderlayChanged) this.scheduleRouteReview(keptAddressPrefixes(newRecord))
   }
 
   /**
    * Re-evaluates who holds the prefixes. The holder can change even if no record does: when a deadline passes, or when
    * the operator issues a certificate or revocation.
    */
-  reevaluate(prefixes: Iterable<Prefix>): void {
+  reevaluateHolders(prefixes: Iterable<Prefix>): void {
     this.#queueForReview(this.ownership.reevaluate(prefixes))
   }
 
   /**
    * Re-evaluates the prefixes that several nodes claim. Time alone can change the winner, because a long-standing
-   * holder's protection against rival claims expires. Runs at most once per `pollMs`, since many protections may
+   * holder's protection against rival claims expires. Runs at most once per `contestCheckIntervalMs`, since many protections may
    * expire close together.
    */
-  timePassed(): void {
+  recheckContestedPrefixes(): void {
     const { now } = this.#context
-    const { contested } = this.tenure
-    if (contested.length === 0 || now < this.#checkedAt + pollMs) return
-    this.#checkedAt = now
-    this.reevaluate(contested)
+    const { contestedPrefixes } = this.holderTracker
+    if (contestedPrefixes.length === 0 || now < this.#contestsCheckedAt + contestCheckIntervalMs)
+      return
+    this.#contestsCheckedAt = now
+    this.reevaluateHolders(contestedPrefixes)
   }
 
   holder(prefix: Prefix): ResolvedClaim | undefined {
@@ -175,33 +188,40 @@ export class ClusterState implements PrefixOwnerLookup {
     holder: NodeId | undefined,
     isGone: (node: NodeId) => boolean,
   ): NodeId | undefined {
-    if (this.keepers.isEmpty) return holder
+    if (this.keptAddressOwners.isEmpty) return holder
     const isHolderGone = holder !== undefined && isGone(holder)
     const { self } = this.#context.config
-    return this.keepers.keeper(singleAddressPrefix(address), holder, self, isHolderGone) ?? holder
+    return (
+      this.keptAddressOwners.resolveOwner(
+        singleAddressPrefix(address),
+        holder,
+        self,
+        isHolderGone,
+      ) ?? holder
+    )
   }
 
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
-  broader(prefix: Prefix): AnnouncedPrefix[] {
-    return this.#announcers.broader(prefix)
+  enclosingAnnouncements(prefix: Prefix): AnnouncedPrefix[] {
+    return this.#announcers.enclosingAnnouncements(prefix)
   }
 
   /** Schedules re-evaluation of the routes to these prefixes and to any prefixes inside them. */
-  touch(prefixes: Iterable<Prefix>): void {
-    for (const prefix of prefixes) this.#touched.set(prefix.text, prefix)
-    if (this.#touched.size > 0) this.#context.wake('cluster')
+  scheduleRouteReview(prefixes: Iterable<Prefix>): void {
+    for (const prefix of prefixes) this.#prefixesToReroute.set(prefix.text, prefix)
+    if (this.#prefixesToReroute.size > 0) this.#context.wake('cluster')
   }
 
-  announced(prefix: Prefix): PrefixClaimsAndAnnouncers {
+  claimsAndAnnouncersOf(prefix: Prefix): PrefixClaimsAndAnnouncers {
     return {
-      world: this,
+      ownerLookup: this,
       prefix,
       winner: this.ownership.winner(prefix),
-      announcers: this.#announcers.of(prefix),
-      keeper: ({ self, isGone }) => {
+      announcers: this.#announcers.announcersOf(prefix),
+      keptAddressOwner: ({ self, isGone }) => {
         const holder = this.holder(prefix)?.origin
         const isHolderGone = holder !== undefined && isGone(holder)
-        return this.keepers.keeper(prefix, holder, self, isHolderGone)
+        return this.keptAddressOwners.resolveOwner(prefix, holder, self, isHolderGone)
       },
       record: (node) => this.records.record(node),
     }
@@ -210,37 +230,39 @@ export class ClusterState implements PrefixOwnerLookup {
   /**
    * Processes all changes since the last call, and returns the prefixes whose routes may change.
    *
-   * When several nodes claim a prefix, nodes vote on who holds it. `isContested` is true if this node's votes have
+   * When several nodes claim a prefix, nodes vote on who holds it. `haveVotesChanged` is true if this node's votes have
    * changed and must be published.
    */
-  flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
+  flush(): { readonly prefixes: readonly Prefix[]; readonly haveVotesChanged: boolean } {
     const { now } = this.#context
-    const evaluated = [...this.#reevaluated.values()]
-    const touched = [...evaluated, ...this.#touched.values()]
-    this.#reevaluated.clear()
-    this.#touched.clear()
-    if (evaluated.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
-    const { changed, begun, over } = this.tenure.review(evaluated, now)
-    for (const contest of begun) this.#reportContested(contest)
-    for (const { text } of over) this.#context.report(`contested/${text}`)
-    this.#contestTimer.dueAt(this.tenure.nextDeadline(now))
-    return { prefixes: this.#withInner(touched), isContested: changed }
+    const evaluated = [...this.#prefixesToReview.values()]
+    const touched = [...evaluated, ...this.#prefixesToReroute.values()]
+    this.#prefixesToReview.clear()
+    this.#prefixesToReroute.clear()
+    if (evaluated.length === 0)
+      return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged: false }
+    const { haveVotesChanged, newlyContested, noLongerContested } =
+      this.holderTracker.updateHoldersAndVotes(evaluated, now)
+    for (const contest of newlyContested) this.#reportContested(contest)
+    for (const { text } of noLongerContested) this.#context.reportProblems(`contested/${text}`)
+    this.#contestTimer.dueAt(this.holderTracker.nextDeadline(now))
+    return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged }
   }
 
   #queueForReview(prefixes: ReadonlyMap<string, Prefix>): void {
-    for (const [text, prefix] of prefixes) this.#reevaluated.set(text, prefix)
-    if (this.#reevaluated.size > 0) this.#context.wake('cluster')
+    for (const [text, prefix] of prefixes) this.#prefixesToReview.set(text, prefix)
+    if (this.#prefixesToReview.size > 0) this.#context.wake('cluster')
   }
 
   /**
    * Extends the given prefixes with every announced prefix or single address inside them. The routes to those inner
    * prefixes depend on which node holds the enclosing subnet, so they may change with it.
    */
-  #withInner(touched: readonly Prefix[]): Prefix[] {
+  #withInnerPrefixes(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))
     for (const prefix of touched) {
       for (const inner of this.#announcers.overlapping(prefix)) all.set(inner.text, inner)
-      for (const { address } of this.keepers.keptIn(prefix)) {
+      for (const { address } of this.keptAddressOwners.keptAddressesIn(prefix)) {
         const inner = singleAddressPrefix(address)
         all.set(inner.text, inner)
       }
@@ -249,15 +271,16 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   #reportContested({ prefix, holder, rival }: ContestedClaim): void {
-    const { from } = this.#context
-    this.#context.report(`contested/${prefix.text}`, {
+    const { currentSender } = this.#context
+    this.#context.reportProblems(`contested/${prefix.text}`, {
       code: 'claim-contested',
       prefix: prefix.text,
       holder,
       name: this.records.nameOf(holder),
       rival,
       rivalName: this.records.nameOf(rival),
-      via: this.#peers.addressOf(rival) || (from ? this.#peers.addressOf(from) : ''),
+      via:
+        this.#peers.addressOf(rival) || (currentSender ? this.#peers.addressOf(currentSender) : ''),
     })
   }
 }
@@ -265,12 +288,12 @@ export class ClusterState implements PrefixOwnerLookup {
 const certificateIn = (entry: SignedEntry | undefined): Uint8Array | undefined =>
   entry?.body.kind === 'tombstone' ? entry.body.ended.body.certificate : entry?.body.certificate
 
-const namesKeepers = (entry: SignedEntry | undefined): boolean => {
+const hasKeptOrAwardedAddresses = (entry: SignedEntry | undefined): boolean => {
   if (entry?.body.kind === 'tombstone') return entry.body.ended.body.awarded.length > 0
   return entry !== undefined && entry.body.kept.length + entry.body.awarded.length > 0
 }
 
-const areSame = (a: readonly { text: string }[], b: readonly { text: string }[]): boolean =>
+const areSamePrefixes = (a: readonly { text: string }[], b: readonly { text: string }[]): boolean =>
   a.length === b.length && a.every(({ text }, at) => text === b[at]?.text)
 
 const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): boolean =>
@@ -287,5 +310,5 @@ const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): bo
   })
 
 /** Returns the addresses that the node's containers still use in subnets that it has lost, as /32 or /128 prefixes. */
-const keptBy = (record: NodeRecord | undefined): Prefix[] =>
+const keptAddressPrefixes = (record: NodeRecord | undefined): Prefix[] =>
   (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)

@@ -16,7 +16,9 @@ import type { ResolvedClaim } from './ownership.ts'
 export interface PrefixOwnerLookup {
   holder(prefix: Prefix): ResolvedClaim | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
-  broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
+  enclosingAnnouncements(
+    prefix: Prefix,
+  ): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
 export type ReasonToRejectAnnouncedPrefix =
@@ -46,7 +48,7 @@ export function validateAnnouncedPrefix(
   }
   const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
-  for (const { prefix, nodes } of deps.broader(extra)) {
+  for (const { prefix, nodes } of deps.enclosingAnnouncements(extra)) {
     // Ignore a broader prefix that is not on this node's `accept` list. Otherwise an announcement that this node
     // rejects could block valid announcements inside it.
     if (!isPrefixOnAcceptList(prefix, accept)) continue
@@ -66,12 +68,14 @@ export interface AnnouncedPrefix {
 export class AnnouncersByPrefix {
   readonly #announced = new PrefixTrie<AnnouncedPrefix>()
 
-  of(prefix: Prefix): ReadonlySet<NodeId> {
-    return this.#announced.get(prefix)?.nodes ?? nobody
+  announcersOf(prefix: Prefix): ReadonlySet<NodeId> {
+    return this.#announced.get(prefix)?.nodes ?? noNodes
   }
 
-  broader(prefix: Prefix): AnnouncedPrefix[] {
-    return [...this.#announced.covering(prefix)].filter((each) => each.prefix.text !== prefix.text)
+  enclosingAnnouncements(prefix: Prefix): AnnouncedPrefix[] {
+    return [...this.#announced.valuesContaining(prefix)].filter(
+      (each) => each.prefix.text !== prefix.text,
+    )
   }
 
   overlapping(prefix: Prefix): Prefix[] {
@@ -96,7 +100,7 @@ export class AnnouncersByPrefix {
   }
 }
 
-const nobody: ReadonlySet<NodeId> = new Set()
+const noNodes: ReadonlySet<NodeId> = new Set()
 
 /** True if the prefix lies inside one of the `accept` prefixes, and is no broader than /8 (IPv6: /16). */
 export function isPrefixOnAcceptList(prefix: Prefix, accept: readonly Prefix[]): boolean {

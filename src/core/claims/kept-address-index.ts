@@ -13,7 +13,7 @@ import type { AddressOwnershipDecision, NodeId, RecordOrTombstone } from '../rec
  * - `kept`: addresses that the node's containers still use, although the node has lost their subnet.
  * - `awarded`: contested addresses in the node's own subnet, with its decision on which node may use each.
  */
-interface Assignments {
+interface NodeAddressLists {
   readonly kept: readonly PackedAddressList[]
   readonly awarded: readonly AddressOwnershipDecision[]
 }
@@ -23,43 +23,43 @@ interface Assignments {
  * in that way; the nodes with the lowest ids win. The limit is cluster-wide, so a host cannot get around it by
  * creating many identities.
  */
-const keepersMax = 256
+const keepingNodesMax = 256
 
-const nothing: Assignments = { kept: [], awarded: [] }
+const emptyAddressLists: NodeAddressLists = { kept: [], awarded: [] }
 
 export class AddressOwnersInLostSubnets {
-  readonly #isOurs: (prefix: Prefix) => boolean
+  readonly #isPoolSubnet: (prefix: Prefix) => boolean
   /**
    * The two address lists that each node publishes, after validation:
    * - `kept`: addresses that the node's containers still use, although the node has lost their subnet.
    * - `awarded`: addresses that several nodes want, and for which the node has chosen a winner.
    */
-  readonly #assignments = new Map<NodeId, Assignments>()
+  readonly #addressListsByNode = new Map<NodeId, NodeAddressLists>()
   /**
    * The nodes that may keep using container addresses from a subnet that they have lost. There are at most
-   * `keepersMax` of them, and only their addresses appear in `#kept`.
+   * `keepingNodesMax` of them, and only their addresses appear in `#usersByAddress`.
    */
-  #counted: ReadonlySet<NodeId> = new Set()
+  #nodesAllowedToKeep: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that still use it although they have lost its subnet. */
-  readonly #kept = new Map<string, Set<NodeId>>()
+  readonly #usersByAddress = new Map<string, Set<NodeId>>()
   /**
    * A subnet's owner decides which node may use each contested address in the subnet. This map holds those decisions:
    * address → deciding node → node that gets the address.
    */
-  readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
+  readonly #decisionsByAddress = new Map<string, Map<NodeId, NodeId>>()
   /**
    * Former subnet owners that have left or been evicted. An owner decides which node may use each contested address in
    * its subnet. Its decisions stay valid until another node takes the subnet over, so we must remember it.
    */
-  readonly #ended = new Set<NodeId>()
+  readonly #departedOwners = new Set<NodeId>()
 
-  /** `isOurs` returns true if a prefix is a subnet of one of this node's address pools. */
-  constructor(isOurs: (prefix: Prefix) => boolean) {
-    this.#isOurs = isOurs
+  /** `isPoolSubnet` returns true if a prefix is a subnet of one of this node's address pools. */
+  constructor(isPoolSubnet: (prefix: Prefix) => boolean) {
+    this.#isPoolSubnet = isPoolSubnet
   }
 
   get isEmpty(): boolean {
-    return this.#assignments.size === 0
+    return this.#addressListsByNode.size === 0
   }
 
   /**
@@ -70,39 +70,42 @@ export class AddressOwnersInLostSubnets {
    * If `body` is undefined, removes the node's entries. Returns the addresses whose owner may have changed.
    */
   update(origin: NodeId, body: RecordOrTombstone | undefined): Address[] {
-    const before = this.#assignments.get(origin) ?? nothing
-    const assigned = body ? this.#validAssignmentsOf(body) : nothing
-    const wasEnded = this.#ended.has(origin)
+    const before = this.#addressListsByNode.get(origin) ?? emptyAddressLists
+    const assigned = body ? this.#validAddressListsOf(body) : emptyAddressLists
+    const wasEnded = this.#departedOwners.has(origin)
     const isEnded = body?.kind === 'tombstone' && assigned.awarded.length > 0
-    if (isEnded) this.#ended.add(origin)
-    else this.#ended.delete(origin)
-    if (sameAssignments(before, assigned)) {
+    if (isEnded) this.#departedOwners.add(origin)
+    else this.#departedOwners.delete(origin)
+    if (areNodeListsEqual(before, assigned)) {
       return wasEnded === isEnded
         ? []
         : assigned.awarded.flatMap((award) => [...addressesIn(award)])
     }
     const touched = new Map<string, Address>()
-    if (assigned.kept.length + assigned.awarded.length === 0) this.#assignments.delete(origin)
-    else this.#assignments.set(origin, assigned)
-    this.#award(origin, before.awarded, assigned.awarded, touched)
+    if (assigned.kept.length + assigned.awarded.length === 0)
+      this.#addressListsByNode.delete(origin)
+    else this.#addressListsByNode.set(origin, assigned)
+    this.#updateDecisionIndex(origin, before.awarded, assigned.awarded, touched)
     this.#updateKeptIndex(origin, before, touched)
     return [...touched.values()]
   }
 
-  *keptIn(subnet: Prefix): Generator<{ readonly address: Address; readonly node: NodeId }> {
-    for (const node of this.#counted) {
-      for (const list of this.#assignments.get(node)?.kept ?? []) {
+  *keptAddressesIn(
+    subnet: Prefix,
+  ): Generator<{ readonly address: Address; readonly node: NodeId }> {
+    for (const node of this.#nodesAllowedToKeep) {
+      for (const list of this.#addressListsByNode.get(node)?.kept ?? []) {
         if (list.prefix.text !== subnet.text) continue
         for (const each of addressesIn(list)) yield { address: each, node }
       }
     }
   }
 
-  *awardedIn(
+  *awardedAddressesIn(
     subnet: Prefix,
     author: NodeId,
   ): Generator<{ readonly address: Address; readonly node: NodeId }> {
-    for (const award of this.#assignments.get(author)?.awarded ?? []) {
+    for (const award of this.#addressListsByNode.get(author)?.awarded ?? []) {
       if (award.prefix.text !== subnet.text) continue
       for (const each of addressesIn(award)) yield { address: each, node: award.node }
     }
@@ -112,18 +115,18 @@ export class AddressOwnersInLostSubnets {
    * Returns the node that may use the address, as decided by `holder`, the owner of the address's subnet. Undefined if
    * `holder` has published no decision.
    */
-  awardee({ text }: Pick<Address, 'text'>, holder: NodeId): NodeId | undefined {
-    return this.#awarded.get(text)?.get(holder)
+  ownerChosenBy({ text }: Pick<Address, 'text'>, holder: NodeId): NodeId | undefined {
+    return this.#decisionsByAddress.get(text)?.get(holder)
   }
 
   /**
    * Returns the node that may use the address, as decided by a former owner of the address's subnet. Only owners that
    * are no longer in the cluster are considered.
    */
-  formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
-    const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
-    const last = authors.filter((author) => this.#ended.has(author)).sort()[0]
-    return last && this.#awarded.get(text)?.get(last)
+  ownerChosenByDeparted({ text }: Pick<Address, 'text'>): NodeId | undefined {
+    const authors = [...(this.#decisionsByAddress.get(text)?.keys() ?? [])]
+    const last = authors.filter((author) => this.#departedOwners.has(author)).sort()[0]
+    return last && this.#decisionsByAddress.get(text)?.get(last)
   }
 
   /**
@@ -134,7 +137,7 @@ export class AddressOwnersInLostSubnets {
    * 2. There is no live holder to decide, so the node with the lowest id gets the address.
    * 3. The holder has not decided yet, so each of those nodes routes the address to itself.
    */
-  keeper(
+  resolveOwner(
     prefix: Prefix,
     holder: NodeId | undefined,
     self: NodeId,
@@ -142,9 +145,10 @@ export class AddressOwnersInLostSubnets {
   ): NodeId | undefined {
     if (this.isEmpty || prefix.first !== prefix.last) return undefined
     const kept = address(prefix.family, prefix.first)
-    const nodes = this.#kept.get(kept.text)
+    const nodes = this.#usersByAddress.get(kept.text)
     if (!nodes) return undefined
-    const awardee = holder === undefined ? this.formerAwardee(kept) : this.awardee(kept, holder)
+    const awardee =
+      holder === undefined ? this.ownerChosenByDeparted(kept) : this.ownerChosenBy(kept, holder)
     if (awardee !== undefined && nodes.has(awardee)) return awardee
     if (holder === undefined || isHolderGone) return [...nodes].sort()[0]
     return awardee === undefined && nodes.has(self) ? self : undefined
@@ -155,16 +159,19 @@ export class AddressOwnersInLostSubnets {
    * - `kept`, the addresses that the node still uses in subnets that it has lost, must be inside our pools.
    * - `awarded`, the addresses whose owner the node has chosen, must be inside subnets that it claims.
    */
-  #validAssignmentsOf(body: RecordOrTombstone): Assignments {
+  #validAddressListsOf(body: RecordOrTombstone): NodeAddressLists {
     const record = body.kind === 'record' ? body : body.ended.body
     const claimed = new Set(record.claims.map(({ prefix }) => prefix.text))
     return {
-      kept: body.kind === 'record' ? record.kept.filter(({ prefix }) => this.#isOurs(prefix)) : [],
+      kept:
+        body.kind === 'record'
+          ? record.kept.filter(({ prefix }) => this.#isPoolSubnet(prefix))
+          : [],
       awarded: record.awarded.filter(({ prefix }) => claimed.has(prefix.text)),
     }
   }
 
-  #award(
+  #updateDecisionIndex(
     origin: NodeId,
     before: readonly AddressOwnershipDecision[],
     after: readonly AddressOwnershipDecision[],
@@ -173,60 +180,60 @@ export class AddressOwnersInLostSubnets {
     if (areOwnershipDecisionsEqual(before, after)) return
     for (const each of before.flatMap((award) => [...addressesIn(award)])) {
       touched.set(each.text, each)
-      const authors = this.#awarded.get(each.text)
+      const authors = this.#decisionsByAddress.get(each.text)
       authors?.delete(origin)
-      if (authors?.size === 0) this.#awarded.delete(each.text)
+      if (authors?.size === 0) this.#decisionsByAddress.delete(each.text)
     }
     for (const award of after) {
       for (const each of addressesIn(award)) {
         touched.set(each.text, each)
-        const authors = this.#awarded.get(each.text) ?? new Map<NodeId, NodeId>()
-        this.#awarded.set(each.text, authors.set(origin, award.node))
+        const authors = this.#decisionsByAddress.get(each.text) ?? new Map<NodeId, NodeId>()
+        this.#decisionsByAddress.set(each.text, authors.set(origin, award.node))
       }
     }
   }
 
   /**
    * Updates the index of kept addresses, which a node goes on using after it has lost their subnet. At most
-   * `keepersMax` nodes are indexed. Those with the lowest ids are chosen, so that the result does not depend on the
+   * `keepingNodesMax` nodes are indexed. Those with the lowest ids are chosen, so that the result does not depend on the
    * order in which records arrived.
    */
-  #updateKeptIndex(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
-    const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)
+  #updateKeptIndex(origin: NodeId, before: NodeAddressLists, touched: Map<string, Address>): void {
+    const keeping = [...this.#addressListsByNode].filter(([, { kept }]) => kept.length > 0)
     const nodes = keeping.map(([node]) => node).sort()
-    const counted = new Set(nodes.slice(0, keepersMax))
-    for (const node of this.#counted) {
-      if (counted.has(node) && node !== origin) continue
-      this.#keep(
+    const nodesAllowedToKeep = new Set(nodes.slice(0, keepingNodesMax))
+    for (const node of this.#nodesAllowedToKeep) {
+      if (nodesAllowedToKeep.has(node) && node !== origin) continue
+      this.#updateAddressUsers(
         'drop',
         node,
-        node === origin ? before.kept : (this.#assignments.get(node)?.kept ?? []),
+        node === origin ? before.kept : (this.#addressListsByNode.get(node)?.kept ?? []),
         touched,
       )
     }
-    for (const node of counted) {
-      if (this.#counted.has(node) && node !== origin) continue
-      this.#keep('put', node, this.#assignments.get(node)?.kept ?? [], touched)
+    for (const node of nodesAllowedToKeep) {
+      if (this.#nodesAllowedToKeep.has(node) && node !== origin) continue
+      this.#updateAddressUsers('put', node, this.#addressListsByNode.get(node)?.kept ?? [], touched)
     }
-    this.#counted = counted
+    this.#nodesAllowedToKeep = nodesAllowedToKeep
   }
 
-  #keep(
-    what: 'put' | 'drop',
+  #updateAddressUsers(
+    operation: 'put' | 'drop',
     node: NodeId,
     lists: readonly PackedAddressList[],
     touched: Map<string, Address>,
   ): void {
     for (const each of lists.flatMap((list) => [...addressesIn(list)])) {
       touched.set(each.text, each)
-      const nodes = this.#kept.get(each.text) ?? new Set()
-      if (what === 'put') this.#kept.set(each.text, nodes.add(node))
-      else if (nodes.delete(node) && nodes.size === 0) this.#kept.delete(each.text)
+      const nodes = this.#usersByAddress.get(each.text) ?? new Set()
+      if (operation === 'put') this.#usersByAddress.set(each.text, nodes.add(node))
+      else if (nodes.delete(node) && nodes.size === 0) this.#usersByAddress.delete(each.text)
     }
   }
 }
 
-const sameAssignments = (a: Assignments, b: Assignments): boolean =>
+const areNodeListsEqual = (a: NodeAddressLists, b: NodeAddressLists): boolean =>
   areAddressListsEqual(a.kept, b.kept) && areOwnershipDecisionsEqual(a.awarded, b.awarded)
 
 export const areOwnershipDecisionsEqual = (

@@ -14,7 +14,7 @@ import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId, SubnetClaim } from '../records/record.ts'
 
-interface Slot {
+interface ClaimsOnPrefix {
   readonly prefix: Prefix
   readonly claims: Map<NodeId, SubnetClaim>
 }
@@ -24,10 +24,10 @@ export class PrefixOwnership {
    * All nodes' claims to subnets of the address pools that this node is configured with. These subnets never nest: any
    * two are either equal or disjoint.
    */
-  readonly #ours = new PrefixTrie<Slot>()
-  readonly #others = new PrefixTrie<Slot>()
-  readonly #standings = new Map<string, readonly ResolvedClaim[]>()
-  readonly #yielding = new Map<NodeId, Map<string, SubnetClaim>>()
+  readonly #poolClaims = new PrefixTrie<ClaimsOnPrefix>()
+  readonly #foreignClaims = new PrefixTrie<ClaimsOnPrefix>()
+  readonly #resolvedByPrefix = new Map<string, readonly ResolvedClaim[]>()
+  readonly #losingClaimsByNode = new Map<NodeId, Map<string, SubnetClaim>>()
   readonly #rules: ClaimRankingRules
 
   constructor(rules: ClaimRankingRules) {
@@ -39,13 +39,13 @@ export class PrefixOwnership {
     origin: NodeId,
     change: { before: readonly SubnetClaim[]; after: readonly SubnetClaim[] },
   ): Map<string, Prefix> {
-    for (const { prefix } of change.before) this.#drop(origin, prefix)
-    for (const claim of change.after) this.#put(origin, claim)
+    for (const { prefix } of change.before) this.#removeClaim(origin, prefix)
+    for (const claim of change.after) this.#addClaim(origin, claim)
     return this.reevaluate([...change.before, ...change.after].map(({ prefix }) => prefix))
   }
 
   isClaimed(prefix: Prefix): boolean {
-    return this.#slotsOf(prefix).get(prefix) !== undefined
+    return this.#trieFor(prefix).get(prefix) !== undefined
   }
 
   /** Re-evaluates all claims that overlap `prefixes`. Returns all prefixes whose winners or losers may have changed. */
@@ -55,25 +55,25 @@ export class PrefixOwnership {
       if (evaluated.has(prefix.text)) continue
       evaluated.set(prefix.text, prefix)
       this.#evaluateOverlapping(prefix, evaluated)
-      if (!this.isClaimed(prefix)) this.#setStandings(prefix, [])
+      if (!this.isClaimed(prefix)) this.#setResolvedClaims(prefix, [])
     }
     return evaluated
   }
 
   winner(prefix: Prefix): ResolvedClaim | undefined {
-    return this.standings(prefix).find(({ standing }) => standing === 'winner')
+    return this.rankedClaims(prefix).find(({ standing }) => standing === 'winner')
   }
 
-  standings(prefix: Prefix): readonly ResolvedClaim[] {
-    return this.#standings.get(prefix.text) ?? []
+  rankedClaims(prefix: Prefix): readonly ResolvedClaim[] {
+    return this.#resolvedByPrefix.get(prefix.text) ?? []
   }
 
   claimants(text: string): NodeId[] {
-    return (this.#standings.get(text) ?? []).map(({ origin }) => origin)
+    return (this.#resolvedByPrefix.get(text) ?? []).map(({ origin }) => origin)
   }
 
   holder(prefix: Prefix): ResolvedClaim | undefined {
-    for (const slots of [this.#ours, this.#others]) {
+    for (const slots of [this.#poolClaims, this.#foreignClaims]) {
       for (const slot of slots.overlapping(prefix)) {
         const winner = this.winner(slot.prefix)
         if (winner) return winner
@@ -86,9 +86,9 @@ export class PrefixOwnership {
    * Returns the nodes whose tentative claim in `pool` was beaten by a rival claim, sorted by id. Each of them is about
    * to choose another subnet.
    */
-  losers(pool: Prefix): NodeId[] {
+  tentativeLosersIn(pool: Prefix): NodeId[] {
     const losers: NodeId[] = []
-    for (const [origin, claims] of this.#yielding) {
+    for (const [origin, claims] of this.#losingClaimsByNode) {
       for (const { state, prefix } of claims.values()) {
         if (state !== 'tentative' || !contains(pool, prefix)) continue
         losers.push(origin)
@@ -99,26 +99,26 @@ export class PrefixOwnership {
   }
 
   *all(): Generator<ResolvedClaim> {
-    for (const slots of [this.#ours, this.#others]) {
-      for (const slot of slots.values()) yield* this.standings(slot.prefix)
+    for (const slots of [this.#poolClaims, this.#foreignClaims]) {
+      for (const slot of slots.values()) yield* this.rankedClaims(slot.prefix)
     }
   }
 
-  #slotsOf(prefix: Prefix): PrefixTrie<Slot> {
-    return this.#rules.isOurs(prefix) ? this.#ours : this.#others
+  #trieFor(prefix: Prefix): PrefixTrie<ClaimsOnPrefix> {
+    return this.#rules.isPoolSubnet(prefix) ? this.#poolClaims : this.#foreignClaims
   }
 
-  #put(origin: NodeId, claim: SubnetClaim): void {
-    const slots = this.#slotsOf(claim.prefix)
+  #addClaim(origin: NodeId, claim: SubnetClaim): void {
+    const slots = this.#trieFor(claim.prefix)
     const slot = slots.get(claim.prefix) ?? { prefix: claim.prefix, claims: new Map() }
     slot.claims.set(origin, claim)
     slots.set(claim.prefix, slot)
   }
 
-  #drop(origin: NodeId, prefix: Prefix): void {
-    this.#yielding.get(origin)?.delete(prefix.text)
-    if (this.#yielding.get(origin)?.size === 0) this.#yielding.delete(origin)
-    const slots = this.#slotsOf(prefix)
+  #removeClaim(origin: NodeId, prefix: Prefix): void {
+    this.#losingClaimsByNode.get(origin)?.delete(prefix.text)
+    if (this.#losingClaimsByNode.get(origin)?.size === 0) this.#losingClaimsByNode.delete(origin)
+    const slots = this.#trieFor(prefix)
     const slot = slots.get(prefix)
     if (!slot) return
     slot.claims.delete(origin)
@@ -126,15 +126,15 @@ export class PrefixOwnership {
   }
 
   #evaluateOverlapping(prefix: Prefix, evaluated: Map<string, Prefix>): void {
-    if (!this.#rules.isOurs(prefix)) return this.#evaluateForeign(prefix, evaluated)
-    const was = this.#standings.has(prefix.text)
-    const slot = this.#ours.get(prefix)
-    this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Re-evaluate the overlapping claims in `#others` only if this subnet has just become claimed or unclaimed.
-    // `#others` holds claims to prefixes that are not subnets of our pools. They always lose to a claim on a pool
+    if (!this.#rules.isPoolSubnet(prefix)) return this.#evaluateForeign(prefix, evaluated)
+    const wasClaimed = this.#resolvedByPrefix.has(prefix.text)
+    const slot = this.#poolClaims.get(prefix)
+    this.#resolveClaimsOn(slot ? [slot] : [], evaluated)
+    // Re-evaluate the overlapping claims in `#foreignClaims` only if this subnet has just become claimed or unclaimed.
+    // `#foreignClaims` holds claims to prefixes that are not subnets of our pools. They always lose to a claim on a pool
     // subnet, so it does not matter which node claims the subnet.
-    if (was === (slot !== undefined)) return
-    for (const other of [...this.#others.overlapping(prefix)]) {
+    if (wasClaimed === (slot !== undefined)) return
+    for (const other of [...this.#foreignClaims.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
     }
   }
@@ -145,35 +145,38 @@ export class PrefixOwnership {
    * claims inside it, can be affected.
    */
   #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
-    const [broadest] = this.#others.covering(prefix)
-    this.#evaluateSlots([...this.#others.covered(broadest?.prefix ?? prefix)], evaluated)
+    const [broadest] = this.#foreignClaims.valuesContaining(prefix)
+    this.#resolveClaimsOn(
+      [...this.#foreignClaims.valuesWithin(broadest?.prefix ?? prefix)],
+      evaluated,
+    )
   }
 
-  #evaluateSlots(slots: readonly Slot[], evaluated: Map<string, Prefix>): void {
+  #resolveClaimsOn(slots: readonly ClaimsOnPrefix[], evaluated: Map<string, Prefix>): void {
     const standings = new Map<string, ResolvedClaim[]>(slots.map((slot) => [slot.prefix.text, []]))
     const claims = slots.flatMap((slot) =>
       [...slot.claims].map(([origin, claim]) => ({ origin, claim })),
     )
     const isTaken = (claimed: Prefix): boolean =>
-      !this.#rules.isOurs(claimed) && !this.#ours.overlapping(claimed).next().done
+      !this.#rules.isPoolSubnet(claimed) && !this.#poolClaims.overlapping(claimed).next().done
     for (const standing of resolveClaims(claims, this.#rules, isTaken)) {
       standings.get(standing.claim.prefix.text)?.push(standing)
     }
     for (const slot of slots) {
       evaluated.set(slot.prefix.text, slot.prefix)
-      this.#setStandings(slot.prefix, standings.get(slot.prefix.text) ?? [])
+      this.#setResolvedClaims(slot.prefix, standings.get(slot.prefix.text) ?? [])
     }
   }
 
-  #setStandings(prefix: Prefix, standings: readonly ResolvedClaim[]): void {
-    if (standings.length === 0) this.#standings.delete(prefix.text)
-    else this.#standings.set(prefix.text, standings)
+  #setResolvedClaims(prefix: Prefix, standings: readonly ResolvedClaim[]): void {
+    if (standings.length === 0) this.#resolvedByPrefix.delete(prefix.text)
+    else this.#resolvedByPrefix.set(prefix.text, standings)
     for (const { origin, claim, standing } of standings) {
-      const yielding = this.#yielding.get(origin) ?? new Map<string, SubnetClaim>()
+      const yielding = this.#losingClaimsByNode.get(origin) ?? new Map<string, SubnetClaim>()
       if (standing === 'winner') yielding.delete(prefix.text)
       else yielding.set(prefix.text, claim)
-      if (yielding.size === 0) this.#yielding.delete(origin)
-      else this.#yielding.set(origin, yielding)
+      if (yielding.size === 0) this.#losingClaimsByNode.delete(origin)
+      else this.#losingClaimsByNode.set(origin, yielding)
     }
   }
 }
@@ -212,19 +215,19 @@ export interface ClaimRankingRules {
    * True if `prefix` is a subnet of one of this node's pools. Claims to any other prefix rank lower. Otherwise a node
    * could take over our subnets by declaring a different pool and claiming an overlapping prefix.
    */
-  isOurs(prefix: Prefix): boolean
+  isPoolSubnet(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: ClaimWithOwner): boolean
   /**
    * True if the claimant has held the prefix for a long time. If so, its claim is protected against rivals until other
    * nodes have voted on who holds the prefix.
    */
-  isHeld(owned: ClaimWithOwner): boolean
+  isProtected(owned: ClaimWithOwner): boolean
   /**
    * Counts the nodes that vote for this claim. When several nodes claim a prefix, each voter backs whichever one it
    * first saw holding the prefix.
    */
-  support(owned: ClaimWithOwner): number
+  countVotes(owned: ClaimWithOwner): number
 }
 
 /**
@@ -242,49 +245,50 @@ export function resolveClaims(
   rules: ClaimRankingRules,
   isTaken: (prefix: Prefix) => boolean = () => false,
 ): ResolvedClaim[] {
-  const winners = new PrefixTrie<Ranked>()
-  const ranked = [...claims].map((owned) => rank(owned, rules))
-  ranked.sort((a, b) => firstDifference(a, b)?.order ?? 0)
+  const winners = new PrefixTrie<RankedClaim>()
+  const ranked = [...claims].map((owned) => toRankedClaim(owned, rules))
+  ranked.sort((a, b) => findDecidingRule(a, b)?.order ?? 0)
   return ranked.map((each): ResolvedClaim => {
     const { owned, isFenced } = each
     const { prefix } = owned.claim
     const [before] = winners.overlapping(prefix)
-    const isOut = isTaken(prefix)
-    if (!before && !isOut) {
+    const overlapsPoolClaim = isTaken(prefix)
+    if (!before && !overlapsPoolClaim) {
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
     // Record the rule by which this claim lost. The rule is `pool` if the claim overlaps a subnet that a node has
-    // claimed from our address pools (`isOut`). Claims on pool subnets are resolved separately, and always beat other
+    // claimed from our address pools (`overlapsPoolClaim`). Claims on pool subnets are resolved separately, and always beat other
     // claims.
-    const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
+    const lostBy =
+      overlapsPoolClaim || !before ? 'pool' : (findDecidingRule(before, each)?.rule ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })
 }
 
-interface Ranked {
+interface RankedClaim {
   readonly owned: ClaimWithOwner
-  readonly isOurs: boolean
+  readonly isPoolSubnet: boolean
   readonly isPinned: boolean
-  readonly isHeld: boolean
-  readonly support: number
+  readonly isProtected: boolean
+  readonly votes: number
   readonly isFenced: boolean
 }
 
-function rank(owned: ClaimWithOwner, rules: ClaimRankingRules): Ranked {
+function toRankedClaim(owned: ClaimWithOwner, rules: ClaimRankingRules): RankedClaim {
   const { prefix, fence } = owned.claim
   return {
     owned,
-    isOurs: rules.isOurs(prefix),
+    isPoolSubnet: rules.isPoolSubnet(prefix),
     isPinned: rules.isPinned(owned),
-    isHeld: rules.isHeld(owned),
-    support: rules.support(owned),
+    isProtected: rules.isProtected(owned),
+    votes: rules.countVotes(owned),
     isFenced: fence < rules.fenceOf(prefix),
   }
 }
 
-interface Difference {
-  readonly step: ClaimPrecedenceRule
+interface DecidingRule {
+  readonly rule: ClaimPrecedenceRule
   /** Negative if the first claim wins. */
   readonly order: number
 }
@@ -293,13 +297,13 @@ interface Difference {
  * Compares two claims by each ranking rule in turn, and returns the first rule on which they differ. Returns undefined
  * for a tie.
  */
-function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
-  if (a.isOurs !== b.isOurs) return { step: 'pool', order: a.isOurs ? -1 : 1 }
-  if (a.isPinned !== b.isPinned) return { step: 'pinned', order: a.isPinned ? -1 : 1 }
-  if (a.isHeld !== b.isHeld) return { step: 'held', order: a.isHeld ? -1 : 1 }
-  if (a.support !== b.support) return { step: 'witnesses', order: b.support - a.support }
-  if (a.isFenced !== b.isFenced) return { step: 'fence', order: a.isFenced ? 1 : -1 }
-  return byClaim(a.owned, b.owned)
+function findDecidingRule(a: RankedClaim, b: RankedClaim): DecidingRule | undefined {
+  if (a.isPoolSubnet !== b.isPoolSubnet) return { rule: 'pool', order: a.isPoolSubnet ? -1 : 1 }
+  if (a.isPinned !== b.isPinned) return { rule: 'pinned', order: a.isPinned ? -1 : 1 }
+  if (a.isProtected !== b.isProtected) return { rule: 'held', order: a.isProtected ? -1 : 1 }
+  if (a.votes !== b.votes) return { rule: 'witnesses', order: b.votes - a.votes }
+  if (a.isFenced !== b.isFenced) return { rule: 'fence', order: a.isFenced ? 1 : -1 }
+  return compareByOwnFields(a.owned, b.owned)
 }
 
 /** The start of 2020. Any earlier timestamp is assumed to come from a clock that was never set. */
@@ -313,29 +317,29 @@ export const earliestValidTimestampMs = 1_577_836_800_000
  * 4. Node id and prefix break ties.
  */
 export const compareClaims = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
-  byClaim(a, b)?.order ?? 0
+  compareByOwnFields(a, b)?.order ?? 0
 
 /**
  * Compares two subnet claims by their own fields only. Outside evidence is ignored, such as other nodes' votes on who
  * held the subnet first.
  */
-function byClaim(a: ClaimWithOwner, b: ClaimWithOwner): Difference | undefined {
+function compareByOwnFields(a: ClaimWithOwner, b: ClaimWithOwner): DecidingRule | undefined {
   if (a.claim.state !== b.claim.state)
-    return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }
-  if (a.claim.used !== b.claim.used) return { step: 'used', order: a.claim.used ? -1 : 1 }
-  const aSince = sinceOf(a.claim)
-  const bSince = sinceOf(b.claim)
-  if (aSince !== bSince) return { step: 'earlier', order: aSince - bSince }
-  if (a.origin !== b.origin) return { step: 'node-id', order: a.origin < b.origin ? -1 : 1 }
+    return { rule: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }
+  if (a.claim.used !== b.claim.used) return { rule: 'used', order: a.claim.used ? -1 : 1 }
+  const aSince = confirmationTimeForRanking(a.claim)
+  const bSince = confirmationTimeForRanking(b.claim)
+  if (aSince !== bSince) return { rule: 'earlier', order: aSince - bSince }
+  if (a.origin !== b.origin) return { rule: 'node-id', order: a.origin < b.origin ? -1 : 1 }
   const order = comparePrefixes(a.claim.prefix, b.claim.prefix)
-  return order === 0 ? undefined : { step: 'prefix', order }
+  return order === 0 ? undefined : { rule: 'prefix', order }
 }
 
 /**
  * Returns the time at which a subnet claim was confirmed, for ranking it against rival claims. A timestamp from a
  * clock that was never set ranks last, because it would otherwise make the claim look oldest.
  */
-const sinceOf = ({ state, confirmedAtMs }: SubnetClaim): number =>
+const confirmationTimeForRanking = ({ state, confirmedAtMs }: SubnetClaim): number =>
   state === 'confirmed' && confirmedAtMs < earliestValidTimestampMs
     ? Number.MAX_SAFE_INTEGER
     : confirmedAtMs

@@ -19,7 +19,7 @@ export interface SubnetChooserDeps {
   readonly cluster: ClusterState
   readonly trust: TrustStore
   readonly inventory: HostInventory
-  locals(pool: Prefix): readonly Prefix[]
+  localNetworks(pool: Prefix): readonly Prefix[]
 }
 
 /**
@@ -27,13 +27,13 @@ export interface SubnetChooserDeps {
  * requests. If it finds nothing, it ignores the requests that cover more than 15/16 of the pool, then those that cover
  * more than half, and finally all of them.
  */
-const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
+const exclusionShareLimits = [1, 15 / 16, 1 / 2, 0] as const
 
 export class SubnetChooser {
   readonly #context: AgentContext
   readonly #deps: SubnetChooserDeps
   /** The free subnets that a peer suggested when this node joined. Only the first offer is remembered. */
-  #offered: readonly Prefix[] = []
+  #offeredSubnets: readonly Prefix[] = []
 
   constructor(context: AgentContext, deps: SubnetChooserDeps) {
     this.#context = context
@@ -44,30 +44,32 @@ export class SubnetChooser {
    * Remembers the free subnets that a peer has suggested to this node. Only the first offer is kept. A peer offers
    * different subnets to each joining node, so that they do not claim the same one.
    */
-  offered(subnets: readonly Prefix[]): void {
-    if (this.#offered.length === 0) this.#offered = subnets
+  rememberOffer(subnets: readonly Prefix[]): void {
+    if (this.#offeredSubnets.length === 0) this.#offeredSubnets = subnets
   }
 
   /**
    * Picks a free subnet. A peer may have offered this node a subnet when it joined. That offer is discarded after this
    * call, so that it is tried only once.
    */
-  choose(pool: Pool, rank: number): Prefix | undefined {
-    const chosen = this.free(pool, rank)
-    this.#offered = this.#offered.filter(({ family }) => family !== pool.prefix.family)
+  choose(pool: Pool, skipCount: number): Prefix | undefined {
+    const chosen = this.findFree(pool, skipCount)
+    this.#offeredSubnets = this.#offeredSubnets.filter(
+      ({ family }) => family !== pool.prefix.family,
+    )
     return chosen
   }
 
   /**
-   * Returns a free subnet. A subnet that was assigned or offered to this node comes first. Otherwise, the first `rank`
+   * Returns a free subnet. A subnet that was assigned or offered to this node comes first. Otherwise, the first `skipCount`
    * free subnets are skipped.
    *
    * Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that other nodes
    * have excluded, or that overlap a claim from a different pool.
    */
-  free(pool: Pool, rank: number): Prefix | undefined {
-    for (const shareMax of respectedShares) {
-      const free = this.#freeAmong(pool, rank, shareMax)
+  findFree(pool: Pool, skipCount: number): Prefix | undefined {
+    for (const shareMax of exclusionShareLimits) {
+      const free = this.#findFreeOutsideExclusions(pool, skipCount, shareMax)
       if (free) return free
     }
     return undefined
@@ -77,12 +79,12 @@ export class SubnetChooser {
    * Returns subnets to offer to a joining node: the lowest free subnet of each pool. Subnets that overlap `taken` are
    * skipped.
    */
-  vacant(taken: readonly Prefix[]): Prefix[] {
+  findSubnetsToOffer(taken: readonly Prefix[]): Prefix[] {
     return this.#context.config.pools.flatMap((pool) => {
-      const avoided = this.#avoided(pool, 1, taken)
-      const holder = (subnet: Prefix) =>
+      const avoided = this.#prefixesToAvoid(pool, 1, taken)
+      const occupyingPrefix = (subnet: Prefix) =>
         avoided.overlapping(subnet).next().value ?? this.#deps.cluster.holder(subnet)?.claim.prefix
-      return findFreeSubnet(pool, 0, { holder }) ?? []
+      return findFreeSubnet(pool, 0, { occupyingPrefix }) ?? []
     })
   }
 
@@ -92,61 +94,65 @@ export class SubnetChooser {
    * move to.
    */
   isExcluded(pool: Pool, prefix: Prefix): boolean {
-    const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
-    if (this.#ownExclusions(pool).some(isHere)) return true
-    return respectedShares.some(
+    const overlapsPrefix = (exclusion: Prefix) => overlaps(exclusion, prefix)
+    if (this.#ownExclusions(pool).some(overlapsPrefix)) return true
+    return exclusionShareLimits.some(
       (shareMax) =>
-        this.#exclusionsOfOthers(pool, shareMax).some(isHere) && this.#freeAmong(pool, 0, shareMax),
+        this.#exclusionsOfOthers(pool, shareMax).some(overlapsPrefix) &&
+        this.#findFreeOutsideExclusions(pool, 0, shareMax),
     )
   }
 
   /** Returns the names of the other nodes that have asked for the subnet not to be claimed. */
-  excluders(pool: Pool, subnet: Prefix): string[] {
-    return this.#excludingOthers
+  namesOfExcludingNodes(pool: Pool, subnet: Prefix): string[] {
+    return this.#otherRecordsWithExclusions
       .filter(({ exclusions }) =>
         exclusionsThatApplyToPool(exclusions, pool).some((each) => overlaps(each, subnet)),
       )
       .map(({ name }) => name)
   }
 
-  #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
-    const avoided = this.#avoided(pool, shareMax, [])
+  #findFreeOutsideExclusions(pool: Pool, skipCount: number, shareMax: number): Prefix | undefined {
+    const avoided = this.#prefixesToAvoid(pool, shareMax, [])
     const { cluster, trust, inventory } = this.#deps
     const { self } = this.#context.config
-    const assigned = inventory.assigned(pool)
-    const holder = (subnet: Prefix): Prefix | undefined => {
+    const assigned = inventory.assignedSubnet(pool)
+    const occupyingPrefix = (subnet: Prefix): Prefix | undefined => {
       const [exclusion] = avoided.overlapping(subnet)
       if (exclusion) return exclusion
-      if ((trust.pinnedTo(subnet) ?? self) !== self) return subnet
+      if ((trust.assigneeOf(subnet) ?? self) !== self) return subnet
       if (shareMax > 0 && subnet !== assigned && inventory.isAssigned(subnet)) return subnet
       const winner = cluster.holder(subnet)
       if (!winner || winner.origin === self) return undefined
       const { prefix } = winner.claim
       return shareMax > 0 || isSubnetOfPool(pool, prefix) ? prefix : undefined
     }
-    const pinned = trust.pinned(pool.prefix.family)
+    const pinned = trust.ownPinnedSubnet(pool.prefix.family)
     const preferred = [
       assigned ?? [],
-      this.#offered.filter((each) => isSubnetOfPool(pool, each)),
+      this.#offeredSubnets.filter((each) => isSubnetOfPool(pool, each)),
     ].flat()
     if (!pinned)
-      return preferred.find((each) => !holder(each)) ?? findFreeSubnet(pool, rank, { holder })
+      return (
+        preferred.find((each) => !occupyingPrefix(each)) ??
+        findFreeSubnet(pool, skipCount, { occupyingPrefix })
+      )
     if (avoided.overlaps(pinned)) return undefined
     // If the operator has assigned (pinned) the subnet to this node, claim it even if another node holds it.
-    return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
+    return trust.assigneeOf(pinned) === self || !occupyingPrefix(pinned) ? pinned : undefined
   }
 
-  #avoided(pool: Pool, shareMax: number, taken: readonly Prefix[]): PrefixTrie<Prefix> {
+  #prefixesToAvoid(pool: Pool, shareMax: number, taken: readonly Prefix[]): PrefixTrie<Prefix> {
     const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
     return buildTrieOfExcludedPrefixes([...taken, ...this.#ownExclusions(pool), ...ofOthers])
   }
 
   #ownExclusions(pool: Pool): Prefix[] {
-    return subnetsOverlappingHostNetworks(pool, this.#deps.locals(pool.prefix), [])
+    return subnetsOverlappingHostNetworks(pool, this.#deps.localNetworks(pool.prefix), [])
   }
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
-    return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
+    return this.#otherRecordsWithExclusions.flatMap(({ exclusions, kept }) => {
       // Avoid the ranges that another node cannot route (`exclusions`). Also avoid subnets that it has lost, but in
       // which its containers still have addresses (`kept`).
       const inUse = kept.map(({ prefix }) => prefix)
@@ -154,8 +160,10 @@ export class SubnetChooser {
     })
   }
 
-  get #excludingOthers(): NodeRecord[] {
+  get #otherRecordsWithExclusions(): NodeRecord[] {
     const { self } = this.#context.config
-    return this.#deps.cluster.records.excluding().filter(({ origin }) => origin !== self)
+    return this.#deps.cluster.records
+      .recordsWithExclusions()
+      .filter(({ origin }) => origin !== self)
   }
 }

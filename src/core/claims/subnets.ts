@@ -10,21 +10,21 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
 
 export interface OccupiedSubnets {
-  holder(subnet: Prefix): Prefix | undefined
+  occupyingPrefix(subnet: Prefix): Prefix | undefined
 }
 
-/** Returns the `rank`-th free subnet of the pool, counting from 0, or undefined if there are fewer. */
+/** Returns the `skipCount`-th free subnet of the pool, counting from 0, or undefined if there are fewer. */
 export function findFreeSubnet(
   pool: Pool,
-  rank: number,
+  skipCount: number,
   occupancy: OccupiedSubnets,
 ): Prefix | undefined {
   const count = subnetCount(pool)
-  let skip = rank
+  let skip = skipCount
   let index = 0n
   while (index < count) {
     const subnet = subnetAt(pool, index)
-    const holder = occupancy.holder(subnet)
+    const holder = occupancy.occupyingPrefix(subnet)
     if (!holder) {
       if (skip === 0) return subnet
       skip -= 1
@@ -89,39 +89,39 @@ export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool):
 }
 
 /**
- * Returns the pool's subnets that overlap this host's own addresses and routes (`locals`). The result is merged and
+ * Returns the pool's subnets that overlap this host's own addresses and routes (`localNetworks`). The result is merged and
  * sorted.
  *
  * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are
- * more specific. A prefix inside one of this node's subnets (`held`) cannot be claimed by others anyway.
+ * more specific. A prefix inside one of this node's subnets (`ownSubnets`) cannot be claimed by others anyway.
  */
 export function subnetsOverlappingHostNetworks(
   pool: Pool,
-  locals: Iterable<Prefix>,
-  held: readonly Prefix[],
+  localNetworks: Iterable<Prefix>,
+  ownSubnets: readonly Prefix[],
 ): Prefix[] {
   const subnets: Prefix[] = []
-  for (const local of locals) {
+  for (const local of localNetworks) {
     if (!overlaps(local, pool.prefix) || contains(local, pool.prefix)) continue
     const widened = prefix(local.family, local.first, Math.min(local.length, pool.subnetLength))
-    if (held.some((own) => contains(own, widened))) continue
+    if (ownSubnets.some((own) => contains(own, widened))) continue
     subnets.push(widened)
   }
-  return joinSiblings(outermostPrefixes(subnets))
+  return mergeSiblingPrefixes(outermostPrefixes(subnets))
 }
 
-function joinSiblings(sorted: readonly Prefix[]): Prefix[] {
+function mergeSiblingPrefixes(sorted: readonly Prefix[]): Prefix[] {
   const joined: Prefix[] = []
   for (const next of sorted) {
     joined.push(next)
-    while (joinLastTwo(joined)) {
+    while (mergeLastTwo(joined)) {
       // Repeat, because a merged prefix may in turn be mergeable with the prefix before it.
     }
   }
   return joined
 }
 
-function joinLastTwo(joined: Prefix[]): boolean {
+function mergeLastTwo(joined: Prefix[]): boolean {
   const left = joined.at(-2)
   const right = joined.at(-1)
   if (!left || !right || left.length !== right.length || left.length === 0) return false

@@ -18,8 +18,8 @@ import {
   warningMessage,
 } from './code.ts'
 
-const address = '172.16.8.7'
-const attachment: ContainerAttachment = {
+const exampleAddress = '172.16.8.7'
+const exampleAttachment: ContainerAttachment = {
   door: 'cni',
   network: 'pods',
   id: '4f2a9c',
@@ -29,18 +29,18 @@ const attachment: ContainerAttachment = {
 export const leaseEventDefinitions = {
   'lease-granted': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'A container got an address.',
-    examples: [{ address, ...attachment }],
+    examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) => debugMessage(`granted ${note.address} to ${formatAttachment(note)}`),
   }),
   'lease-released': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The runtime, Docker or a person gave an address back.',
-    examples: [{ address, ...attachment }],
+    examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) => debugMessage(`released ${note.address} of ${formatAttachment(note)}`),
   }),
   /** The container ended without releasing its address. */
   'lease-leaked': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The agent freed the address of a container that is gone.',
-    examples: [{ address, ...attachment }],
+    examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) =>
       infoMessage(
         `freed ${note.address}: ${formatAttachment(note)} is gone and had not released it`,
@@ -141,7 +141,14 @@ export const leaseEventDefinitions = {
   >({
     meaning:
       'After a partition two containers have one address, and the one on this host is cut off.',
-    examples: [{ address, node: exampleNodeId, name: secondExampleNodeName, ...attachment }],
+    examples: [
+      {
+        address: exampleAddress,
+        node: exampleNodeId,
+        name: secondExampleNodeName,
+        ...exampleAttachment,
+      },
+    ],
     describe: (note) =>
       errorMessage(
         `${formatAttachment(note)} has lost ${note.address}: a container of ${note.name} has the same address`,

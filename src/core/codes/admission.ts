@@ -19,7 +19,7 @@ import {
 } from './code.ts'
 
 /** Describes why this node is not admitted to the cluster. `certified` is the node name in its certificate. */
-type NotAdmitted = Readonly<{
+type NotAdmittedFacts = Readonly<{
   node: NodeId
   name: string
   why: DistrustReason
@@ -38,7 +38,7 @@ export const admissionEventDefinitions = {
       ),
     check: '`starling config`',
   }),
-  'not-admitted-self': defineProblem<NotAdmitted>({
+  'not-admitted-self': defineProblem<NotAdmittedFacts>({
     meaning:
       "This node's certificate is missing, expired, revoked, or for another name. It has no subnet and no routes.",
     examples: [
@@ -50,7 +50,7 @@ export const admissionEventDefinitions = {
         certified: secondExampleNodeName,
       },
     ],
-    describe: (note) => notAdmitted(note),
+    describe: (note) => describeNotAdmitted(note),
     check:
       '`starling status` shows id and name; `starling admin show FILE`, those of a certificate',
     fix: "On the operator's machine, run `starling admin admit NODE-ID --name NAME > FILE`; then here `starling admin install FILE`.",
@@ -74,7 +74,7 @@ export const admissionEventDefinitions = {
         inMs > 0
           ? `this node's certificate expires in ${Math.ceil(inMs / 3_600_000)} h`
           : "this node's certificate has expired; other nodes accept it for one more day",
-        `on the operator's machine: ${admit(node, name)}; then here: starling admin install FILE`,
+        `on the operator's machine: ${admitCommand(node, name)}; then here: starling admin install FILE`,
       ),
     check: '`starling admin show FILE`; `date`',
   }),
@@ -103,8 +103,8 @@ export const admissionEventDefinitions = {
     ],
     describe: ({ node, name, address, why }) =>
       warningMessage(
-        `refused ${called(name, node)} at ${address}: ${describeDistrustReason(why)}`,
-        fixOf(why, node, name),
+        `refused ${formatNameAndId(name, node)} at ${address}: ${describeDistrustReason(why)}`,
+        adviceForDistrust(why, node, name),
       ),
     check: '`starling status` there shows its id',
   }),
@@ -132,8 +132,8 @@ export const admissionEventDefinitions = {
     ],
     describe: ({ node, name, why, from, via }) =>
       warningMessage(
-        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeDistrustReason(why)}`,
-        fixOf(why, node, name),
+        `refused the record of ${formatNameAndId(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeDistrustReason(why)}`,
+        adviceForDistrust(why, node, name),
       ),
     check: '`starling config` and `starling admin show FILE` there',
   }),
@@ -142,8 +142,8 @@ export const admissionEventDefinitions = {
     examples: [{ node: exampleNodeId, name: exampleNodeName, why: 'revoked' }],
     describe: ({ node, name, why }) =>
       warningMessage(
-        `expelled ${called(name, node)}: ${describeDistrustReason(why)}`,
-        fixOf(why, node, name),
+        `expelled ${formatNameAndId(name, node)}: ${describeDistrustReason(why)}`,
+        adviceForDistrust(why, node, name),
       ),
   }),
   'token-used-twice': defineProblem<{
@@ -166,29 +166,29 @@ export const admissionEventDefinitions = {
     ],
     describe: ({ token, admitted, admittedName, refused, refusedName }) =>
       errorMessage(
-        `join token ${token} was used twice: it admits ${called(admittedName, admitted)}, and not ${called(refusedName, refused)}`,
-        `find out which is yours. On the operator's machine: starling admin revoke for the other one, and ${admit('NODE-ID', 'NAME')} for yours`,
+        `join token ${token} was used twice: it admits ${formatNameAndId(admittedName, admitted)}, and not ${formatNameAndId(refusedName, refused)}`,
+        `find out which is yours. On the operator's machine: starling admin revoke for the other one, and ${admitCommand('NODE-ID', 'NAME')} for yours`,
       ),
     check: '`starling peers` shows the one that is admitted',
   }),
 }
 
-function notAdmitted({ node, name, why, certified }: NotAdmitted): DiagnosticMessage {
+function describeNotAdmitted({ node, name, why, certified }: NotAdmittedFacts): DiagnosticMessage {
   if (why === 'wrong-name') {
     return errorMessage(
       `this node is ${name}, and its certificate is for ${certified}: no node admits it`,
-      `start the agent with --name ${certified}, or on the operator's machine: ${admit(node, name)}`,
+      `start the agent with --name ${certified}, or on the operator's machine: ${admitCommand(node, name)}`,
     )
   }
   return errorMessage(
     why === 'no-certificate'
       ? 'this node has no certificate: no node admits it'
       : `no node admits this one: ${describeDistrustReason(why)}`,
-    `on the operator's machine: ${admit(node, name)} > ${name}.paper; then here: starling admin install ${name}.paper`,
+    `on the operator's machine: ${admitCommand(node, name)} > ${name}.paper; then here: starling admin install ${name}.paper`,
   )
 }
 
-function fixOf(why: DistrustReason, node: string, name: string): string {
+function adviceForDistrust(why: DistrustReason, node: string, name: string): string {
   switch (why) {
     case 'no-certificate':
     case 'malformed':
@@ -198,20 +198,22 @@ function fixOf(why: DistrustReason, node: string, name: string): string {
     case 'other-node':
     case 'expired':
     case 'revoked':
-      return `if it is yours, on the operator's machine: ${admit(node, name === '' ? 'NAME' : name)}; then on it: starling admin install FILE`
+      return `if it is yours, on the operator's machine: ${admitCommand(node, name === '' ? 'NAME' : name)}; then on it: starling admin install FILE`
     case 'token-used':
-      return `if it is yours, give it a certificate of its own: ${admit(node, name)}`
+      return `if it is yours, give it a certificate of its own: ${admitCommand(node, name)}`
     case 'wrong-name':
       return 'start its agent with the name in its certificate, or sign another one'
     case 'wrong-prefix':
       return 'restart its agent, or sign another certificate without --prefix'
     case 'wrong-announce':
-      return `run starling withdraw on it, or sign another certificate: ${admit(node, name)} --announce PREFIX`
+      return `run starling withdraw on it, or sign another certificate: ${admitCommand(node, name)} --announce PREFIX`
     default:
       return unreachable(why)
   }
 }
 
-const admit = (node: string, name: string): string => `starling admin admit ${node} --name ${name}`
+const admitCommand = (node: string, name: string): string =>
+  `starling admin admit ${node} --name ${name}`
 
-const called = (name: string, node: string): string => (name === '' ? node : `${name} (${node})`)
+const formatNameAndId = (name: string, node: string): string =>
+  name === '' ? node : `${name} (${node})`

@@ -4,17 +4,17 @@ import type { Problem, ProblemCode } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 
 /**
- * Rules that say which problem (`from`) causes which other problems (`to`). If `same` is set, both problems must
+ * Rules that say which problem (`cause`) causes which other problems (`consequences`). If `mustShare` is set, both problems must
  * concern the same node. The broadest causes come first.
  */
 export const causalLinksBetweenProblems: readonly {
-  readonly from: ProblemCode
-  readonly to: readonly ProblemCode[]
-  readonly same?: 'node'
+  readonly cause: ProblemCode
+  readonly consequences: readonly ProblemCode[]
+  readonly mustShare?: 'node'
 }[] = [
   {
-    from: 'uplink-missing',
-    to: [
+    cause: 'uplink-missing',
+    consequences: [
       'route-dead',
       'route-off-link',
       'path-silent',
@@ -24,28 +24,28 @@ export const causalLinksBetweenProblems: readonly {
       'node-down',
     ],
   },
-  { from: 'kernel-unreadable', to: ['route-failed', 'bridge-failed', 'forwarding-off'] },
-  { from: 'not-admitted-self', to: ['not-admitted', 'join-held'] },
-  { from: 'certificate-expires', to: ['not-admitted'] },
-  { from: 'store-unwritable', to: ['leases-unwritable'] },
-  { from: 'leases-slow', to: ['leases-unwritable', 'store-unwritable'] },
+  { cause: 'kernel-unreadable', consequences: ['route-failed', 'bridge-failed', 'forwarding-off'] },
+  { cause: 'not-admitted-self', consequences: ['not-admitted', 'join-held'] },
+  { cause: 'certificate-expires', consequences: ['not-admitted'] },
+  { cause: 'store-unwritable', consequences: ['leases-unwritable'] },
+  { cause: 'leases-slow', consequences: ['leases-unwritable', 'store-unwritable'] },
   {
-    from: 'node-down',
-    to: [
+    cause: 'node-down',
+    consequences: [
       'seed-unreachable',
       'route-off-link',
       'path-silent',
       'encrypted-path-silent',
       'relay-missing',
     ],
-    same: 'node',
+    mustShare: 'node',
   },
-  { from: 'encryption-failed', to: ['encrypted-path-silent'] },
-  { from: 'clock-unset', to: ['clock-skew'], same: 'node' },
-  { from: 'pool-mismatch', to: ['route-refused', 'path-silent'], same: 'node' },
-  { from: 'handshake-failed', to: ['join-held'] },
-  { from: 'seed-unreachable', to: ['joined-alone', 'join-held'] },
-  { from: 'seed-unresolvable', to: ['joined-alone'] },
+  { cause: 'encryption-failed', consequences: ['encrypted-path-silent'] },
+  { cause: 'clock-unset', consequences: ['clock-skew'], mustShare: 'node' },
+  { cause: 'pool-mismatch', consequences: ['route-refused', 'path-silent'], mustShare: 'node' },
+  { cause: 'handshake-failed', consequences: ['join-held'] },
+  { cause: 'seed-unreachable', consequences: ['joined-alone', 'join-held'] },
+  { cause: 'seed-unresolvable', consequences: ['joined-alone'] },
 ]
 
 export function findProblemCauses(
@@ -54,11 +54,11 @@ export function findProblemCauses(
 ): (number | undefined)[] {
   const byCode = Map.groupBy(problems.keys(), (at) => problems[at]?.code)
   return problems.map((problem) => {
-    for (const { from, to, same } of causalLinksBetweenProblems) {
-      if (!to.includes(problem.code)) continue
-      const index = byCode.get(from)?.find((at) => {
+    for (const { cause, consequences, mustShare } of causalLinksBetweenProblems) {
+      if (!consequences.includes(problem.code)) continue
+      const index = byCode.get(cause)?.find((at) => {
         const other = problems[at]
-        return other && (same === undefined || areOfOneNode(other, problem, addressesOf))
+        return other && (mustShare === undefined || concernSameNode(other, problem, addressesOf))
       })
       if (index !== undefined) return index
     }
@@ -70,7 +70,7 @@ export function findProblemCauses(
  * True if both problems concern the same node. A problem about a seed (a configured address to join through) has no
  * node id, so it is matched by address.
  */
-function areOfOneNode(
+function concernSameNode(
   cause: Problem,
   problem: Problem,
   addressesOf: (node: NodeId) => readonly string[],

@@ -47,12 +47,12 @@ export interface ReportedProblemFields {
 }
 
 export const defineEvent = <Facts = object>(
-  message: LogEventDefinition<Readonly<NoInfer<Facts>>>,
-): LogEventDefinition<Readonly<Facts>> => message
+  definition: LogEventDefinition<Readonly<NoInfer<Facts>>>,
+): LogEventDefinition<Readonly<Facts>> => definition
 
 export const defineProblem = <Facts = object>(
-  message: ProblemDefinition<Readonly<NoInfer<Facts>>>,
-): ProblemDefinition<Readonly<Facts>> => message
+  definition: ProblemDefinition<Readonly<NoInfer<Facts>>>,
+): ProblemDefinition<Readonly<Facts>> => definition
 
 export const debugMessage = (message: string): DiagnosticMessage => ({
   level: 'debug',

@@ -14,7 +14,7 @@ import {
   warningMessage,
 } from './code.ts'
 
-const silent = {
+const exampleSilentPath = {
   node: exampleNodeId,
   name: exampleNodeName,
   prefix: examplePrefix,
@@ -35,7 +35,7 @@ type DeviceFailure = Readonly<{
  * `ownPort` is ours. Either is 0 if that host accepts no inbound packets. `relay` is the name of the relaying node, or
  * empty.
  */
-type EncryptedSilence = Readonly<
+type SilentEncryptedPath = Readonly<
   {
     silence: ProbeFailureReason
     port: number
@@ -60,7 +60,10 @@ export const encryptionEventDefinitions = {
       { error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
     ],
     describe: (note) =>
-      warningMessage(`cannot encrypt: ${note.error}`, `${deviceFix(note)}; the agent tries again`),
+      warningMessage(
+        `cannot encrypt: ${note.error}`,
+        `${adviceForDeviceFailure(note)}; the agent tries again`,
+      ),
     check: '`modprobe wireguard`; `ss -ulpn`',
     fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
   }),
@@ -105,19 +108,19 @@ export const encryptionEventDefinitions = {
     check: '`starling status` lists the hosts that do not encrypt',
     fix: '`starling set encrypt=required` waits for all hosts. By hand, set `encrypt: on` on all hosts before `required` on any.',
   }),
-  'encrypted-path-silent': defineProblem<EncryptedSilence>({
+  'encrypted-path-silent': defineProblem<SilentEncryptedPath>({
     meaning: 'Nothing answers through WireGuard. The path stays encrypted.',
     examples: [
-      silent,
-      { ...silent, port: 0, endpoints: [] },
-      { ...silent, port: 0, endpoints: [], seenAt: '203.0.113.7' },
-      { ...silent, port: 0, ownPort: 0, endpoints: [], relay: 'h1' },
-      { ...silent, silence: 'unrouted' },
+      exampleSilentPath,
+      { ...exampleSilentPath, port: 0, endpoints: [] },
+      { ...exampleSilentPath, port: 0, endpoints: [], seenAt: '203.0.113.7' },
+      { ...exampleSilentPath, port: 0, ownPort: 0, endpoints: [], relay: 'h1' },
+      { ...exampleSilentPath, silence: 'unrouted' },
     ],
     describe: (note) =>
       warningMessage(
         `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}${note.endpoints.length > 0 ? `: nothing answers at ${note.endpoints.join(' or ')}` : ''}`,
-        silenceFix(note),
+        adviceForSilentPath(note),
       ),
     check: '`wg show starling-w` shows the last handshake',
     fix: 'Open UDP port 7873 of each host that is not behind NAT.',
@@ -159,7 +162,7 @@ export const encryptionEventDefinitions = {
   }),
 }
 
-function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
+function adviceForDeviceFailure({ error, isProgramMissing }: DeviceFailure): string {
   if (isProgramMissing)
     return `${adviceIfModulesMissing(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
@@ -168,7 +171,14 @@ function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
     : 'dmesg may say more'
 }
 
-function silenceFix({ silence, name, relay, port, ownPort, seenAt }: EncryptedSilence): string {
+function adviceForSilentPath({
+  silence,
+  name,
+  relay,
+  port,
+  ownPort,
+  seenAt,
+}: SilentEncryptedPath): string {
   if (silence === 'unrouted') return `run starling status on ${name}, which has no route back`
   if (relay) return `run starling status on ${relay}`
   const ports = [

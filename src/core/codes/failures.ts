@@ -2,20 +2,21 @@
 
 import type { FailureDefinition } from './code.ts'
 
-const certificate = "On the operator's machine, sign another certificate: starling admin admit."
-const withdraw = 'Choose a prefix that overlaps no other (starling explain PREFIX).'
-const correctRequest = 'Correct the request.'
-const later = 'Ask again later.'
-const nodes = 'starling peers lists the nodes.'
-const otherFile = 'Name another file or directory, or move that one.'
-const files = 'Check its permissions, and the space on its disk.'
-const own = 'Ask for another address of the subnet (starling status).'
-const state = 'Restore the file from a backup, or remove what the message names.'
+const newCertificateAdvice =
+  "On the operator's machine, sign another certificate: starling admin admit."
+const otherPrefixAdvice = 'Choose a prefix that overlaps no other (starling explain PREFIX).'
+const correctRequestAdvice = 'Correct the request.'
+const retryLaterAdvice = 'Ask again later.'
+const listNodesAdvice = 'starling peers lists the nodes.'
+const otherFileAdvice = 'Name another file or directory, or move that one.'
+const checkFileAdvice = 'Check its permissions, and the space on its disk.'
+const otherAddressAdvice = 'Ask for another address of the subnet (starling status).'
+const restoreStateAdvice = 'Restore the file from a backup, or remove what the message names.'
 
 export const failureDefinitions = {
   'address-outside': {
     meaning: 'The address is in no subnet of this node.',
-    fix: own,
+    fix: otherAddressAdvice,
   },
   'address-taken': {
     meaning: 'Another container has the address.',
@@ -23,7 +24,7 @@ export const failureDefinitions = {
   },
   'address-unusable': {
     meaning: 'Nobody can have a network, gateway or broadcast address.',
-    fix: own,
+    fix: otherAddressAdvice,
   },
   'already-running': {
     meaning: 'Another agent has the socket or the state directory.',
@@ -35,11 +36,11 @@ export const failureDefinitions = {
   },
   'ambiguous-node': {
     meaning: 'Several nodes have that name or address: use the id.',
-    fix: nodes,
+    fix: listNodesAdvice,
   },
   'bundle-unwritable': {
     meaning: 'The bundle cannot be written, or a file with its name exists.',
-    fix: otherFile,
+    fix: otherFileAdvice,
   },
   busy: {
     meaning: 'Another starling set or starling key is running on this host.',
@@ -51,7 +52,7 @@ export const failureDefinitions = {
   },
   damaged: {
     meaning: 'A file of the state directory was altered.',
-    fix: state,
+    fix: restoreStateAdvice,
   },
   'invalid-port': {
     meaning: 'The port or its protocol is not valid.',
@@ -63,20 +64,20 @@ export const failureDefinitions = {
   },
   exists: {
     meaning: 'The file exists already.',
-    fix: otherFile,
+    fix: otherFileAdvice,
   },
-  expired: { meaning: 'The certificate has expired.', fix: certificate },
+  expired: { meaning: 'The certificate has expired.', fix: newCertificateAdvice },
   foreign: {
     meaning: 'Somebody else wrote the file.',
-    fix: otherFile,
+    fix: otherFileAdvice,
   },
   'foreign-cluster': {
     meaning: 'The certificate is for another cluster.',
-    fix: certificate,
+    fix: newCertificateAdvice,
   },
   'foreign-key': {
     meaning: 'A file of the state directory belongs to another identity.',
-    fix: state,
+    fix: restoreStateAdvice,
   },
   'foreign-operator': {
     meaning: 'An unknown operator signed the certificate.',
@@ -84,7 +85,7 @@ export const failureDefinitions = {
   },
   forged: {
     meaning: 'The signature of the certificate is wrong.',
-    fix: certificate,
+    fix: newCertificateAdvice,
   },
   'in-use': {
     meaning: 'Containers still depend on starling, so starling down changed nothing.',
@@ -92,31 +93,31 @@ export const failureDefinitions = {
   },
   'inside-extra': {
     meaning: 'The prefix overlaps one that another node announces.',
-    fix: withdraw,
+    fix: otherPrefixAdvice,
   },
   'inside-pool': {
     meaning: 'The prefix lies in the pool, outside the subnet of this node.',
-    fix: withdraw,
+    fix: otherPrefixAdvice,
   },
   'inside-subnet': {
     meaning: 'The prefix overlaps the subnet of another node.',
-    fix: withdraw,
+    fix: otherPrefixAdvice,
   },
   internal: {
     meaning: 'A bug in the agent.',
     fix: "Report it with the message and the agent's log.",
   },
-  'invalid-address': { meaning: 'The request names no IP address.', fix: correctRequest },
+  'invalid-address': { meaning: 'The request names no IP address.', fix: correctRequestAdvice },
   'invalid-door': {
     meaning: 'The field `door` is not one of `cni`, `docker`, `grpc` and `manual`.',
-    fix: correctRequest,
+    fix: correctRequestAdvice,
   },
   'invalid-family': {
     meaning: 'The address family is neither 4 nor 6.',
-    fix: correctRequest,
+    fix: correctRequestAdvice,
   },
-  'invalid-id': { meaning: 'The id is empty or too long.', fix: correctRequest },
-  'invalid-prefix': { meaning: 'The request names no prefix.', fix: correctRequest },
+  'invalid-id': { meaning: 'The id is empty or too long.', fix: correctRequestAdvice },
+  'invalid-prefix': { meaning: 'The request names no prefix.', fix: correctRequestAdvice },
   'is-claimed': {
     meaning: "The prefix is a node's subnet.",
     fix: 'Run starling leave on its node, or starling evict.',
@@ -128,7 +129,7 @@ export const failureDefinitions = {
   },
   'leases-slow': {
     meaning: 'The disk did not answer in time.',
-    fix: later,
+    fix: retryLaterAdvice,
   },
   'leases-unreadable': {
     meaning: 'The stored leases cannot be read.',
@@ -136,7 +137,7 @@ export const failureDefinitions = {
   },
   'leases-unwritable': {
     meaning: 'The state directory is not writable.',
-    fix: files,
+    fix: checkFileAdvice,
   },
   left: {
     meaning: 'This node has left the cluster.',
@@ -148,11 +149,11 @@ export const failureDefinitions = {
   },
   'missing-identity': {
     meaning: 'The state directory has lost its identity.',
-    fix: state,
+    fix: restoreStateAdvice,
   },
   moved: {
     meaning: 'Two nodes do not agree yet on who has the subnet.',
-    fix: later,
+    fix: retryLaterAdvice,
   },
   'network-differs': {
     meaning: 'Docker or podman has a network with that name and other options.',
@@ -168,7 +169,7 @@ export const failureDefinitions = {
   },
   'no-certificate': {
     meaning: 'The node has no certificate.',
-    fix: certificate,
+    fix: newCertificateAdvice,
   },
   'no-operator-key': {
     meaning: 'The directory has no readable operator key.',
@@ -188,7 +189,7 @@ export const failureDefinitions = {
   },
   'node-unreachable': {
     meaning: 'The node that has the subnet does not answer.',
-    fix: later,
+    fix: retryLaterAdvice,
   },
   'not-a-socket': {
     meaning: 'A file has the path of the socket.',
@@ -230,14 +231,14 @@ export const failureDefinitions = {
     meaning: 'The container that releases the address has another one.',
     fix: 'starling ip list shows which.',
   },
-  'other-node': { meaning: 'The certificate is for another node.', fix: certificate },
+  'other-node': { meaning: 'The certificate is for another node.', fix: newCertificateAdvice },
   'read-only': {
     meaning: 'This socket (socketReadGroup) is read-only.',
     fix: "Use the agent's main socket.",
   },
   revoked: {
     meaning: 'The operator revoked the node.',
-    fix: certificate,
+    fix: newCertificateAdvice,
   },
   'route-exists': {
     meaning: 'Another node announces the prefix.',
@@ -255,12 +256,12 @@ export const failureDefinitions = {
     meaning: 'The agent cannot listen at the configured place.',
     fix: 'The message says why.',
   },
-  stopping: { meaning: 'The agent is stopping.', fix: later },
+  stopping: { meaning: 'The agent is stopping.', fix: retryLaterAdvice },
   'token-used': {
     meaning: 'Another node used the join token.',
-    fix: certificate,
+    fix: newCertificateAdvice,
   },
-  'too-many-callers': { meaning: 'Too many calls are waiting.', fix: later },
+  'too-many-callers': { meaning: 'Too many calls are waiting.', fix: retryLaterAdvice },
   'too-many-prefixes': {
     meaning: 'This node announces as many prefixes as it may.',
     fix: 'Run starling withdraw for one.',
@@ -279,15 +280,15 @@ export const failureDefinitions = {
   },
   'unknown-node': {
     meaning: 'No node has that name or id.',
-    fix: nodes,
+    fix: listNodesAdvice,
   },
   'unknown-service': {
     meaning: 'There is no such service.',
-    fix: correctRequest,
+    fix: correctRequestAdvice,
   },
   'unknown-target': {
     meaning: 'The target of the route is not the address of a node.',
-    fix: nodes,
+    fix: listNodesAdvice,
   },
   unreachable: {
     meaning: 'No agent answered: none runs, or you may not use its socket.',
@@ -295,7 +296,7 @@ export const failureDefinitions = {
   },
   unreadable: {
     meaning: 'starling cannot read a file.',
-    fix: files,
+    fix: checkFileAdvice,
   },
   unsupported: {
     meaning: 'The agent is older than the command.',
@@ -303,7 +304,7 @@ export const failureDefinitions = {
   },
   unwritable: {
     meaning: 'starling cannot write a file.',
-    fix: files,
+    fix: checkFileAdvice,
   },
   usage: {
     meaning: 'The command line is wrong. Nothing has changed.',

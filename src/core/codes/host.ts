@@ -30,7 +30,7 @@ export const hostEventDefinitions = {
       { lack: { type: 'several', names: ['eth0', 'eth1'] } },
       { lack: { type: 'absent', wanted: 'eth9', names: ['eth0'] } },
     ],
-    describe: ({ lack }) => uplinkMissing(lack),
+    describe: ({ lack }) => describeMissingUplink(lack),
     check: '`ip -br address`',
     fix: 'Give an interface an address, or name the right one: `--interface` or `--next-hop`.',
   }),
@@ -160,12 +160,12 @@ export const hostEventDefinitions = {
     ],
     describe: ({ part, error, isProgramMissing }) =>
       warningMessage(
-        `cannot update ${rulesOf(part)}: ${error}`,
+        `cannot update ${describeRuleGroup(part)}: ${error}`,
         isProgramMissing
-          ? (firewallFixes[part] ?? installNft)
+          ? (missingProgramAdvice[part] ?? installNftAdvice)
           : (adviceIfNftCrashed(error) ??
-              legacyFix(error) ??
-              adviceIfModulesMissing(error, firewallLosses[part]) ??
+              adviceForLegacyIptables(error) ??
+              adviceIfModulesMissing(error, consequencesByRuleGroup[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
@@ -215,7 +215,7 @@ export const hostEventDefinitions = {
     examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
     describe: ({ part }) =>
       warningMessage(
-        `another process ${part === 'opening' ? 'removed' : 'changed'} ${rulesOf(part)}: put back`,
+        `another process ${part === 'opening' ? 'removed' : 'changed'} ${describeRuleGroup(part)}: put back`,
         'find what writes to the firewall: nft monitor',
       ),
   }),
@@ -241,7 +241,7 @@ export const hostEventDefinitions = {
  * A description of each group of firewall rules, for use in messages. Groups that are not listed get a generic
  * description.
  */
-const rules: Readonly<Record<string, string>> = {
+const ruleGroupDescriptions: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',
   transit: "the rules that let the cluster's packets pass Docker's policy",
@@ -251,9 +251,10 @@ const rules: Readonly<Record<string, string>> = {
   dns: 'the rules that lead DNS queries to the agent',
 }
 
-const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
+const describeRuleGroup = (part: string): string =>
+  ruleGroupDescriptions[part] ?? `the rules for ${part}`
 
-const firewallLosses: Readonly<Record<string, string>> = {
+const consequencesByRuleGroup: Readonly<Record<string, string>> = {
   ...consequencesOfMissingModules,
   'kill-switch': consequencesOfMissingModules.encryption,
   dns: 'containers resolve no names',
@@ -263,25 +264,25 @@ const firewallLosses: Readonly<Record<string, string>> = {
  * Returns advice for permission errors from iptables-legacy. That program needs a raw socket, which the agent's
  * service is not permitted to open.
  */
-const legacyFix = (error: string): string | undefined =>
+const adviceForLegacyIptables = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)
     ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/guides/install.md'
     : undefined
 
-const installNft = 'apt-get install nftables brings nft, and the agent tries again'
+const installNftAdvice = 'apt-get install nftables brings nft, and the agent tries again'
 
-const firewallFixes: Readonly<Record<string, string>> = {
-  masquerade: `${installNft}; or start without --masquerade`,
+const missingProgramAdvice: Readonly<Record<string, string>> = {
+  masquerade: `${installNftAdvice}; or start without --masquerade`,
   opening:
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
   transit: 'apt-get install iptables brings iptables, and the agent tries again',
-  tunnel: `${installNft}; or start with --tunnel never`,
-  'kill-switch': `${installNft}; with encrypt: required, containers get no address until then`,
-  dns: `${installNft}; or set dns to false`,
+  tunnel: `${installNftAdvice}; or start with --tunnel never`,
+  'kill-switch': `${installNftAdvice}; with encrypt: required, containers get no address until then`,
+  dns: `${installNftAdvice}; or set dns to false`,
 }
 
-function uplinkMissing(lack: MissingUplinkReason): DiagnosticMessage {
-  switch (lack.type) {
+function describeMissingUplink(reason: MissingUplinkReason): DiagnosticMessage {
+  switch (reason.type) {
     case 'none':
       return warningMessage(
         'no interface of this host leads to other hosts: they cannot route to this node',
@@ -289,15 +290,15 @@ function uplinkMissing(lack: MissingUplinkReason): DiagnosticMessage {
       )
     case 'several':
       return warningMessage(
-        `several interfaces may lead to other hosts (${lack.names.join(', ')}), and no setting says which to use`,
-        `name it: --interface ${lack.names[0]}, or --next-hop with its address`,
+        `several interfaces may lead to other hosts (${reason.names.join(', ')}), and no setting says which to use`,
+        `name it: --interface ${reason.names[0]}, or --next-hop with its address`,
       )
     case 'absent':
       return warningMessage(
-        `there is no interface ${lack.wanted}`,
-        `set --interface to one that exists: ${lack.names.join(', ')}`,
+        `there is no interface ${reason.wanted}`,
+        `set --interface to one that exists: ${reason.names.join(', ')}`,
       )
     default:
-      return unreachable(lack)
+      return unreachable(reason)
   }
 }

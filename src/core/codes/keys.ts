@@ -12,7 +12,7 @@ import {
   warningMessage,
 } from './code.ts'
 
-const line = 'the line that starling key rotate printed'
+const rotateOutputPhrase = 'the line that starling key rotate printed'
 
 export const keyRotationEventDefinitions = {
   /**
@@ -33,8 +33,8 @@ export const keyRotationEventDefinitions = {
       warningMessage(
         `the old cluster key is still in use on ${formatShortList([...nodes, ...absent.map(({ name }) => name)])}`,
         nodes.length > 0
-          ? `there, run ${line} (starling key show prints it again)`
-          : `when ${absent[0]?.name} returns, run ${line} there; if it is gone for good: starling evict ${absent[0]?.id}`,
+          ? `there, run ${rotateOutputPhrase} (starling key show prints it again)`
+          : `when ${absent[0]?.name} returns, run ${rotateOutputPhrase} there; if it is gone for good: starling evict ${absent[0]?.id}`,
       ),
     check: '`starling status --cluster`',
     fix: 'Upgrade a host that lacks the command. If you do not know one of the hosts, lock it out with `starling key rotate --without NODE`.',
@@ -46,7 +46,7 @@ export const keyRotationEventDefinitions = {
     describe: ({ nodes }) =>
       warningMessage(
         `this host lacks the new cluster key of ${formatShortList(nodes)}`,
-        `here, run ${line} (starling key show prints it again on ${nodes[0]})`,
+        `here, run ${rotateOutputPhrase} (starling key show prints it again on ${nodes[0]})`,
       ),
     check: '`starling status` on one of those hosts',
   }),

@@ -30,14 +30,14 @@ export type InitialSyncEndReason =
   | 'nobody-heard'
   | 'timeout'
 
-const copyFix = (where: string): string =>
+const adviceForClonedHost = (where: string): string =>
   `on ${where}, stop the agent, remove its whole state directory and start it again`
 
 /**
  * `by` names the nodes that reported the failure. `successor` is the node that has taken over the failed node's address
  * `at`, if known.
  */
-type NodeDown = Readonly<{
+type NodeDownFacts = Readonly<{
   node: NodeId
   name: string
   state: NodeFailureState
@@ -182,7 +182,7 @@ export const nodeEventDefinitions = {
     examples: [{ node: exampleNodeId, name: exampleNodeName, author: secondExampleNodeId }],
     describe: ({ name, author }) => warningMessage(`node ${name} was evicted by ${author}`, ''),
   }),
-  'node-down': defineProblem<NodeDown>({
+  'node-down': defineProblem<NodeDownFacts>({
     meaning: 'The agent of a node is down, its host is silent, or another node has its address.',
     examples: [
       ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
@@ -210,8 +210,8 @@ export const nodeEventDefinitions = {
     ],
     describe: (note) =>
       note.state === 'displaced'
-        ? displaced(note, `found by ${formatShortList(note.by)}`)
-        : down[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
+        ? describeDisplacedNode(note, `found by ${formatShortList(note.by)}`)
+        : nodeDownMessages[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
             note,
             `found by ${formatShortList(note.by)}`,
           ),
@@ -236,7 +236,7 @@ export const nodeEventDefinitions = {
     describe: ({ names, nodes, living, known }) =>
       warningMessage(
         `the subnets of ${formatShortList(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
-        `for each host that is gone for good, run its command: ${formatShortList(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
+        `for each host that is gone for good, run its command: ${formatShortList(nodes.map((node, at) => `${evictCommand(node)} for ${names[at]}`))}`,
       ),
     check: '`starling peers` shows which hosts are down, and since when',
   }),
@@ -287,9 +287,12 @@ export const nodeEventDefinitions = {
       yielding
         ? errorMessage(
             `${at} runs with the identity of this host (${here}), which takes no part in the cluster`,
-            copyFix('this host'),
+            adviceForClonedHost('this host'),
           )
-        : warningMessage(`${at} has a copy of the identity of this host (${here})`, copyFix(at)),
+        : warningMessage(
+            `${at} has a copy of the identity of this host (${here})`,
+            adviceForClonedHost(at),
+          ),
     check: '`starling status` on both hosts',
     fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   }),
@@ -301,7 +304,7 @@ export const nodeEventDefinitions = {
     describe: ({ name, at }) =>
       warningMessage(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
-        copyFix('the host whose status says that it takes no part'),
+        adviceForClonedHost('the host whose status says that it takes no part'),
       ),
     check: '`starling status` on both hosts',
   }),
@@ -378,7 +381,7 @@ export const nodeEventDefinitions = {
             `wait; to cancel the eviction, start the agent of ${note.name}`,
           )
         : warningMessage(
-            `${authorText(note)} evicted node ${note.name}, which is down: ${when}`,
+            `${formatEvictingNode(note)} evicted node ${note.name}, which is down: ${when}`,
             `wait, or start the agent of ${note.name} to cancel the eviction; if nobody meant it, look at ${note.authorName}`,
           )
     },
@@ -404,7 +407,7 @@ export const nodeEventDefinitions = {
     ],
     describe: (note) =>
       warningMessage(
-        `eviction of ${note.name} by ${authorText(note)} is refused: it is alive`,
+        `eviction of ${note.name} by ${formatEvictingNode(note)} is refused: it is alive`,
         `to end it, run starling leave on ${note.name}, or lock it out with starling key rotate --without ${note.node}; if nobody meant it, look at ${note.authorName}`,
       ),
     check: '`starling peers`',
@@ -477,7 +480,7 @@ export const nodeEventDefinitions = {
   }),
 }
 
-function authorText({
+function formatEvictingNode({
   author,
   authorName,
   via,
@@ -491,46 +494,46 @@ function authorText({
  * Formats the eviction command with the node id, the only unambiguous identifier. Hosts behind NAT share addresses, and
  * a reinstalled host reuses its name.
  */
-const evict = (node: NodeId): string => `starling evict ${node}`
+const evictCommand = (node: NodeId): string => `starling evict ${node}`
 
-const down: Readonly<
+const nodeDownMessages: Readonly<
   Record<
     Exclude<NodeFailureState, 'displaced'> | 'hidden',
-    (note: NodeDown, found: string) => DiagnosticMessage
+    (note: NodeDownFacts, found: string) => DiagnosticMessage
   >
 > = {
   'agent-down': ({ node, name }, found) =>
     warningMessage(
       `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
-      `on ${name}, look at the agent: systemctl status, docker ps -a, or its log; if you have locked it out by changing the key, ${evict(node)} removes its routes`,
+      `on ${name}, look at the agent: systemctl status, docker ps -a, or its log; if you have locked it out by changing the key, ${evictCommand(node)} removes its routes`,
     ),
   hidden: ({ node, name }, found) =>
     warningMessage(
       `the agent of ${name} is away, and NAT may hide whether its host runs: its routes stay (${found})`,
-      `on ${name}, look at the agent; if the host never comes back, ${evict(node)} frees its subnet`,
+      `on ${name}, look at the agent; if the host never comes back, ${evictCommand(node)} frees its subnet`,
     ),
   'host-down': ({ node, name }, found) =>
     warningMessage(
       `host ${name} does not answer: its routes are unreachable until it does (${found})`,
-      `if it never comes back: ${evict(node)} frees its subnet`,
+      `if it never comes back: ${evictCommand(node)} frees its subnet`,
     ),
 }
 
-function displaced(
-  { name, successorName = '', at = '' }: NodeDown,
-  found: string,
+function describeDisplacedNode(
+  { name, successorName = '', at = '' }: NodeDownFacts,
+  foundBy: string,
 ): DiagnosticMessage {
   if (successorName === name) {
-    const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
+    const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${foundBy})`
     return { ...infoMessage(message), fix: 'wait: this ends within seconds' }
   }
   return successorName === ''
     ? warningMessage(
-        `another node answers where ${name} was: its routes are unreachable (${found})`,
+        `another node answers where ${name} was: its routes are unreachable (${foundBy})`,
         'if you reinstalled its host, do nothing: the former node is evicted soon',
       )
     : warningMessage(
-        `${successorName} answers at ${at}, where ${name} was: the routes of ${name} are unreachable (${found})`,
+        `${successorName} answers at ${at}, where ${name} was: the routes of ${name} are unreachable (${foundBy})`,
         `if ${name} still exists, give it an address of its own; otherwise do nothing: it is evicted soon`,
       )
 }

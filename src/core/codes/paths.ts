@@ -22,8 +22,8 @@ import {
   warningMessage,
 } from './code.ts'
 
-const subject = { node: exampleNodeId, name: exampleNodeName, prefix: examplePrefix }
-const offLink = {
+const exampleDestination = { node: exampleNodeId, name: exampleNodeName, prefix: examplePrefix }
+const exampleOffLinkRoute = {
   prefix: examplePrefix,
   nextHop: '192.0.2.9',
   origin: exampleNodeId,
@@ -34,7 +34,7 @@ const offLink = {
  * Describes a path to another host on which probes get no replies. `port` is the UDP port of the tunnel that was tried
  * as a fallback, or 0 if none was tried.
  */
-type PathSilence = Readonly<
+type SilentPath = Readonly<
   {
     silence: ProbeFailureReason
     port: number
@@ -57,24 +57,31 @@ export const networkPathEventDefinitions = {
   >({
     meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
     examples: [
-      { ...subject, endpoint: '10.0.1.73', mtu: 1450, wrapped: 'direct-silent' },
-      { ...subject, endpoint: '10.0.1.73', mtu: 1500 },
+      { ...exampleDestination, endpoint: '10.0.1.73', mtu: 1450, wrapped: 'direct-silent' },
+      { ...exampleDestination, endpoint: '10.0.1.73', mtu: 1500 },
     ],
     describe: ({ name, prefix, mtu, ...path }) =>
       infoMessage(`the path to ${prefix} of ${name} is now ${describePath(path)}, with MTU ${mtu}`),
   }),
-  'path-silent': defineProblem<PathSilence>({
+  'path-silent': defineProblem<SilentPath>({
     meaning:
       'The other host is on this LAN and its agent runs, but no packets pass between the two subnets. The route stays.',
     examples: [
-      { ...subject, silence: 'dropped', port: 0 },
-      { ...subject, silence: 'dropped', port: 4790 },
-      { ...subject, prefix: 'fd00:10:1::/64', silence: 'dropped', port: 0, lack: 'mtu', mtu: 1280 },
-      { ...subject, silence: 'unrouted', port: 4790 },
-      { ...subject, silence: 'unreached', port: 4790 },
+      { ...exampleDestination, silence: 'dropped', port: 0 },
+      { ...exampleDestination, silence: 'dropped', port: 4790 },
+      {
+        ...exampleDestination,
+        prefix: 'fd00:10:1::/64',
+        silence: 'dropped',
+        port: 0,
+        lack: 'mtu',
+        mtu: 1280,
+      },
+      { ...exampleDestination, silence: 'unrouted', port: 4790 },
+      { ...exampleDestination, silence: 'unreached', port: 4790 },
     ],
     describe: (note) => {
-      const [cause, fix] = silenceTexts(note)
+      const [cause, fix] = explainSilentPath(note)
       return warningMessage(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, fix)
     },
     check: '`starling peers` on both hosts',
@@ -90,8 +97,14 @@ export const networkPathEventDefinitions = {
     meaning:
       'The route allows larger packets than the path carries, so connections open and then stall.',
     examples: [
-      { ...subject, measured: 1364, mtu: 1450, isSetting: true },
-      { ...subject, prefix: 'fd00:10:1::/64', measured: 1244, mtu: 1280, isSetting: false },
+      { ...exampleDestination, measured: 1364, mtu: 1450, isSetting: true },
+      {
+        ...exampleDestination,
+        prefix: 'fd00:10:1::/64',
+        measured: 1244,
+        mtu: 1280,
+        isSetting: false,
+      },
     ],
     describe: ({ name, prefix, measured, mtu, isSetting }) =>
       warningMessage(
@@ -106,7 +119,7 @@ export const networkPathEventDefinitions = {
   'probes-blocked': defineProblem<{ error: string } & DestinationWithPathProblem>({
     meaning:
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
-    examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],
+    examples: [{ ...exampleDestination, error: 'send EPERM 172.16.8.1:7871' }],
     describe: ({ name, prefix, error }) =>
       warningMessage(
         `cannot test the path to ${prefix} of ${name}: ${error}`,
@@ -129,14 +142,14 @@ export const networkPathEventDefinitions = {
     meaning:
       'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',
     examples: [
-      { ...offLink, lack: 'not-offered' },
-      { ...offLink, lack: 'silent' },
-      { ...offLink, lack: 'behind-nat', nat: 'here', seenAt: '203.0.113.7' },
-      { ...offLink, prefix: 'fd00:10:1::/64', lack: 'mtu', mtu: 1280 },
+      { ...exampleOffLinkRoute, lack: 'not-offered' },
+      { ...exampleOffLinkRoute, lack: 'silent' },
+      { ...exampleOffLinkRoute, lack: 'behind-nat', nat: 'here', seenAt: '203.0.113.7' },
+      { ...exampleOffLinkRoute, prefix: 'fd00:10:1::/64', lack: 'mtu', mtu: 1280 },
     ],
     describe: (note) => {
       const { prefix, nextHop, lack } = note
-      const [cause, fix] = lackTexts(note)
+      const [cause, fix] = explainTunnelProblem(note)
       const what = lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'
       return warningMessage(
         `route ${prefix} ${what}: next hop ${nextHop} is not on-link${cause && `, and ${cause}`}`,
@@ -148,18 +161,19 @@ export const networkPathEventDefinitions = {
   }),
 }
 
-type Texts = readonly [cause: string, fix: string]
+type CauseAndFix = readonly [cause: string, fix: string]
 
-function silenceTexts(note: PathSilence): Texts {
+function explainSilentPath(note: SilentPath): CauseAndFix {
   const { silence, port, name } = note
   if (silence === 'unrouted')
     return ['that host has no route back', `run starling status on ${name}`]
-  if (silence === 'unreached') return ['its agent cannot be reached from here either', reachAgent]
+  if (silence === 'unreached')
+    return ['its agent cannot be reached from here either', openAgentPortAdvice]
   const allow =
     "let the network pass the pool's addresses (in a cloud, switch off the source check)"
-  const [noTunnel, fix] = fallbackTexts(note)
+  const [noTunnel, fix] = explainFailedFallback(note)
   return note.nat && port !== 0
-    ? natTexts(note)
+    ? explainNat(note)
     : [
         `test packets get no answer, perhaps because a filter drops them, and ${noTunnel}`,
         `${fix}, or ${allow}`,
@@ -167,17 +181,17 @@ function silenceTexts(note: PathSilence): Texts {
 }
 
 /** Explains why falling back to a tunnel has not repaired a path that gets no replies, and what to do about it. */
-function fallbackTexts(note: PathSilence): Texts {
+function explainFailedFallback(note: SilentPath): CauseAndFix {
   const { lack, port } = note
-  if (port !== 0) return ['the tunnel does not answer either', openPort(port)]
+  if (port !== 0) return ['the tunnel does not answer either', adviceToOpenPort(port)]
   return lack === undefined || lack === 'off'
     ? ['this host has no tunnel to fall back to', 'set --tunnel cross-subnet on both hosts']
-    : lackTexts({ ...note, lack })
+    : explainTunnelProblem({ ...note, lack })
 }
 
-function lackTexts(
+function explainTunnelProblem(
   offLink: Omit<OffLinkNextHopDiagnosis, 'nextHop'> & { readonly prefix: string },
-): Texts {
+): CauseAndFix {
   const { lack, port, mtu, prefix } = offLink
   switch (lack) {
     case undefined:
@@ -207,23 +221,32 @@ function lackTexts(
       ]
     }
     case 'silent':
-      return [`nothing that is sent to its UDP port ${port} is answered`, silentFix(offLink)]
+      return [
+        `nothing that is sent to its UDP port ${port} is answered`,
+        adviceForSilentTunnel(offLink),
+      ]
     case 'behind-nat':
-      return natTexts(offLink)
+      return explainNat(offLink)
     default:
       return unreachable(lack)
   }
 }
 
-function silentFix({ silence, port }: Omit<OffLinkNextHopDiagnosis, 'nextHop'>): string {
+function adviceForSilentTunnel({
+  silence,
+  port,
+}: Omit<OffLinkNextHopDiagnosis, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
-  const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
+  const open =
+    silence === 'unreached'
+      ? `${openAgentPortAdvice}, and ${adviceToOpenPort(port)}`
+      : adviceToOpenPort(port)
   return `a firewall may drop the packets: ${open}`
 }
 
-const reachAgent = "let the agents' TCP port pass between the two hosts"
+const openAgentPortAdvice = "let the agents' TCP port pass between the two hosts"
 
-function natTexts({ nat, seenAt }: Partial<DetectedNat>): Texts {
+function explainNat({ nat, seenAt }: Partial<DetectedNat>): CauseAndFix {
   const host = nat === 'here' ? 'this host' : 'that host'
   return [
     `${host} is behind NAT, at ${seenAt}`,
@@ -231,5 +254,5 @@ function natTexts({ nat, seenAt }: Partial<DetectedNat>): Texts {
   ]
 }
 
-const openPort = (port?: number): string =>
+const adviceToOpenPort = (port?: number): string =>
   `let UDP port ${port} pass between the two hosts, in both directions`

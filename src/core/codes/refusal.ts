@@ -34,33 +34,33 @@ export type RouteRefusalReason =
   /** This host has reached its limit on the number of routes to prefixes that other nodes announce. */
   | 'no-room'
 
-export function describeRouteRefusal(why: RouteRefusalReason, by = ''): string {
-  switch (why) {
+export function describeRouteRefusal(reason: RouteRefusalReason, conflictsWith = ''): string {
+  switch (reason) {
     case 'accept-list':
       return 'it is not on the accept list'
     case 'other-pool':
       return "it is not a subnet of this node's pool"
     case 'own-address':
-      return by
-        ? `it overlaps a network of this host: ${by}`
+      return conflictsWith
+        ? `it overlaps a network of this host: ${conflictsWith}`
         : "it would take this host's own addresses or next hops"
     case 'same-address':
       return "its node has this host's address"
     case 'local-network':
-      return `it lies in a network of this host${by && `: ${by}`}`
+      return `it lies in a network of this host${conflictsWith && `: ${conflictsWith}`}`
     case 'no-next-hop':
       return 'its node announces no next hop of this family'
     case 'inside-subnet':
-      return `it would take a part of subnet ${by}`
+      return `it would take a part of subnet ${conflictsWith}`
     case 'inside-pool':
-      return `it lies in pool ${by}, and not in the subnet of its node`
+      return `it lies in pool ${conflictsWith}, and not in the subnet of its node`
     case 'inside-extra':
-      return `it would take a part of ${by}, which takes precedence`
+      return `it would take a part of ${conflictsWith}, which takes precedence`
     case 'inside-network':
       return "it would take a part of a network of this host's interfaces"
     case 'no-room':
       return 'routes lead to as many announced prefixes as routesMax allows'
     default:
-      return unreachable(why)
+      return unreachable(reason)
   }
 }

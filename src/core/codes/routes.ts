@@ -29,7 +29,7 @@ type RefusedRoute = Readonly<{
  * `part` says whether it captures all or only some of `prefix`. `isInPool` is true if its destination lies inside one
  * of our address pools.
  */
-type Shadowing = Readonly<{
+type ShadowedRoute = Readonly<{
   name?: string
   prefix: string
   by: string
@@ -114,12 +114,12 @@ export const routeEventDefinitions = {
     describe: (note) =>
       warningMessage(
         `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${describeRouteRefusal(note.why, note.by)}`,
-        dockerFix(note.by) ?? refusalFix(note),
+        adviceForDockerBridge(note.by) ?? adviceForRefusedRoute(note),
       ),
     check: '`starling routes` gives the reason',
     fix: 'Accept the prefix, or run `starling withdraw PREFIX` on its node. If a subnet overlaps a network of this host, renumber that, or run `starling leave` on its node and start it again.',
   }),
-  'route-shadowed': defineProblem<Shadowing>({
+  'route-shadowed': defineProblem<ShadowedRoute>({
     meaning:
       'Packets to some or all of its addresses take another route: a more specific one, or one in a table that a rule names. The agent also checks the routes to its own subnets, and to the LANs that it announces.',
     examples: [
@@ -143,7 +143,7 @@ export const routeEventDefinitions = {
         note.part === 'all'
           ? `route ${note.prefix} is in the kernel, which uses another one: ${note.by}`
           : `a more specific route takes part of ${note.prefix}${note.name ? ` of ${note.name}` : ''}: ${note.by}`,
-        dockerFix(note.by) ?? shadowFix(note),
+        adviceForDockerBridge(note.by) ?? adviceForShadowedRoute(note),
       ),
     check: '`ip route get 172.16.9.1` and `ip rule`',
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
@@ -197,7 +197,7 @@ export const routeEventDefinitions = {
  * If the route uses a Docker bridge, returns advice for the operator. The Docker network id for the suggested command
  * is taken from the bridge's name (`br-<id>`).
  */
-function dockerFix(route = ''): string | undefined {
+function adviceForDockerBridge(route = ''): string | undefined {
   const [, link, id] = / dev (docker0|br-([0-9a-f]{12}))$/.exec(route) ?? []
   if (!link) return undefined
   return id
@@ -209,7 +209,7 @@ function dockerFix(route = ''): string | undefined {
  * Tells the operator what to do about another route that overrides ours. Suggests deleting that route only if it lies
  * inside one of the cluster's address pools. Otherwise it may carry unrelated traffic.
  */
-function shadowFix(note: Shadowing): string {
+function adviceForShadowedRoute(note: ShadowedRoute): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
   // The suggested `ip rule` has no priority, so the kernel inserts it before the existing rules. `suppress_prefixlength
   // 0` makes it ignore default routes, so that other traffic still reaches those rules.
@@ -224,7 +224,7 @@ function shadowFix(note: Shadowing): string {
     : `if you do not want that, find out what made it: ip route show ${by.split(' ')[0]}`
 }
 
-function refusalFix({ kind, prefix, why }: RefusedRoute): string {
+function adviceForRefusedRoute({ kind, prefix, why }: RefusedRoute): string {
   const isClaim = kind === 'claim'
   switch (why) {
     case 'accept-list':

@@ -10,7 +10,7 @@ import {
   warningMessage,
 } from './code.ts'
 
-const example = { setting: 'encrypt', value: 'required' }
+const exampleSetting = { setting: 'encrypt', value: 'required' }
 
 export const settingsEventDefinitions = {
   /** `nodes` lists the other nodes that are not ready for the new value. It is empty if only this host is not ready. */
@@ -18,8 +18,8 @@ export const settingsEventDefinitions = {
     meaning:
       'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',
     examples: [
-      { ...example, nodes: [exampleNodeName, secondExampleNodeName] },
-      { ...example, nodes: [] },
+      { ...exampleSetting, nodes: [exampleNodeName, secondExampleNodeName] },
+      { ...exampleSetting, nodes: [] },
     ],
     describe: ({ setting, value, nodes }) =>
       nodes.length > 0
@@ -36,7 +36,7 @@ export const settingsEventDefinitions = {
   }),
   'setting-in-effect': defineEvent<{ setting: string; value: string }>({
     meaning: 'All hosts can follow a staged setting. It keeps its full effect until you change it.',
-    examples: [example],
+    examples: [exampleSetting],
     describe: ({ setting, value }) => infoMessage(`${setting}=${value} is in full effect`),
   }),
 }

@@ -27,7 +27,7 @@ interface FullPool {
   readonly other?: { readonly pool: string; readonly prefixLength: number }
 }
 
-function wideningText({ wider, prefixLength, other }: FullPool): string {
+function adviceToWidenPool({ wider, prefixLength, other }: FullPool): string {
   if (wider === '')
     return 'move to a larger pool elsewhere, because no wider private one contains this one'
   const values = other
@@ -113,7 +113,7 @@ export const subnetEventDefinitions = {
       warningMessage(
         // Do not reword the text before the colon: clients written for Stellar's API match on it.
         `no available subnets in network configuration: pool ${note.pool} is fully claimed`,
-        `evict nodes that are gone for good (starling evict NODE), or ${wideningText(note)}`,
+        `evict nodes that are gone for good (starling evict NODE), or ${adviceToWidenPool(note)}`,
       ),
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',

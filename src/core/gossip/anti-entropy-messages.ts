@@ -20,26 +20,34 @@ import {
   type VersionStamp,
 } from '../sync-message.ts'
 
-export const buildDigestProbeMessage = (set: RecordMap): SyncMessage => ({
+export const buildDigestProbeMessage = (records: RecordMap): SyncMessage => ({
   type: 'probe',
-  root: set.root,
+  root: records.root,
 })
 
-export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
-  return root === set.root
+export function answerDigestProbe(records: RecordMap, root: string): SyncMessage {
+  return root === records.root
     ? { type: 'match', root }
-    : { type: 'buckets', root: set.root, buckets: set.buckets }
+    : { type: 'buckets', root: records.root, buckets: records.buckets }
 }
 
 /**
  * Answers a peer's bucket digests. For each bucket whose digest differs from ours, lists the ids and versions of our
  * entries, in messages of bounded size.
  */
-export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
-  const ours = set.buckets
-  const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
-  const byBucket = differing.map((bucket): [number, VersionStamp[]] => [bucket, set.stamps(bucket)])
-  return chunk(byBucket, ([, stamps]) => stamps.length, syncLimits.stamps).map(
+export function answerBucketDigests(
+  records: RecordMap,
+  peerDigests: readonly string[],
+): SyncMessage[] {
+  const ours = records.buckets
+  const differing = ours
+    .map((_, index) => index)
+    .filter((index) => ours[index] !== peerDigests[index])
+  const byBucket = differing.map((bucket): [number, VersionStamp[]] => [
+    bucket,
+    records.versionStampsIn(bucket),
+  ])
+  return chunkByWeight(byBucket, ([, stamps]) => stamps.length, syncLimits.stamps).map(
     (part, index, parts) => ({
       type: 'summary',
       buckets: part.map(([bucket]) => bucket),
@@ -56,19 +64,23 @@ export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): 
  * lacks, and requests those that this node lacks.
  */
 export function answerVersionSummary(
-  set: RecordMap,
+  records: RecordMap,
   summary: Extract<SyncMessage, { type: 'summary' }>,
   now: Millis,
 ): SyncMessage[] {
   const theirs = new Map(summary.stamps.map((stamp) => [stamp.id, stamp]))
   const give = summary.buckets
-    .flatMap((bucket) => set.stamps(bucket))
-    .filter((ours) => isAhead(ours, theirs.get(ours.id)))
+    .flatMap((bucket) => records.versionStampsIn(bucket))
+    .filter((ours) => isNewerOrConflicting(ours, theirs.get(ours.id)))
     .map(({ id }) => id)
   const want = summary.stamps
-    .filter((stamp) => set.takes(stamp.id) && isAhead(stamp, set.stamp(stamp.id)))
+    .filter(
+      (stamp) =>
+        records.shouldRequest(stamp.id) &&
+        isNewerOrConflicting(stamp, records.versionStampOf(stamp.id)),
+    )
     .map(({ id }) => id)
-  return buildDeltaMessages(set, { give, want, last: summary.last }, now)
+  return buildDeltaMessages(records, { give, want, last: summary.last }, now)
 }
 
 /**
@@ -76,16 +88,16 @@ export function answerVersionSummary(
  * the reply ends the anti-entropy exchange.
  */
 export function answerRequestForEntries(
-  set: RecordMap,
+  records: RecordMap,
   request: { readonly want: readonly string[]; readonly last: boolean },
   now: Millis,
 ): SyncMessage[] {
-  return buildDeltaMessages(set, { give: request.want, want: [], last: request.last }, now)
+  return buildDeltaMessages(records, { give: request.want, want: [], last: request.last }, now)
 }
 
 /** Builds `delta` messages of bounded size that send the entries in `give` and request those in `want`. */
 export function buildDeltaMessages(
-  set: RecordMap,
+  records: RecordMap,
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
@@ -93,11 +105,15 @@ export function buildDeltaMessages(
   // of the departed node, and the id of a prefix that its departure freed.
   const byHash = new Map<string, SignedEntryWithTtl>()
   for (const id of exchange.give) {
-    const item = set.carried(id, now)
+    const item = records.entryWithTtl(id, now)
     if (item) byHash.set(item.entry.hash, item)
   }
   const carried = [...byHash.values()]
-  const parts = chunk(carried, ({ entry }) => entry.envelope.length + 16, syncLimits.targetBytes)
+  const parts = chunkByWeight(
+    carried,
+    ({ entry }) => entry.envelope.length + 16,
+    syncLimits.targetBytes,
+  )
   // Add a message without entries to carry `want`, the ids that we request from the peer. Adding those ids to a
   // message full of entries could exceed the size limit.
   if (parts.length === 0 || exchange.want.length > 0) parts.push([])
@@ -109,19 +125,23 @@ export function buildDeltaMessages(
   }))
 }
 
-function isAhead(a: VersionStamp, b: VersionStamp | undefined): boolean {
+function isNewerOrConflicting(a: VersionStamp, b: VersionStamp | undefined): boolean {
   if (!b) return true
   const order = a.version[0] - b.version[0] || a.version[1] - b.version[1]
   return order > 0 || (order === 0 && a.hash !== b.hash)
 }
 
-/** Splits `items` into consecutive parts of at most `most` by weight. A single heavier item gets its own part. */
-function chunk<T>(items: readonly T[], weigh: (item: T) => number, most: number): T[][] {
+/** Splits `items` into consecutive parts of at most `weightMax` by weight. A single heavier item gets its own part. */
+function chunkByWeight<T>(
+  items: readonly T[],
+  weigh: (item: T) => number,
+  weightMax: number,
+): T[][] {
   const parts: T[][] = []
   let weight = Number.POSITIVE_INFINITY
   for (const item of items) {
     weight += weigh(item)
-    if (weight > most) {
+    if (weight > weightMax) {
       parts.push([])
       weight = weigh(item)
     }

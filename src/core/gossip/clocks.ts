@@ -16,7 +16,7 @@ interface ClockReading {
    * True if `aheadMs` is trusted. A delayed message makes the peer's clock appear to be behind. So if the clock seems
    * far behind, a second measurement is required.
    */
-  readonly counts: boolean
+  readonly isTrusted: boolean
   /**
    * No clock message is sent to the peer before this time. Requests and replies look the same, so without this pause
    * the two nodes would answer each other forever.
@@ -36,18 +36,18 @@ export class PeerClockOffsets {
    *   peer for a second reading.
    * - The peer is asking us for a second reading.
    */
-  read(peer: NodeId, aheadMs: number, now: Millis): boolean {
+  recordOffset(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#readings.get(peer)
-    const counts = before !== undefined || aheadMs >= -skewMsMax
-    const sends = before?.counts ? now >= before.quietUntil : !counts
+    const isTrusted = before !== undefined || aheadMs >= -skewMsMax
+    const shouldSendOwnTime = before?.isTrusted ? now >= before.quietUntil : !isTrusted
     this.#readings.set(peer, {
       // Keep the highest reading, because a delayed message makes a clock look behind, never ahead.
       aheadMs: Math.max(aheadMs, before?.aheadMs ?? aheadMs),
-      counts,
-      quietUntil: sends ? now + skewMsMax : (before?.quietUntil ?? now),
+      isTrusted,
+      quietUntil: shouldSendOwnTime ? now + skewMsMax : (before?.quietUntil ?? now),
     })
     this.#cachedMedian = undefined
-    return sends
+    return shouldSendOwnTime
   }
 
   /**
@@ -61,7 +61,7 @@ export class PeerClockOffsets {
     return (this.#readings.get(peer)?.aheadMs ?? fastest) < fastest - skewMsMax
   }
 
-  disconnected(peer: NodeId): void {
+  handleDisconnect(peer: NodeId): void {
     this.#readings.delete(peer)
     this.#cachedMedian = undefined
   }
@@ -71,19 +71,19 @@ export class PeerClockOffsets {
    * the difference is small.
    */
   get ownAheadMs(): number {
-    const behind = -this.#most
-    return Math.abs(behind) > skewMsMax ? behind : 0
+    const offsetMs = -this.#medianOffsetMs
+    return Math.abs(offsetMs) > skewMsMax ? offsetMs : 0
   }
 
   /** How far the peer's clock is ahead of the median of the nodes' clocks. 0 if the difference is small or unknown. */
   aheadMs(peer: NodeId): number {
-    const word = this.#readings.get(peer)
-    const ahead = word?.counts ? word.aheadMs - this.#most : 0
+    const reading = this.#readings.get(peer)
+    const ahead = reading?.isTrusted ? reading.aheadMs - this.#medianOffsetMs : 0
     return Math.abs(ahead) > skewMsMax ? ahead : 0
   }
 
-  get #most(): number {
-    this.#cachedMedian ??= this.#median()
+  get #medianOffsetMs(): number {
+    this.#cachedMedian ??= this.#computeMedian()
     return this.#cachedMedian
   }
 
@@ -91,9 +91,9 @@ export class PeerClockOffsets {
    * Returns the median clock offset. With an even number of clocks, picks the middle value that is closer to this
    * host's clock.
    */
-  #median(): number {
-    const words = [...this.#readings.values()].filter(({ counts }) => counts)
-    const all = [0, ...words.map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b)
+  #computeMedian(): number {
+    const trustedReadings = [...this.#readings.values()].filter(({ isTrusted }) => isTrusted)
+    const all = [0, ...trustedReadings.map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b)
     const low = all[(all.length - 1) >> 1] ?? 0
     const high = all[all.length >> 1] ?? 0
     return Math.abs(low) <= Math.abs(high) ? low : high

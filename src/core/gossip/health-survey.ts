@@ -26,18 +26,18 @@ import { type HealthMessage, syncLimits } from '../sync-message.ts'
  * How long to wait for the nodes' health reports. It grows with the cluster's size, because each report's signature
  * must be checked.
  */
-const timeout = { baseMs: 2_000, perNodeMs: 1 }
+const reportTimeout = { baseMs: 2_000, perNodeMs: 1 }
 /**
  * The minimum interval between this node's cluster-wide health queries. Commands that arrive during the interval all
  * get the result of the next query.
  */
-const spacingMs = 500
+const queryIntervalMsMin = 500
 /** Health reports are collected for this long before they are forwarded, so that one message carries many. */
-const batchMs = 5
+const reportBatchMs = 5
 /** Rate limit on incoming health queries, shared by all other nodes. */
-const queryRate = { burst: 32, perMinute: 240 }
+const queryRateLimit = { burst: 32, perMinute: 240 }
 /** How long a query id is remembered. Late duplicates must be recognized, or they would circulate forever. */
-const rememberMs = 60_000
+const queryIdRetentionMs = 60_000
 
 export interface ClusterHealthCollectorDeps {
   readonly records: RecordMap
@@ -47,7 +47,7 @@ export interface ClusterHealthCollectorDeps {
 }
 
 /** This node's state for one cluster-wide request for health reports. */
-interface Query {
+interface HealthQuery {
   readonly startedAt: Millis
   /**
    * The peer from which the query arrived, and to which health reports are sent back. Undefined if this node started
@@ -55,13 +55,13 @@ interface Query {
    */
   readonly upstream: NodeId | undefined
   /** How many health reports each peer has sent in reply to this query. */
-  readonly counts: Map<NodeId, number>
-  unsent: Uint8Array[]
+  readonly reportCountByPeer: Map<NodeId, number>
+  unsentReports: Uint8Array[]
 }
 
 interface OwnQuery {
   readonly id: string
-  readonly callers: readonly number[]
+  readonly commandIds: readonly number[]
   readonly reports: Map<NodeId, HealthReport>
   readonly awaited: Set<NodeId>
 }
@@ -69,51 +69,51 @@ interface OwnQuery {
 export class ClusterHealthCollector {
   readonly #context: AgentContext
   readonly #deps: ClusterHealthCollectorDeps
-  readonly #credit = new TokenBucket(queryRate)
-  readonly #queries = new Map<string, Query>()
+  readonly #queryRateLimiter = new TokenBucket(queryRateLimit)
+  readonly #queries = new Map<string, HealthQuery>()
   readonly #startTimer: Timer
   readonly #endTimer: Timer
   readonly #batchTimer: Timer
-  #own: OwnQuery | undefined
+  #ownQuery: OwnQuery | undefined
   /**
    * The ids of the operator commands that are waiting for a cluster health report. The next query to the cluster
    * answers them all.
    */
-  #callers: number[] = []
+  #waitingCommandIds: number[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: AgentContext, deps: ClusterHealthCollectorDeps) {
     this.#context = context
     this.#deps = deps
-    this.#startTimer = context.timer('survey', () => this.#start())
-    this.#endTimer = context.timer('survey-end', () => this.#end())
-    this.#batchTimer = context.timer('survey-batch', () => this.#sendReports())
+    this.#startTimer = context.createTimer('survey', () => this.#startQuery())
+    this.#endTimer = context.createTimer('survey-end', () => this.#finishQuery())
+    this.#batchTimer = context.createTimer('survey-batch', () => this.#sendReports())
   }
 
   /**
    * Requests a health report from every node. Replies to the command once all nodes that can answer have done so, or at
    * the timeout.
    */
-  ask(command: number): void {
-    this.#callers.push(command)
+  requestReports(commandId: number): void {
+    this.#waitingCommandIds.push(commandId)
     this.#schedule()
   }
 
   handle(peer: NodeId, message: HealthMessage): void {
-    if (message.type === 'survey') this.#answer(peer, message.query)
+    if (message.type === 'survey') this.#handleQuery(peer, message.query)
     else this.#receiveReports(peer, message)
   }
 
   get #timeoutMs(): Millis {
-    return timeout.baseMs + timeout.perNodeMs * this.#deps.records.size
+    return reportTimeout.baseMs + reportTimeout.perNodeMs * this.#deps.records.size
   }
 
   #schedule(): void {
-    if (this.#own || this.#callers.length === 0) return
-    this.#startTimer.dueBy(Math.max(this.#context.now, this.#startedAt + spacingMs))
+    if (this.#ownQuery || this.#waitingCommandIds.length === 0) return
+    this.#startTimer.dueBy(Math.max(this.#context.now, this.#startedAt + queryIntervalMsMin))
   }
 
-  #start(): void {
+  #startQuery(): void {
     const { records, peers } = this.#deps
     const { config, now, rng, wallMs } = this.#context
     // The id must be unique, so that an old report cannot be replayed as the answer to a new query.
@@ -124,22 +124,22 @@ export class ClusterHealthCollector {
         (record) => record.origin !== config.self && this.#whyNoReport(record) === 'no-answer',
       )
       .map(({ origin }) => origin)
-    this.#own = {
+    this.#ownQuery = {
       id,
-      callers: this.#callers,
+      commandIds: this.#waitingCommandIds,
       reports: new Map([[config.self, this.#ownReport(id)]]),
       awaited: new Set(awaited),
     }
-    this.#callers = []
+    this.#waitingCommandIds = []
     this.#startedAt = now
-    if (awaited.length === 0) return this.#end()
+    if (awaited.length === 0) return this.#finishQuery()
     this.#flood(id, undefined)
     this.#endTimer.dueIn(this.#timeoutMs)
   }
 
-  #end(): void {
-    if (!this.#own) return
-    const { callers, reports } = this.#own
+  #finishQuery(): void {
+    if (!this.#ownQuery) return
+    const { commandIds, reports } = this.#ownQuery
     const { self, name, software } = this.#context.config
     const others = this.#deps.records.records().filter(({ origin }) => origin !== self)
     const health: NodeHealth[] = [
@@ -152,40 +152,45 @@ export class ClusterHealthCollector {
       })),
     ]
     const result = { ok: true, message: 'asked all nodes', health } as const
-    for (const id of callers) this.#context.emit({ type: 'reply', id, result })
-    this.#own = undefined
+    for (const id of commandIds) this.#context.emit({ type: 'reply', id, result })
+    this.#ownQuery = undefined
     this.#endTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#schedule()
   }
 
   #whyNoReport({ origin, software }: NodeRecord): ReasonForMissingHealthReport {
-    const state = this.#deps.liveness.of(origin)
+    const state = this.#deps.liveness.stateOf(origin)
     if (state !== 'alive' && state !== 'suspect') return state
     return predatesHealthAndKeyRotation(software) ? 'too-old' : 'no-answer'
   }
 
-  #flood(id: string, upstream: NodeId | undefined): Query {
+  #flood(id: string, upstream: NodeId | undefined): HealthQuery {
     const { now } = this.#context
     for (const [old, { startedAt }] of this.#queries)
-      if (now - startedAt > rememberMs) this.#queries.delete(old)
-    const query: Query = { startedAt: now, upstream, counts: new Map(), unsent: [] }
+      if (now - startedAt > queryIdRetentionMs) this.#queries.delete(old)
+    const query: HealthQuery = {
+      startedAt: now,
+      upstream,
+      reportCountByPeer: new Map(),
+      unsentReports: [],
+    }
     this.#queries.set(id, query)
     for (const peer of this.#deps.peers.ids())
       if (peer !== upstream) this.#context.send(peer, { type: 'survey', query: id })
     return query
   }
 
-  #answer(peer: NodeId, id: string): void {
+  #handleQuery(peer: NodeId, id: string): void {
     const { config, now } = this.#context
-    if (this.#queries.has(id) || !this.#credit.use(1, now)) return
+    if (this.#queries.has(id) || !this.#queryRateLimiter.tryTake(1, now)) return
     const query = this.#flood(id, peer)
-    query.unsent.push(config.health.seal(this.#ownReport(id)))
-    this.#batchTimer.dueIn(batchMs)
+    query.unsentReports.push(config.healthCodec.sign(this.#ownReport(id)))
+    this.#batchTimer.dueIn(reportBatchMs)
   }
 
   #ownReport(query: string): HealthReport {
-    const { self: node, health } = this.#context.config
-    return { ...this.#deps.ownHealth(health), node, query }
+    const { self: node, healthCodec } = this.#context.config
+    return { ...this.#deps.ownHealth(healthCodec), node, query }
   }
 
   #receiveReports(
@@ -194,31 +199,31 @@ export class ClusterHealthCollector {
   ): void {
     const query = this.#queries.get(id)
     if (!query || this.#context.now - query.startedAt > this.#timeoutMs) return
-    const count = (query.counts.get(peer) ?? 0) + reports.length
-    query.counts.set(peer, count)
+    const count = (query.reportCountByPeer.get(peer) ?? 0) + reports.length
+    query.reportCountByPeer.set(peer, count)
     // Ignore a peer that forwards far more reports than there are nodes. Twice the known cluster size is allowed,
     // because this node may not know all nodes yet.
     if (count > 2 * this.#deps.records.size) return
     if (query.upstream) {
-      query.unsent.push(...reports)
-      return this.#batchTimer.dueIn(batchMs)
+      query.unsentReports.push(...reports)
+      return this.#batchTimer.dueIn(reportBatchMs)
     }
-    if (this.#own?.id !== id) return
+    if (this.#ownQuery?.id !== id) return
     for (const envelope of reports) {
-      const report = this.#context.config.health.open(envelope)
-      if (report?.query !== id || this.#own.reports.has(report.node)) continue
-      this.#own.reports.set(report.node, report)
-      this.#own.awaited.delete(report.node)
+      const report = this.#context.config.healthCodec.verify(envelope)
+      if (report?.query !== id || this.#ownQuery.reports.has(report.node)) continue
+      this.#ownQuery.reports.set(report.node, report)
+      this.#ownQuery.awaited.delete(report.node)
     }
-    if (this.#own.awaited.size === 0) this.#end()
+    if (this.#ownQuery.awaited.size === 0) this.#finishQuery()
   }
 
   #sendReports(): void {
     for (const [id, query] of this.#queries) {
-      const { upstream, unsent } = query
-      query.unsent = []
-      while (upstream && unsent.length > 0) {
-        const reports = unsent.splice(0, syncLimits.healthReports)
+      const { upstream, unsentReports } = query
+      query.unsentReports = []
+      while (upstream && unsentReports.length > 0) {
+        const reports = unsentReports.splice(0, syncLimits.healthReports)
         this.#context.send(upstream, { type: 'health', query: id, reports })
       }
     }

@@ -17,37 +17,37 @@ import type { RecordPublisher } from './publisher.ts'
 
 /**
  * How often to probe a suspected clone: another host that may be using this node's identity. The interval starts at
- * `soonMs`, and becomes `laterMs` once this host has yielded to the clone and gone offline.
+ * `fastProbeIntervalMs`, and becomes `slowProbeIntervalMs` once this host has yielded to the clone and gone offline.
  */
-const soonMs = 1_000
-const laterMs = 10_000
+const fastProbeIntervalMs = 1_000
+const slowProbeIntervalMs = 10_000
 /**
  * This host probes any suspected clone (another host with this node's identity). It concludes that the clone is absent
  * after this many failed probes, depending on how they fail. Repeating the probe gives a clone whose agent is
  * restarting a few seconds to answer.
  */
-const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
+const suspectedCloneProbes = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
  * How many probes must fail before a confirmed clone (another host seen running with this node's identity) counts as
- * absent. This is higher than `probesMin`, because the clone may just be rebooting.
+ * absent. This is higher than `suspectedCloneProbes`, because the clone may just be rebooting.
  */
-const probesAfterwards = 6
+const confirmedCloneProbes = 6
 /**
  * A clone (another host with this node's identity) keeps probing this host for as long as it runs. After this long
  * without hearing from the clone, it counts as gone.
  */
-const cloneTimeoutMs = 3 * laterMs
+const cloneTimeoutMs = 3 * slowProbeIntervalMs
 /**
  * A host that appears at new IP addresses may have moved, or may be a clone of the original machine. It counts as
  * having moved after this many `tenureMs` periods (a minute each by default). Until then, it gives up the node's
  * identity if the original turns up at the old addresses.
  */
-const moveTenures = 10
+const tenuresUntilMoved = 10
 
 export interface DuplicateIdentityGuardDeps {
   readonly own: OwnRecord
   readonly publisher: RecordPublisher
-  readonly joining: ClusterJoiner
+  readonly joiner: ClusterJoiner
   readonly peers: ConnectedPeers
 }
 
@@ -55,18 +55,18 @@ export class DuplicateIdentityGuard {
   readonly #context: AgentContext
   readonly #deps: DuplicateIdentityGuardDeps
   readonly #probeTimer: Timer
-  readonly #copyTimer: Timer
+  readonly #cloneExpiryTimer: Timer
   readonly #moveTimer: Timer
   /**
    * This node's record from its previous run, used to detect a change of address. Cleared once the host's current
    * addresses are known.
    */
-  #former: NodeRecord | undefined
+  #previousRunRecord: NodeRecord | undefined
   /** The node record of another host that may be using this node's identity. */
   #rival: NodeRecord | undefined
   /** This host's most recently known IP addresses. They are not kept across restarts of the agent. */
   #lastAddresses: readonly Address[] = []
-  #probes = 0
+  #failedProbes = 0
   /** True while this host stays offline because another host has the same identity. */
   isYielding = false
   /**
@@ -80,42 +80,42 @@ export class DuplicateIdentityGuard {
   constructor(
     context: AgentContext,
     deps: DuplicateIdentityGuardDeps,
-    former: NodeRecord | undefined,
+    previousRunRecord: NodeRecord | undefined,
   ) {
     this.#context = context
     this.#deps = deps
-    this.#former = former?.nextHops.length ? former : undefined
-    this.#probeTimer = context.timer('identity', () => this.#probeAgain())
-    this.#copyTimer = context.timer('copies', () => this.#forgetClones())
-    this.#moveTimer = context.timer('move', () => this.#completeMove())
+    this.#previousRunRecord = previousRunRecord?.nextHops.length ? previousRunRecord : undefined
+    this.#probeTimer = context.createTimer('identity', () => this.#probeRival())
+    this.#cloneExpiryTimer = context.createTimer('copies', () => this.#forgetClones())
+    this.#moveTimer = context.createTimer('move', () => this.#completeMove())
   }
 
   start(): void {
-    if (!this.#former) this.#goOnline()
+    if (!this.#previousRunRecord) this.#goOnline()
   }
 
   /**
    * Called when this host's addresses are known. If they all differ from the previous run's, this host may be a cloned
    * machine. It then stays offline until it has checked whether the original is running at the old addresses.
    */
-  located({ nextHops }: Uplink): void {
-    const { own, joining } = this.#deps
-    const former = this.#former
-    if (former && nextHops.length > 0) this.#former = undefined
+  handleUplinkLocated({ nextHops }: Uplink): void {
+    const { own, joiner } = this.#deps
+    const former = this.#previousRunRecord
+    if (former && nextHops.length > 0) this.#previousRunRecord = undefined
     if (former && areDisjoint(former.nextHops, nextHops)) {
-      own.formerly = former.nextHops
-      this.#probeFor(former)
+      own.previousAddresses = former.nextHops
+      this.#startProbingRival(former)
     } else if (former) this.#goOnline()
-    if (areDisjoint(this.#lastAddresses, nextHops)) this.#beginMove()
+    if (areDisjoint(this.#lastAddresses, nextHops)) this.#restartMoveTimer()
     if (nextHops.length > 0) this.#lastAddresses = nextHops
-    if (this.#isOnline) joining.discover(own.uplink)
+    if (this.#isOnline) joiner.updateDiscovery(own.uplink)
   }
 
   /**
    * Handles a record or tombstone that has this node's id but was not written by this process. `foreign` is newer than
    * this node's current record.
    */
-  handle(foreign: RecordOrTombstone): void {
+  handleForeignEntry(foreign: RecordOrTombstone): void {
     const { own, publisher } = this.#deps
     const { nextHops } = own.uplink
     if (foreign.kind === 'tombstone') {
@@ -126,34 +126,36 @@ export class DuplicateIdentityGuard {
       // Another host is using this node's id. If that host is the clone and we are the original, publish a newer
       // record. The clone stops using the id when it receives our record.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
-      return this.#probeFor(foreign)
+      return this.#startProbingRival(foreign)
     }
     // The record has this host's addresses, so it comes from an earlier run or from a second agent on this host.
-    if (!own.isOutbidBy(foreign)) {
+    if (!own.isOverriddenBy(foreign)) {
       this.#takeOverFrom(foreign)
       return publisher.refute(foreign, 'older-self')
     }
-    if (own.isYoungerThan(foreign)) this.#giveWay(foreign)
+    if (own.startedLaterThan(foreign)) this.#yieldIdentity(foreign)
     else publisher.refute(foreign, 'twin')
   }
 
   /** Handles the result of probing another host that may be using this node's identity. */
-  probed({ type }: PeerProbeResult): void {
+  handleProbeResult({ type }: PeerProbeResult): void {
     const rival = this.#rival
     if (!rival) return
     const { own, publisher } = this.#deps
-    const isKnown = this.isYielding
+    const isCloneConfirmed = this.isYielding
     if (type === 'connected') {
-      this.#probes = 0
-      if (this.#isCloneOf(rival) ?? own.isYoungerThan(rival)) return this.#giveWay(rival)
-      this.#goOn()
-      for (const hop of rival.nextHops) this.met(hop)
+      this.#failedProbes = 0
+      if (this.#isCloneOf(rival) ?? own.startedLaterThan(rival)) return this.#yieldIdentity(rival)
+      this.#resumeIdentity()
+      for (const hop of rival.nextHops) this.handleCloneSeen(hop)
       return publisher.refute(rival, 'twin')
     }
-    this.#probes += 1
-    const most = isKnown && type !== 'displaced' ? probesAfterwards : probesMin[type]
-    if (this.#probes < most) return this.#probeTimer.dueIn(isKnown ? laterMs : soonMs)
-    this.#goOn()
+    this.#failedProbes += 1
+    const failedProbesMax =
+      isCloneConfirmed && type !== 'displaced' ? confirmedCloneProbes : suspectedCloneProbes[type]
+    if (this.#failedProbes < failedProbesMax)
+      return this.#probeTimer.dueIn(isCloneConfirmed ? slowProbeIntervalMs : fastProbeIntervalMs)
+    this.#resumeIdentity()
     this.#takeOverFrom(rival)
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
   }
@@ -163,8 +165,8 @@ export class DuplicateIdentityGuard {
    * had time to see the new ones (`#moveTimer`). Time without peers does not count, so the timer restarts when the
    * first peer connects.
    */
-  connected(): void {
-    if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
+  handleConnect(): void {
+    if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#restartMoveTimer()
   }
 
   /**
@@ -173,26 +175,26 @@ export class DuplicateIdentityGuard {
    */
   #completeMove(): void {
     const { own, peers } = this.#deps
-    if (!this.#context.isReady || peers.size === 0) return this.#beginMove()
-    own.formerly = []
-    own.moves += 1
+    if (!this.#context.isReady || peers.size === 0) return this.#restartMoveTimer()
+    own.previousAddresses = []
+    own.addressChangeCount += 1
     this.#context.wake('record')
   }
 
-  #probeAgain(): void {
+  #probeRival(): void {
     const { self: peer } = this.#context.config
     const { addresses = [] } = this.#rival ?? {}
     if (this.#rival) this.#context.emit({ type: 'probe-peer', peer, addresses })
   }
 
-  met(address: Address): void {
+  handleCloneSeen(address: Address): void {
     const { now, config } = this.#context
     if (this.isYielding) return
     const { text: at } = address
     this.#clones.set(at, { address, at: now })
-    const facts = { name: config.name, at, here: this.#here, yielding: false }
-    this.#context.report(`copy/${at}`, { code: 'duplicate-identity', ...facts })
-    this.#copyTimer.dueIn(cloneTimeoutMs)
+    const facts = { name: config.name, at, here: this.#ownAddressesText, yielding: false }
+    this.#context.reportProblems(`copy/${at}`, { code: 'duplicate-identity', ...facts })
+    this.#cloneExpiryTimer.dueIn(cloneTimeoutMs)
     this.#publishClones()
   }
 
@@ -203,16 +205,16 @@ export class DuplicateIdentityGuard {
     const { now } = this.#context
     for (const [text, { at }] of this.#clones) {
       if (now - at < cloneTimeoutMs) {
-        this.#copyTimer.dueIn(at + cloneTimeoutMs - now)
+        this.#cloneExpiryTimer.dueIn(at + cloneTimeoutMs - now)
         continue
       }
       this.#clones.delete(text)
-      this.#context.report(`copy/${text}`)
+      this.#context.reportProblems(`copy/${text}`)
     }
     this.#publishClones()
   }
 
-  get #here(): string {
+  get #ownAddressesText(): string {
     return formatAddresses(this.#deps.own.uplink.nextHops)
   }
 
@@ -223,27 +225,28 @@ export class DuplicateIdentityGuard {
   #publishClones(): void {
     const { own } = this.#deps
     const copies = [...this.#clones.values()].map(({ address }) => address).sort(compareAddresses)
-    if (formatAddresses(copies) !== formatAddresses(own.copies)) this.#context.wake('record')
-    own.copies = copies.slice(0, recordLimits.copies)
+    if (formatAddresses(copies) !== formatAddresses(own.cloneAddresses))
+      this.#context.wake('record')
+    own.cloneAddresses = copies.slice(0, recordLimits.copies)
   }
 
-  #beginMove(): void {
+  #restartMoveTimer(): void {
     const { now, config } = this.#context
-    this.#moveTimer.dueAt(now + moveTenures * config.timing.tenureMs)
+    this.#moveTimer.dueAt(now + tenuresUntilMoved * config.timing.tenureMs)
   }
 
   /**
    * Called when another host that used this node's identity has disappeared, and this host takes over. Raises our
-   * `moves` (the node's count of address changes) to that host's count. With a lower count, this host would look like
+   * `addressChangeCount` (the node's count of address changes) to that host's count. With a lower count, this host would look like
    * an outdated clone.
    */
-  #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
+  #takeOverFrom({ moves: addressChangeCount = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps
-    if (moves <= own.moves) return
-    own.moves = moves
+    if (addressChangeCount <= own.addressChangeCount) return
+    own.addressChangeCount = addressChangeCount
     if (!areDisjoint(nextHops, own.uplink.nextHops)) return
-    own.formerly = nextHops
-    this.#beginMove()
+    own.previousAddresses = nextHops
+    this.#restartMoveTimer()
   }
 
   /**
@@ -251,56 +254,57 @@ export class DuplicateIdentityGuard {
    * undefined if that is unknown.
    */
   #isCloneOf(rival: NodeRecord): boolean | undefined {
-    const { moves, formerly, uplink } = this.#deps.own
-    if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves
-    const wasThere = shareAddress(formerly, rival.nextHops)
+    const { addressChangeCount, previousAddresses, uplink } = this.#deps.own
+    if (rival.moves !== undefined && rival.moves !== addressChangeCount)
+      return rival.moves > addressChangeCount
+    const wasThere = shareAddress(previousAddresses, rival.nextHops)
     const wasHere = shareAddress(rival.formerly ?? [], uplink.nextHops)
     return wasThere === wasHere ? undefined : wasThere
   }
 
-  #probeFor(rival: NodeRecord): void {
+  #startProbingRival(rival: NodeRecord): void {
     const isNew = this.#rival === undefined
     this.#rival = rival
     this.#context.markUnmet('identity')
     if (!isNew) return
-    this.#probes = 0
-    this.#probeAgain()
+    this.#failedProbes = 0
+    this.#probeRival()
   }
 
-  #giveWay(rival: NodeRecord): void {
+  #yieldIdentity(rival: NodeRecord): void {
     const context = this.#context
     this.#rival = rival
     this.isYielding = true
     const at = formatAddresses(rival.nextHops)
-    const facts = { name: context.config.name, at, here: this.#here, yielding: true }
-    context.report('identity', { code: 'duplicate-identity', ...facts })
+    const facts = { name: context.config.name, at, here: this.#ownAddressesText, yielding: true }
+    context.reportProblems('identity', { code: 'duplicate-identity', ...facts })
     context.markUnmet('identity')
-    this.#probeTimer.dueIn(laterMs)
+    this.#probeTimer.dueIn(slowProbeIntervalMs)
     context.wake('subnets')
     if (this.#isOnline === false) return
     this.#isOnline = false
     // Mark the node as out of sync, because it misses updates while it is offline.
     context.markUnmet('cluster')
     context.emit({ type: 'go-online', isOnline: false })
-    this.#deps.joining.discover({ ifindex: 0, name: '', nextHops: [] })
+    this.#deps.joiner.updateDiscovery({ ifindex: 0, name: '', nextHops: [] })
   }
 
-  #goOn(): void {
+  #resumeIdentity(): void {
     this.#rival = undefined
     this.isYielding = false
-    this.#context.report('identity')
+    this.#context.reportProblems('identity')
     this.#context.markMet('identity')
     this.#context.wake('subnets')
     this.#goOnline()
-    this.#deps.joining.discover(this.#deps.own.uplink)
+    this.#deps.joiner.updateDiscovery(this.#deps.own.uplink)
   }
 
   #goOnline(): void {
     if (this.#isOnline) return
     this.#isOnline = true
-    if (this.#deps.own.formerly.length > 0) this.#beginMove()
+    if (this.#deps.own.previousAddresses.length > 0) this.#restartMoveTimer()
     this.#context.emit({ type: 'go-online', isOnline: true })
-    this.#deps.joining.start()
+    this.#deps.joiner.start()
   }
 }
 

@@ -17,12 +17,12 @@ import type { Timer } from '../step/timer.ts'
  * Delay before dialling a discovered host that is not a cluster member. A new host normally joins by itself within this
  * time. If it has not, it belongs to a separate partition, and dialling it merges the two.
  */
-const seekAfterMs = 5_000
+const nonMemberDialDelayMs = 5_000
 /**
  * After the join timeout expires, this node keeps waiting as long as another node might still answer. It checks at
  * this interval whether to stop waiting.
  */
-const recheckMs = 500
+const joinRecheckIntervalMs = 500
 
 export interface ClusterJoinerDeps {
   readonly records: RecordMap
@@ -43,19 +43,19 @@ export class ClusterJoiner {
   readonly #context: AgentContext
   readonly #deps: ClusterJoinerDeps
   readonly #joinTimer: Timer
-  readonly #seekTimer: Timer
-  readonly #entered: () => void
-  #neighbours: readonly DiscoveredHost[] = []
+  readonly #nonMemberDialTimer: Timer
+  readonly #onInSync: () => void
+  #discoveredHosts: readonly DiscoveredHost[] = []
   /** The hosts that this node dials. They were discovered on the LAN or listed in the orchestrator's inventory. */
   #dialTargets: readonly DiscoveredHost[] = []
-  #discoversAt: Millis | undefined
+  #discoveryStartedAt: Millis | undefined
   /** True if this node knew other nodes in its previous run. */
-  #remembersOthers = false
+  #knewOthersBeforeRestart = false
   /**
    * True if this is a new node under an orchestrator such as Kubernetes. It then uses the orchestrator's list of hosts
    * to find an existing cluster.
    */
-  #asksInventory = false
+  #joinsThroughInventory = false
   #areSeedsSelf = false
   /**
    * True if the join timeout was extended to let a connected peer finish synchronizing with us. It is extended only
@@ -64,45 +64,53 @@ export class ClusterJoiner {
   #hasWaitedForPeer = false
 
   /**
-   * `entered` is called once this node has synchronized with the cluster. From then on it may claim subnets, publish
+   * `onInSync` is called once this node has synchronized with the cluster. From then on it may claim subnets, publish
    * its record, and remove stale routes.
    */
-  constructor(context: AgentContext, deps: ClusterJoinerDeps, entered: () => void) {
+  constructor(context: AgentContext, deps: ClusterJoinerDeps, onInSync: () => void) {
     this.#context = context
     this.#deps = deps
-    this.#entered = entered
-    this.#joinTimer = context.timer('join', () => this.#timeout())
-    this.#seekTimer = context.timer('seek', () => this.#dialNonMembers())
+    this.#onInSync = onInSync
+    this.#joinTimer = context.createTimer('join', () => this.#handleJoinTimeout())
+    this.#nonMemberDialTimer = context.createTimer('seek', () => this.#dialNonMembers())
   }
 
   get neighbourCount(): number {
-    return this.#neighbours.length
+    return this.#discoveredHosts.length
   }
 
   start(): void {
     if (this.#context.isInSync) return
-    const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
-    this.#remembersOthers = this.#deps.records.records().some(({ origin }) => origin !== self)
-    this.#asksInventory = hasInventory && !this.#deps.records.record(self)
-    if (seeded || this.#asksInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
-    else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
-    else this.enter('no-seeds')
-    if (this.#asksInventory) this.#enterIfFirst()
+    const {
+      self,
+      hasSeeds,
+      isDiscoveryEnabled,
+      hasInventory = false,
+      timing,
+    } = this.#context.config
+    this.#knewOthersBeforeRestart = this.#deps.records
+      .records()
+      .some(({ origin }) => origin !== self)
+    this.#joinsThroughInventory = hasInventory && !this.#deps.records.record(self)
+    if (hasSeeds || this.#joinsThroughInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
+    else if (isDiscoveryEnabled) this.#joinTimer.dueIn(timing.discoveryMs)
+    else this.completeInitialSync('no-seeds')
+    if (this.#joinsThroughInventory) this.#completeSyncIfFirstNode()
   }
 
   /**
    * Called when every seed address turns out to be this node's own, which is common on a cluster's first host. A
    * restarted node still waits for the peers that it knew before.
    */
-  seedsAreSelf(): void {
+  handleSeedsAreSelf(): void {
     this.#areSeedsSelf = true
-    this.#enterIfFirst()
+    this.#completeSyncIfFirstNode()
   }
 
-  hostsListed(hosts: readonly InventoryHost[]): void {
-    this.#deps.inventory.listed(hosts)
-    this.#enterIfFirst()
-    this.#review()
+  handleHostList(hosts: readonly InventoryHost[]): void {
+    this.#deps.inventory.handleHostList(hosts)
+    this.#completeSyncIfFirstNode()
+    this.#updateDialTargets()
   }
 
   /**
@@ -130,49 +138,51 @@ export class ClusterJoiner {
     return rotation.wasOnRoster || records.knowsOtherThan(this.#context.config.self)
   }
 
-  connected(): void {
-    this.#context.report('alone')
+  handleConnect(): void {
+    this.#context.reportProblems('alone')
   }
 
   /** Called when nodes have joined, left or changed their addresses. */
-  membersChanged(): void {
-    this.#deps.reports.review()
-    if (this.#isLast) this.#context.report('alone')
+  handleMembershipChange(): void {
+    this.#deps.reports.refreshShownProblems()
+    if (this.#isLastMember) this.#context.reportProblems('alone')
   }
 
   /**
    * True if this node is the cluster's last member, because all others have left or were evicted. No peer can then
    * answer its attempt to join.
    */
-  get #isLast(): boolean {
+  get #isLastMember(): boolean {
     const { self } = this.#context.config
     const { members } = this.#deps.records
     return members.every((node) => node === self) && this.#hasKnownOthers
   }
 
-  enter(by: InitialSyncEndReason): void {
+  completeInitialSync(by: InitialSyncEndReason): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
     this.progress = { state: 'in-sync', by, at: this.#context.now }
     this.#context.markMet('cluster')
     this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
-    this.#context.report('join-held')
-    if (by === 'timeout' && this.#deps.peers.size === 0 && !this.#isLast) {
-      this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
+    this.#context.reportProblems('join-held')
+    if (by === 'timeout' && this.#deps.peers.size === 0 && !this.#isLastMember) {
+      this.#context.reportProblems('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })
-    this.#entered()
-    this.#review()
+    this.#onInSync()
+    this.#updateDialTargets()
   }
 
-  #timeout(): void {
+  #handleJoinTimeout(): void {
     const { joinTimeoutMs } = this.#context.config.timing
     // Keep waiting to join until this node meets the cluster's admission requirements, because peers ignore it until
     // then.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
-    const isBlind = this.#asksInventory && this.#deps.inventory.isAwaited
-    if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)
-    if (this.#deps.peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
+    const isAwaitingInventory =
+      this.#joinsThroughInventory && this.#deps.inventory.isAwaitingFirstList
+    if (isAwaitingInventory || this.#shouldWaitForDiscovery())
+      return this.#joinTimer.dueIn(joinRecheckIntervalMs)
+    if (this.#deps.peers.size === 0 || this.#hasWaitedForPeer) return this.#tryStartingAlone()
     this.#hasWaitedForPeer = true
     this.#joinTimer.dueIn(joinTimeoutMs)
   }
@@ -181,9 +191,9 @@ export class ClusterJoiner {
    * Restarts the join timeout when this node may just have been admitted to the cluster. Peers ignore a node until it
    * is admitted, so they have had no time to answer yet.
    */
-  waitAgain(): void {
+  restartJoinTimeout(): void {
     const { config, now, isInSync } = this.#context
-    if (!isInSync && (config.seeded || this.#dialTargets.length > 0))
+    if (!isInSync && (config.hasSeeds || this.#dialTargets.length > 0))
       this.#joinTimer.dueAt(now + config.timing.joinTimeoutMs)
   }
 
@@ -191,15 +201,15 @@ export class ClusterJoiner {
    * Starts or updates the discovery of other nodes on the uplink's LAN, if discovery is enabled. Called after every
    * check of the uplink.
    */
-  discover({ name: link, nextHops }: Uplink): void {
-    if (!this.#context.config.discovers) return
-    if (nextHops.length > 0) this.#discoversAt ??= this.#context.now
+  updateDiscovery({ name: link, nextHops }: Uplink): void {
+    if (!this.#context.config.isDiscoveryEnabled) return
+    if (nextHops.length > 0) this.#discoveryStartedAt ??= this.#context.now
     this.#context.emit({ type: 'discover', link, nextHops })
   }
 
-  handleNeighbours(neighbours: readonly DiscoveredHost[]): void {
-    this.#neighbours = neighbours
-    this.#review()
+  handleNeighbours(discoveredHosts: readonly DiscoveredHost[]): void {
+    this.#discoveredHosts = discoveredHosts
+    this.#updateDialTargets()
   }
 
   /**
@@ -209,55 +219,61 @@ export class ClusterJoiner {
    */
   #dialNonMembers(): void {
     const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))
-    const strangers = this.#servingNonMembers()
-    this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
-    if (strangers.length > 0) this.#seekSoon()
+    const strangers = this.#hostsInOtherPartitions()
+    this.#setDialTargets([
+      ...this.#discoveredHosts.filter((each) => !members.has(toMultiaddr(each))),
+      ...strangers,
+    ])
+    if (strangers.length > 0) this.#scheduleNonMemberDial()
   }
 
-  #review(): void {
+  #updateDialTargets(): void {
     if (!this.#context.isInSync)
-      return this.#dial([...this.#neighbours, ...this.#deps.inventory.seeds()])
+      return this.#setDialTargets([...this.#discoveredHosts, ...this.#deps.inventory.seeds()])
     // Stop dialling hosts that have disappeared. Do not dial newly discovered hosts yet, because they may join the
     // cluster by themselves.
-    const places = new Set([...this.#neighbours, ...this.#servingNonMembers()].map(dialable))
-    this.#dial(this.#dialTargets.filter((each) => places.has(dialable(each))))
-    this.#seekSoon()
+    const places = new Set(
+      [...this.#discoveredHosts, ...this.#hostsInOtherPartitions()].map(toMultiaddr),
+    )
+    this.#setDialTargets(this.#dialTargets.filter((each) => places.has(toMultiaddr(each))))
+    this.#scheduleNonMemberDial()
   }
 
   /**
    * Finds hosts that must be in another partition of the cluster. The orchestrator lists them as ready for containers,
    * yet this node does not know them.
    */
-  #servingNonMembers(): DiscoveredHost[] {
+  #hostsInOtherPartitions(): DiscoveredHost[] {
     if (!this.#context.config.hasInventory) return []
-    return this.#deps.inventory.serving(
+    return this.#deps.inventory.pickServingHosts(
       new Set(this.#deps.records.records().map(({ name }) => name)),
     )
   }
 
-  #seekSoon(): void {
+  #scheduleNonMemberDial(): void {
     const { config, rng } = this.#context
-    if (config.discovers || config.hasInventory) this.#seekTimer.dueIn(seekAfterMs * (1 + rng()))
+    if (config.isDiscoveryEnabled || config.hasInventory)
+      this.#nonMemberDialTimer.dueIn(nonMemberDialDelayMs * (1 + rng()))
   }
 
-  #enterIfFirst(): void {
-    const { seeded, discovers, timing } = this.#context.config
-    if (this.#remembersOthers || this.#context.isInSync) return
+  #completeSyncIfFirstNode(): void {
+    const { hasSeeds, isDiscoveryEnabled, timing } = this.#context.config
+    if (this.#knewOthersBeforeRestart || this.#context.isInSync) return
     if (
-      this.#asksInventory &&
-      (this.#deps.inventory.isAwaited || this.#deps.inventory.seeds().length > 0)
+      this.#joinsThroughInventory &&
+      (this.#deps.inventory.isAwaitingFirstList || this.#deps.inventory.seeds().length > 0)
     )
       return
-    if (this.#areSeedsSelf) this.enter('seeds-are-self')
-    else if (seeded || !this.#asksInventory) return
-    else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
-    else this.enter('no-seeds')
+    if (this.#areSeedsSelf) this.completeInitialSync('seeds-are-self')
+    else if (hasSeeds || !this.#joinsThroughInventory) return
+    else if (isDiscoveryEnabled) this.#joinTimer.dueIn(timing.discoveryMs)
+    else this.completeInitialSync('no-seeds')
   }
 
-  #dial(neighbours: readonly DiscoveredHost[]): void {
-    const before = this.#dialTargets.map(dialable)
+  #setDialTargets(neighbours: readonly DiscoveredHost[]): void {
+    const before = this.#dialTargets.map(toMultiaddr)
     this.#dialTargets = neighbours
-    if (neighbours.map(dialable).join() === before.join()) return
+    if (neighbours.map(toMultiaddr).join() === before.join()) return
     this.#context.emit({ type: 'seek', neighbours })
   }
 
@@ -265,13 +281,16 @@ export class ClusterJoiner {
    * True while a node without seeds should keep waiting for a cluster: either discovery has only just started, or a
    * discovered node is still being dialled. The wait is limited to `joinTimeoutMs`.
    */
-  #maySomebodyAnswer(): boolean {
+  #shouldWaitForDiscovery(): boolean {
     const { config, now, startedAt } = this.#context
     const { joinTimeoutMs, discoveryMs } = config.timing
-    if (config.seeded || now - startedAt >= joinTimeoutMs) return false
-    if (this.#discoversAt === undefined || now - this.#discoversAt < discoveryMs) return true
-    const failing = this.#deps.reports.of('handshake-failed').filter(({ heard }) => heard)
-    return this.#neighbours.length > failing.length
+    if (config.hasSeeds || now - startedAt >= joinTimeoutMs) return false
+    if (this.#discoveryStartedAt === undefined || now - this.#discoveryStartedAt < discoveryMs)
+      return true
+    const failing = this.#deps.reports
+      .activeWithCodes('handshake-failed')
+      .filter(({ heard }) => heard)
+    return this.#discoveredHosts.length > failing.length
   }
 
   /**
@@ -282,28 +301,28 @@ export class ClusterJoiner {
    * - a seed (a host to join through) is reachable but fails the handshake;
    * - the orchestrator lists a host as ready for containers.
    */
-  #enterAlone(): void {
+  #tryStartingAlone(): void {
     const { config } = this.#context
     // A failed handshake normally keeps this node from starting alone. Make an exception for hosts found by LAN
     // discovery (`heard`). Otherwise any stranger on the LAN could block our startup by answering discovery queries.
-    const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
+    const failing = this.#deps.reports.activeWithCodes('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],
     )
-    const serving = this.#asksInventory
-      ? this.#deps.inventory.serving().map(({ address }) => address)
+    const serving = this.#joinsThroughInventory
+      ? this.#deps.inventory.pickServingHosts().map(({ address }) => address)
       : []
     const seeds = [...new Set([...answering, ...serving])].sort()
     if (seeds.length === 0) {
-      const isFirst = !config.seeded && this.#dialTargets.length === 0
-      return this.enter(isFirst ? 'nobody-heard' : 'timeout')
+      const isFirst = !config.hasSeeds && this.#dialTargets.length === 0
+      return this.completeInitialSync(isFirst ? 'nobody-heard' : 'timeout')
     }
     this.progress = { state: 'held' }
-    this.#context.report('join-held', { code: 'join-held', seeds })
+    this.#context.reportProblems('join-held', { code: 'join-held', seeds })
     this.#joinTimer.dueIn(config.timing.joinTimeoutMs)
   }
 }
 
 /** Formats a host's address and port as a multiaddr, the form in which node records list addresses. */
-const dialable = ({ address, port }: DiscoveredHost): string =>
+const toMultiaddr = ({ address, port }: DiscoveredHost): string =>
   `/ip${address.includes(':') ? 6 : 4}/${address}/tcp/${port}`

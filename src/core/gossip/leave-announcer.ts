@@ -13,54 +13,55 @@ const recipientsMax = 8
  * The retry schedule for sending the tombstone that announces this node's departure. All attempts fit well within the
  * timeout of the `leave` command.
  */
-const repeats = { everyMs: 500, timesMax: 4 }
+const retrySchedule = { intervalMs: 500, attemptsMax: 4 }
 
 export class LeaveAnnouncer {
   readonly #context: AgentContext
   readonly #peers: ConnectedPeers
   readonly #timer: Timer
   #tombstone: SignedEntry | undefined
-  #times = 0
+  #attempts = 0
   /** True once a peer has acknowledged that this node is leaving, by sending this node's tombstone back. */
-  isConfirmed = false
+  isAcknowledged = false
 
   constructor(context: AgentContext, peers: ConnectedPeers) {
     this.#context = context
     this.#peers = peers
-    this.#timer = context.timer('farewell', () => this.#send())
+    this.#timer = context.createTimer('farewell', () => this.#sendTombstone())
   }
 
-  get isUnanswered(): boolean {
+  get isAwaitingAck(): boolean {
     return this.#tombstone !== undefined
   }
 
   begin(tombstone: SignedEntry): void {
     this.#tombstone = tombstone
-    this.#send()
+    this.#sendTombstone()
   }
 
   /**
    * Sends this node's tombstone, and asks the peers to send it back as an acknowledgement. `last` must be false in the
    * message: a joining peer would take `last: true` as the end of its initial synchronization.
    */
-  #send(): void {
+  #sendTombstone(): void {
     const { self, timing } = this.#context.config
     const entry = this.#tombstone
-    if (!entry || this.#peers.size === 0 || this.#times === repeats.timesMax) return this.#end()
-    this.#times += 1
+    if (!entry || this.#peers.size === 0 || this.#attempts === retrySchedule.attemptsMax)
+      return this.#end()
+    this.#attempts += 1
     const carried = [{ entry, remainMs: timing.tombstoneMs }]
     for (const peer of this.#peers.ids().slice(0, recipientsMax))
       this.#context.send(peer, { type: 'delta', carried, want: [self], last: false })
-    this.#timer.dueIn(repeats.everyMs)
+    this.#timer.dueIn(retrySchedule.intervalMs)
   }
 
   /**
    * Checks whether an entry about this node, received from a peer, is our own tombstone sent back as an
    * acknowledgement.
    */
-  handle({ hash }: SignedEntry): void {
+  checkForAck({ hash }: SignedEntry): void {
     if (hash !== this.#tombstone?.hash) return
-    this.isConfirmed = true
+    this.isAcknowledged = true
     this.#end()
   }
 

@@ -25,7 +25,7 @@ const randomNeighbourCount = 6
  * In a cluster too large for a full mesh, membership changes are batched for this long before the overlay is
  * recomputed.
  */
-const burstMs = 100
+const membershipBatchMs = 100
 
 /**
  * Returns the nodes that `self` should stay connected to, in ascending order. The relation is symmetric.
@@ -53,27 +53,27 @@ const pairHash = (a: NodeId, b: NodeId): number =>
  * Delay before an unneeded connection is closed. It lets a new node stay connected to the host that it joined through
  * until it has overlay neighbours. It also avoids reconnecting when nodes come and go.
  */
-const releaseMs = 20_000
+const closeUnneededDelayMs = 20_000
 /**
  * A joining node postpones dialling its overlay neighbours, because handshakes are the most expensive part of a join.
  * Meanwhile, the peer that it joined through relays records for it.
- * - `calmMs`: dialling starts once that peer has been quiet for this long.
+ * - `quietMs`: dialling starts once that peer has been quiet for this long.
  * - `waitMsMax`: the longest delay. It is shorter than the failure detection time.
- * - `promptMax`: if there are no more neighbours than this, they are dialled without delay.
+ * - `immediateDialsMax`: if there are no more neighbours than this, they are dialled without delay.
  */
-const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
+const dialDelay = { quietMs: 1_000, waitMsMax: 3_000, immediateDialsMax: 4 }
 /**
  * Limits connections while the cluster is growing. Above `meshMax` nodes, a full mesh is built only once no node has
- * joined for `calmMs`. The cluster may soon be too large for a full mesh, and most of those connections would be
+ * joined for `quietMs`. The cluster may soon be too large for a full mesh, and most of those connections would be
  * wasted.
  */
-const growing = { meshMax: 16, calmMs: 30_000 }
+const growthLimits = { meshMax: 16, quietMs: 30_000 }
 
 export interface PeerOverlayDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly liveness: LivenessTracker
-  readonly joining: Pick<ClusterJoiner, 'membersChanged'>
+  readonly joiner: Pick<ClusterJoiner, 'handleMembershipChange'>
 }
 
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
@@ -90,22 +90,22 @@ export class PeerOverlay {
    * For each other node, a hash of its id combined with ours. Cached, because hashing thousands of ids would stall
    * every recomputation of the overlay.
    */
-  readonly #hashes = new Map<NodeId, number>()
+  readonly #pairHashes = new Map<NodeId, number>()
   /** The nodes that the transport was last told to stay connected to. */
-  #selected: ReadonlySet<NodeId> = new Set()
+  #selectedPeers: ReadonlySet<NodeId> = new Set()
   /** The peer that brings this node up to date after it joins, and when that peer last sent an update. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /**
    * While node records are still arriving, this node may postpone dialling new gossip peers. This is when the current
    * wait began, or undefined if the node is not waiting.
    */
-  #waitingSince: Millis | undefined
+  #dialPostponedSince: Millis | undefined
 
   constructor(context: AgentContext, deps: PeerOverlayDeps) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('overlay', () => {
-      deps.joining.membersChanged()
+    this.#timer = context.createTimer('overlay', () => {
+      deps.joiner.handleMembershipChange()
       this.#recompute()
     })
   }
@@ -114,78 +114,78 @@ export class PeerOverlay {
     this.#timer.dueIn(delayMs)
   }
 
-  changed({ node, before, after }: RecordChange): void {
-    if (!recordUnlessTombstone(after)) this.#hashes.delete(node)
-    if (dialledAt(before) !== dialledAt(after))
-      this.recomputeIn(this.#deps.records.size <= fullMeshNodeLimit ? 0 : burstMs)
+  handleRecordChange({ node, before, after }: RecordChange): void {
+    if (!recordUnlessTombstone(after)) this.#pairHashes.delete(node)
+    if (addressesKeyOf(before) !== addressesKeyOf(after))
+      this.recomputeIn(this.#deps.records.size <= fullMeshNodeLimit ? 0 : membershipBatchMs)
   }
 
   /**
    * Called when a peer connects. If the cluster is too large for a full mesh, schedules a check of whether to keep that
    * connection.
    */
-  connected(): void {
-    if (this.#deps.records.size > fullMeshNodeLimit) this.#timer.dueIn(releaseMs)
+  handleConnect(): void {
+    if (this.#deps.records.size > fullMeshNodeLimit) this.#timer.dueIn(closeUnneededDelayMs)
   }
 
-  disconnected(peer: NodeId): void {
+  handleDisconnect(peer: NodeId): void {
     const isSponsor = this.#sponsor?.peer === peer
     if (isSponsor) this.#sponsor = undefined
-    if (isSponsor || this.#waitingSince !== undefined) this.#timer.dueIn(0)
+    if (isSponsor || this.#dialPostponedSince !== undefined) this.#timer.dueIn(0)
   }
 
   /**
    * Called for each message that `peer` sends to bring this newly joined node up to date. While those messages keep
    * arriving, this node postpones dialling new neighbours.
    */
-  sponsored(peer: NodeId): void {
+  handleSponsorMessage(peer: NodeId): void {
     this.#sponsor = { peer, at: this.#context.now }
   }
 
   readonly #hashOf = (node: NodeId): number => {
-    const hash = this.#hashes.get(node) ?? pairHash(this.#context.config.self, node)
-    this.#hashes.set(node, hash)
+    const hash = this.#pairHashes.get(node) ?? pairHash(this.#context.config.self, node)
+    this.#pairHashes.set(node, hash)
     return hash
   }
 
-  get #sponsoredAt(): Millis {
+  get #lastSponsorMessageAt(): Millis {
     return this.#sponsor?.at ?? Number.NEGATIVE_INFINITY
   }
 
   #recompute(): void {
     const liveness = this.#deps.liveness
-    const living = this.#deps.records.members.filter((node) => !isNodeDown(liveness.of(node)))
+    const living = this.#deps.records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
     const { sites } = liveness
-    const wanted = this.#wanted(living)
-    const mayBeHidden = this.#mayBeBehindNat
-    this.#selected = new Set(this.#withoutWaiting(wanted))
-    const peers = [...this.#selected].map(
+    const wanted = this.#selectWantedPeers(living)
+    const mayBeBehindNat = this.#mayBeBehindNat
+    this.#selectedPeers = new Set(this.#peersToConnectNow(wanted))
+    const peers = [...this.#selectedPeers].map(
       (id): WantedPeer => ({
         id,
         watched: liveness.needsHeartbeats(id),
-        addresses: sites.dialable(id, this.#deps.records.record(id)?.addresses ?? []),
-        ...(mayBeHidden && !sites.isHidden(id) && { mustDial: true }),
+        addresses: sites.dialableAddresses(id, this.#deps.records.record(id)?.addresses ?? []),
+        ...(mayBeBehindNat && !sites.isBehindNat(id) && { mustDial: true }),
       }),
     )
     this.#context.emit({ type: 'connect', peers })
-    this.#release(new Set(wanted), living.length)
+    this.#closeUnneededConnections(new Set(wanted), living.length)
   }
 
   /**
    * Returns the nodes in `wanted` to connect to now. New neighbours may be left out while a peer is still sending us
    * node records, because those records can change which neighbours we need.
    */
-  #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
+  #peersToConnectNow(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
-    const old = wanted.filter((id) => this.#selected.has(id) || this.#deps.peers.has(id))
-    const since = this.#waitingSince ?? now
-    const calmAt = (isInSync ? this.#sponsoredAt : now) + dialDelay.calmMs
+    const old = wanted.filter((id) => this.#selectedPeers.has(id) || this.#deps.peers.has(id))
+    const since = this.#dialPostponedSince ?? now
+    const calmAt = (isInSync ? this.#lastSponsorMessageAt : now) + dialDelay.quietMs
     const until = Math.min(calmAt, since + dialDelay.waitMsMax)
     const waits =
-      wanted.length > Math.max(old.length, dialDelay.promptMax) &&
+      wanted.length > Math.max(old.length, dialDelay.immediateDialsMax) &&
       this.#deps.peers.size > 0 &&
       now < until
-    this.#waitingSince = waits ? since : undefined
+    this.#dialPostponedSince = waits ? since : undefined
     if (waits) this.#timer.dueBy(until)
     return waits ? old : wanted
   }
@@ -194,28 +194,28 @@ export class PeerOverlay {
    * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each group of nodes behind the
    * same NAT forms its own. The overlays are joined by the connections that nodes keep for failure detection.
    */
-  #wanted(living: readonly NodeId[]): NodeId[] {
+  #selectWantedPeers(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
-    const { sites, watched } = this.#deps.liveness
+    const { sites, monitoredNodes } = this.#deps.liveness
     const possible = living.filter((node) => sites.mayConnect(node))
     if (living.length <= fullMeshNodeLimit) {
-      const grownAt = this.#sponsoredAt + growing.calmMs
-      if (living.length <= growing.meshMax || grownAt <= this.#context.now)
+      const grownAt = this.#lastSponsorMessageAt + growthLimits.quietMs
+      if (living.length <= growthLimits.meshMax || grownAt <= this.#context.now)
         return selectGossipNeighbours(self, possible)
       this.#timer.dueBy(grownAt)
-      const sparse = new Set(selectGossipNeighbours(self, possible, growing))
+      const sparse = new Set(selectGossipNeighbours(self, possible, growthLimits))
       const isWanted = (node: NodeId) =>
-        sparse.has(node) || watched.has(node) || this.#deps.peers.has(node)
+        sparse.has(node) || monitoredNodes.has(node) || this.#deps.peers.has(node)
       return possible.filter(isWanted)
     }
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
-      sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
+      sites.isBehindNat(node) === sites.isBehindNat(self) ? 'alike' : 'others',
     )
     // Nodes on separate LANs behind the same public address cannot connect to each other. If this node has a peer like
     // that, stay connected to a relay. The two nodes coordinate their path tests through the relay.
-    const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
+    const isSplit = alike.some((node) => sites.isBehindNat(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
-    const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
+    const isWanted = (node: NodeId) => monitoredNodes.has(node) || relays.includes(node)
     return [
       ...selectGossipNeighbours(self, alike, { hashOf: this.#hashOf }),
       ...others.filter(isWanted),
@@ -227,10 +227,10 @@ export class PeerOverlay {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
       const record = this.#deps.records.record(peer)
-      return record?.nat && this.#deps.peers.isAtNextHop(record)
+      return record?.nat && this.#deps.peers.isConnectedFromOwnAddress(record)
     }
     return (
-      this.#deps.liveness.sites.isHidden(self) ||
+      this.#deps.liveness.sites.isBehindNat(self) ||
       (publicAddresses.length === 0 && this.#deps.peers.ids().some(isHiddenNeighbour))
     )
   }
@@ -239,19 +239,19 @@ export class PeerOverlay {
    * Closes unneeded connections to nodes outside `wanted`, the set of our gossip neighbours. Closes none until most of
    * those neighbours are connected.
    */
-  #release(wanted: ReadonlySet<NodeId>, living: number): void {
+  #closeUnneededConnections(wanted: ReadonlySet<NodeId>, liveNodeCount: number): void {
     const { now } = this.#context
     const unneeded = this.#deps.peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
     for (const id of this.#unneededSince.keys()) {
       if (!unneeded.includes(id)) this.#unneededSince.delete(id)
     }
-    if (living <= fullMeshNodeLimit || unneeded.length === 0) return
+    if (liveNodeCount <= fullMeshNodeLimit || unneeded.length === 0) return
     const connected = [...wanted].filter((id) => this.#deps.peers.has(id)).length
-    let nextMs = releaseMs
+    let nextMs = closeUnneededDelayMs
     for (const id of unneeded) {
       const since = this.#unneededSince.get(id) ?? now
       this.#unneededSince.set(id, since)
-      const waitMs = since + releaseMs - now
+      const waitMs = since + closeUnneededDelayMs - now
       if (waitMs > 0) nextMs = Math.min(nextMs, waitMs)
       else if (connected * 2 > wanted.size) this.#context.emit({ type: 'disconnect', peer: id })
     }
@@ -264,21 +264,26 @@ export class PeerOverlay {
    */
   #isUnneeded(node: NodeId): boolean {
     const record = this.#deps.records.record(node)
-    const { watched, sites } = this.#deps.liveness
+    const { monitoredNodes, sites } = this.#deps.liveness
     // Keep the connection if we cannot dial the peer. Only the peer could reopen it, so the peer decides when to close
     // it.
     if (!sites.canDial(node)) return false
-    if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
+    if (!record || monitoredNodes.has(node) || this.#deps.liveness.stateOf(node) !== 'alive')
+      return false
     // Keep the connection if the peer may be monitoring this node for failure. Each node monitors its nearest
     // neighbours on the ring of node ids, and looks past those that it reports as down. Compute the peer's neighbours
     // the same way, and check whether this node is among them.
-    const misses = new Set(record.observed.map((each) => each.node))
-    if (misses.size === 0) return true
-    const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))
-    return !span.has(this.#context.config.self)
+    const reportedDown = new Set(record.observed.map((each) => each.node))
+    if (reportedDown.size === 0) return true
+    const monitoredByPeer = ringNeighbours(
+      node,
+      this.#deps.records.members,
+      (each) => !reportedDown.has(each),
+    )
+    return !monitoredByPeer.has(this.#context.config.self)
   }
 }
 
 /** Returns the node's addresses as a comparable string, or undefined if the node has left or been evicted. */
-const dialledAt = (entry: SignedEntry | undefined): string | undefined =>
+const addressesKeyOf = (entry: SignedEntry | undefined): string | undefined =>
   recordUnlessTombstone(entry)?.addresses.join()

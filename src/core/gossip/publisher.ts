@@ -17,31 +17,31 @@ import type { Timer } from '../step/timer.ts'
  * Minimum time between two publications of this node's record, so that a burst of changes produces only one new
  * record.
  */
-const publishMs = 20
+const publishIntervalMsMin = 20
 /** Minimum time between two publications of this node's votes on who holds contested prefixes. */
-const witnessMs = 10_000
-const witnessSpreadMs = 500
+const voteIntervalMsMin = 10_000
+const voteJitterMs = 500
 /**
  * When a running node learns that it is being evicted, it publishes a new record to prove that it is alive. This is
  * the minimum interval between those records. The delay is safe, because other nodes wait longer than this before they
  * apply an eviction.
  */
-const refuteMs = 1_000
+const refuteIntervalMsMin = 1_000
 
 export interface RecordPublisherDeps {
   readonly records: RecordMap
   readonly trust: TrustStore
   readonly store: OwnStateStore
-  readonly tenure: PrefixHolderTracker
-  readonly lists: Pick<ContainerListReplicator, 'seal'>
+  readonly holderTracker: PrefixHolderTracker
+  readonly lists: Pick<ContainerListReplicator, 'signWithLists'>
   /**
    * Collects the fields of this node's record from the agent's other components. Each component applies its pending
    * changes first.
    */
-  contents(): OwnRecordFields
-  published(): void
+  collectRecordFields(): OwnRecordFields
+  onPublished(): void
   /** Schedules an early anti-entropy round, so that peers get this node's record sooner. */
-  spreadSoon(): void
+  scheduleEarlyRound(): void
 }
 
 export class RecordPublisher {
@@ -49,71 +49,74 @@ export class RecordPublisher {
   readonly #context: AgentContext
   readonly #deps: RecordPublisherDeps
   readonly #publishTimer: Timer
-  readonly #witnessTimer: Timer
-  readonly #calmTimer: Timer
+  readonly #voteTimer: Timer
+  readonly #nonUrgentTimer: Timer
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
-  #witnessedAt: Millis = Number.NEGATIVE_INFINITY
+  #votesPublishedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
   /**
    * True while this node's record cannot be published, because its new incarnation number (part of the record's
    * version) is not on disk yet.
    */
-  #isHeldBack = false
+  #isAwaitingDiskWrite = false
 
   constructor(context: AgentContext, own: OwnRecord, deps: RecordPublisherDeps) {
     this.#context = context
     this.own = own
     this.#deps = deps
-    this.#publishTimer = context.timer('publish', () => {
+    this.#publishTimer = context.createTimer('publish', () => {
       this.#publish()
-      deps.published()
+      deps.onPublished()
     })
-    this.#witnessTimer = context.timer('witness', () => this.#publishWitnessReports())
-    this.#calmTimer = context.timer('calm-publish', () => this.#publishNonUrgent())
+    this.#voteTimer = context.createTimer('witness', () => this.#publishVotes())
+    this.#nonUrgentTimer = context.createTimer('calm-publish', () => this.#publishNonUrgent())
   }
 
   /** Schedules the publication of a non-urgent change, such as a withdrawn failure report. */
-  publishCalmlyIn(delayMs: Millis): void {
-    this.#calmTimer.dueIn(delayMs)
+  scheduleNonUrgentPublish(delayMs: Millis): void {
+    this.#nonUrgentTimer.dueIn(delayMs)
   }
 
   /**
    * True if all changes to this node's record have been published, which means that other nodes can see and contest
    * its subnet claims. Also true if nothing has been published yet.
    */
-  get isSettled(): boolean {
-    const isPending = this.#isHeldBack || this.#publishTimer.isSet
+  get isFullyPublished(): boolean {
+    const isPending = this.#isAwaitingDiskWrite || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
   }
 
   /** Called when this node's state has been written to disk. Resumes a publication that was waiting for the write. */
-  stored(): void {
-    if (!this.#isHeldBack) return
-    this.#isHeldBack = false
-    this.soon()
+  handleStateStored(): void {
+    if (!this.#isAwaitingDiskWrite) return
+    this.#isAwaitingDiskWrite = false
+    this.schedulePublish()
   }
 
   /**
    * Updates this node's record with the addresses at which peers reach this host. Reports a problem if there are none.
    */
-  relocate(uplink: Uplink): void {
-    const isMoved = this.own.relocate(uplink)
+  updateUplink(uplink: Uplink): void {
+    const isMoved = this.own.setUplink(uplink)
     const { name, lack = { type: 'none' } } = uplink
     const nextHops = uplink.nextHops.map(({ text }) => text)
     this.#context.markMet('uplink')
-    this.#context.report('uplink', nextHops.length === 0 && { code: 'uplink-missing', lack })
+    this.#context.reportProblems(
+      'uplink',
+      nextHops.length === 0 && { code: 'uplink-missing', lack },
+    )
     if (!isMoved) return
     this.#context.wake('record')
     if (nextHops.length > 0) this.#context.note({ code: 'uplink-located', name, nextHops })
   }
 
-  soon(): void {
+  schedulePublish(): void {
     if (this.#publishTimer.isSet) return
-    this.#publishTimer.dueAt(Math.max(this.#context.now, this.#publishedAt + publishMs))
+    this.#publishTimer.dueAt(Math.max(this.#context.now, this.#publishedAt + publishIntervalMsMin))
   }
 
   #publish(): void {
-    if (!this.#write('gossip')) return
+    if (!this.#signAndSpread('gossip')) return
     this.#publishedAt = this.#context.now
   }
 
@@ -123,13 +126,13 @@ export class RecordPublisher {
    */
   #publishNonUrgent(): void {
     if (this.#deps.records.size <= fullMeshNodeLimit) this.#publish()
-    else this.#write('comparing')
+    else this.#signAndSpread('comparing')
   }
 
-  witnessSoon(): void {
+  scheduleVotePublish(): void {
     const { now, rng } = this.#context
-    const waitMs = Math.max(0, this.#witnessedAt + witnessMs - now)
-    this.#witnessTimer.dueIn(waitMs + witnessSpreadMs * rng())
+    const waitMs = Math.max(0, this.#votesPublishedAt + voteIntervalMsMin - now)
+    this.#voteTimer.dueIn(waitMs + voteJitterMs * rng())
   }
 
   /**
@@ -138,8 +141,8 @@ export class RecordPublisher {
    * In a large cluster, votes spread by anti-entropy rather than gossip. Gossip would let an attacker flood the
    * cluster just by contesting a prefix: all nodes would vote at once, and each vote would be delivered several times.
    */
-  #publishWitnessReports(): void {
-    this.#witnessedAt = this.#context.now
+  #publishVotes(): void {
+    this.#votesPublishedAt = this.#context.now
     this.#publishNonUrgent()
   }
 
@@ -147,11 +150,11 @@ export class RecordPublisher {
    * Called when other nodes report this node as unreachable. Proves that it is alive by republishing its record with a
    * higher incarnation number.
    */
-  refuteAbsence(by: readonly string[]): void {
-    this.own.refuteAbsence()
+  refuteFailureReports(by: readonly string[]): void {
+    this.own.refuteFailureReports()
     const { incarnation } = this.own
     this.#context.note({ code: 'missed-by-others', incarnation, by })
-    this.soon()
+    this.schedulePublish()
   }
 
   /**
@@ -162,53 +165,53 @@ export class RecordPublisher {
     const { now, isInSync } = this.#context
     // `foreign` may come from another host that uses our node id. Gossip would not deliver our new record to that
     // host, so spread the record by anti-entropy as well.
-    this.#deps.spreadSoon()
+    this.#deps.scheduleEarlyRound()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
     if (!isInSync || this.#publishTimer.isSet) return
     // Rate-limit the records that prove this node is alive. Otherwise repeated evictions could make it flood the
     // cluster.
-    this.#refutedAt = Math.max(now, this.#refutedAt + refuteMs)
+    this.#refutedAt = Math.max(now, this.#refutedAt + refuteIntervalMsMin)
     this.#publishTimer.dueAt(this.#refutedAt)
   }
 
   /** Publishes this node's tombstone and returns it. */
-  leave(): SignedEntry {
+  publishTombstone(): SignedEntry {
     const { trust } = this.#deps
     const { config } = this.#context
-    const last = config.seal(this.own.record(this.#deps.contents()))
-    const entry = config.seal(
-      createTombstoneFor(last, { reason: 'left', author: config.self, ...trust.shown }),
+    const last = config.signEntry(this.own.buildNextRecord(this.#deps.collectRecordFields()))
+    const entry = config.signEntry(
+      createTombstoneFor(last, { reason: 'left', author: config.self, ...trust.certificateField }),
     )
-    this.#take(entry)
+    this.#storeOwnEntry(entry)
     this.#context.emit({ type: 'publish', entry })
     return entry
   }
 
-  #write(by: 'gossip' | 'comparing'): boolean {
-    const { store, tenure, lists } = this.#deps
+  #signAndSpread(by: 'gossip' | 'comparing'): boolean {
+    const { store, holderTracker, lists } = this.#deps
     // Wait until the agent meets all preconditions for publishing its record. Pending changes are not lost, because a
     // later record includes them.
     if (!this.#context.isReady) return false
     // Store the incarnation number before publishing. Otherwise a crash could make the node reuse a version for a
     // different record.
     if (store.stored.incarnation < this.own.incarnation) {
-      this.#isHeldBack = true
-      store.changed()
+      this.#isAwaitingDiskWrite = true
+      store.markChanged()
       return false
     }
-    const entry = lists.seal(this.own.record(this.#deps.contents()))
-    this.#take(entry)
+    const entry = lists.signWithLists(this.own.buildNextRecord(this.#deps.collectRecordFields()))
+    this.#storeOwnEntry(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
-    else this.#deps.spreadSoon()
-    tenure.published(this.#context.now)
+    else this.#deps.scheduleEarlyRound()
+    holderTracker.markVotesPublished(this.#context.now)
     this.#context.wake('claims')
     return true
   }
 
-  #take(entry: SignedEntry): void {
-    this.own.written(entry)
-    this.#deps.store.changed()
+  #storeOwnEntry(entry: SignedEntry): void {
+    this.own.setLatestEntry(entry)
+    this.#deps.store.markChanged()
     this.#deps.records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, this.#context.now)
   }
 }

@@ -37,14 +37,17 @@ import type { SponsorOfJoiningNodes } from './sponsor.ts'
  * Rate limits on forwarding node records by gossip. `lists` applies if only a record's container lists changed, and
  * `news` otherwise. The limits are separate so that container churn cannot delay route changes.
  */
-const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
+const forwardingRateLimits = {
+  news: { burst: 16, perMinute: 16 * 60 },
+  lists: { burst: 64, perMinute: 64 * 60 },
+}
 /** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
-const distrustedMax = 64
+const distrustWarningsMax = 64
 /**
  * How long the warning about an untrusted node lasts. While the node is still present, each anti-entropy round renews
  * the warning.
  */
-const distrustedMs = 600_000
+const distrustWarningTtlMs = 600_000
 
 export interface GossipEntryReceiverDeps {
   readonly records: RecordMap
@@ -52,19 +55,19 @@ export interface GossipEntryReceiverDeps {
   readonly lists: Pick<ContainerListReplicator, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
-  readonly endings: EvictionTracker
+  readonly evictions: EvictionTracker
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
   readonly identity: DuplicateIdentityGuard
   readonly sponsor: SponsorOfJoiningNodes
-  readonly farewell: LeaveAnnouncer
-  spreadSoon(): void
+  readonly leaveAnnouncer: LeaveAnnouncer
+  scheduleEarlyRound(): void
 }
 
-/** The result of receiving a node's record or tombstone. `isNews` is true if it changed our state. */
-interface Reception {
+/** The result of receiving a node's record or tombstone. `hasChangedState` is true if it changed our state. */
+interface ReceiveResult {
   readonly verdict: GossipVerdict
-  readonly isNews: boolean
+  readonly hasChangedState: boolean
   /**
    * True if the received record or tombstone must be forwarded to other peers immediately, even if it arrived through
    * anti-entropy sync rather than gossip.
@@ -75,16 +78,19 @@ interface Reception {
 export class GossipEntryReceiver {
   readonly #context: AgentContext
   readonly #deps: GossipEntryReceiverDeps
-  readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
+  readonly #rateLimiters = {
+    news: new TokenBucket(forwardingRateLimits.news),
+    lists: new TokenBucket(forwardingRateLimits.lists),
+  }
   /**
    * The hash of the last eviction that we sent to each peer. When another node tries to evict a connected peer, we
    * pass the eviction on to that peer so that it can object.
    */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each node whose record we refused, a timer that clears the `record-refused` problem shown to the operator. */
-  readonly #distrusted = new Map<NodeId, Timer>()
+  readonly #distrustWarningTimers = new Map<NodeId, Timer>()
   /** Set when an entry is ignored because the limit on known nodes is reached. Cleared once there is room again. */
-  #isFull = false
+  #isAtNodeLimit = false
 
   constructor(context: AgentContext, deps: GossipEntryReceiverDeps) {
     this.#context = context
@@ -92,29 +98,31 @@ export class GossipEntryReceiver {
   }
 
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
-  gossip({ id, entry, from }: Extract<AgentEvent, { type: 'gossip-received' }>): void {
+  handleGossip({ id, entry, from }: Extract<AgentEvent, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfLists = haveOnlyContainerListsChanged({
+    const isListsOnlyChange = haveOnlyContainerListsChanged({
       before: this.#deps.records.get(entry.body.origin),
       after: entry,
     })
     const { tombstoneMs } = this.#context.config.timing
     const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, from)
-    const isBurst = () => (isOfLists ? this.#isBurstOfLists(entry) : this.isBurst())
+    const isBurst = () =>
+      isListsOnlyChange ? this.#exceedsListsRateLimit(entry) : this.exceedsRateLimit()
     const isPassedOn = verdict === 'accept' && isForwarded && !isBurst()
     const finalVerdict = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
     this.#context.emitLast({ type: 'verdict', id, verdict: finalVerdict })
   }
 
   /** Handles a record or tombstone received from the peer `from`, which is not necessarily its author. */
-  receive({ entry, remainMs }: SignedEntryWithTtl, from: NodeId): Reception {
-    const { records, peers, admission, rotation, endings, liveness, members } = this.#deps
+  receive({ entry, remainMs }: SignedEntryWithTtl, from: NodeId): ReceiveResult {
+    const { records, peers, admission, rotation, evictions, liveness, members } = this.#deps
     const { body } = entry
     const node = body.origin
-    if (node === this.#context.config.self) return this.#receiveOwn(entry)
+    if (node === this.#context.config.self) return this.#receiveEntryAboutSelf(entry)
     // Drop an entry if a key rotation has locked out its author. Return `ignore`, because `reject` would penalize the
     // peer that forwarded the entry. That peer may simply not have the new cluster key yet.
-    if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
+    if (rotation.isEntryLockedOut(body, remainMs))
+      return { verdict: 'ignore', hasChangedState: false }
     const admitted = validateReceivedEntry(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
@@ -123,60 +131,63 @@ export class GossipEntryReceiver {
     })
     if (!admitted.admitted) {
       this.#reportRefused(entry, admitted.why, from)
-      return { verdict: admitted.verdict, isNews: false }
+      return { verdict: admitted.verdict, hasChangedState: false }
     }
-    const distrust = this.#context.isSigned && admission.refuses(body, remainMs)
+    const distrust =
+      this.#context.requiresCertificates && admission.reasonToRefuseEntry(body, remainMs)
     if (distrust) {
-      if (distrust === 'token-used') admission.reportTokenUsed(node, body.certificate)
+      if (distrust === 'token-used') admission.reportTokenReuse(node, body.certificate)
       const known = records.get(node)
       if (!known || supersedes(entry, known)) this.#reportDistrusted(entry, distrust, from)
       // Use `ignore`, because `reject` would penalize the peer that forwarded the entry. That peer may not know yet
       // that the entry's author is untrusted.
-      return { verdict: 'ignore', isNews: false }
+      return { verdict: 'ignore', hasChangedState: false }
     }
     const isRecord = body.kind === 'record'
-    if (!isRecord && endings.mustWait(entry)) {
-      const isUrgent = endings.wait({ entry, remainMs }, from)
-      return { verdict: isUrgent ? 'accept' : 'ignore', isNews: false, isUrgent }
+    if (!isRecord && evictions.mustDelayEviction(entry)) {
+      const isUrgent = evictions.delayEviction({ entry, remainMs }, from)
+      return { verdict: isUrgent ? 'accept' : 'ignore', hasChangedState: false, isUrgent }
     }
-    const wasMissed = isNodeDown(liveness.of(node))
+    const wasDown = isNodeDown(liveness.stateOf(node))
     const known = records.record(node)
     const merged = records.merge(
       { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
       this.#context.now,
     )
-    if (isRecord && merged.isTwin && known) members.handleDuplicate(body, known)
-    if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
-    const isNews = merged.isNews || merged.isFencing
+    if (isRecord && merged.isFromClone && known) members.handleDuplicate(body, known)
+    if (isRecord && merged.isNew && this.#context.requiresCertificates)
+      admission.recordTokenUse(body)
+    const hasChangedState = merged.isNew || merged.hasFreedPrefixes
     // Forward the entry urgently if it shows that a failed node is back. That node has few connections yet, so gossip
     // alone may not spread the news.
-    const isUrgent = merged.isNews && wasMissed && !isNodeDown(liveness.of(node))
-    return { verdict: isNews ? 'accept' : 'ignore', isNews, isUrgent }
+    const isUrgent = merged.isNew && wasDown && !isNodeDown(liveness.stateOf(node))
+    return { verdict: hasChangedState ? 'accept' : 'ignore', hasChangedState, isUrgent }
   }
 
   /**
    * Charges `cost` against the gossip rate limit, and returns true if the limit is exceeded. In that case, schedules
    * anti-entropy to spread the update instead. Anti-entropy is slower than gossip, but sends no duplicates.
    */
-  isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
+  exceedsRateLimit(kind: keyof typeof forwardingRateLimits = 'news', cost = 1): boolean {
     if (this.#deps.records.size <= fullMeshNodeLimit) return false
-    const isSpent = !this.#credits[kind].use(cost, this.#context.now)
-    if (isSpent) this.#deps.spreadSoon()
+    const isSpent = !this.#rateLimiters[kind].tryTake(cost, this.#context.now)
+    if (isSpent) this.#deps.scheduleEarlyRound()
     return isSpent
   }
 
-  changed({ node, after }: RecordChange): void {
+  handleRecordChange({ node, after }: RecordChange): void {
     const { records } = this.#deps
-    this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
-    if (!this.#isFull) this.#context.report('full')
-    if (recordUnlessTombstone(after) && this.#distrusted.has(node)) this.#endDistrust(node)
-    this.#context.report(`evicted/${node}`)
+    this.#isAtNodeLimit &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
+    if (!this.#isAtNodeLimit) this.#context.reportProblems('full')
+    if (recordUnlessTombstone(after) && this.#distrustWarningTimers.has(node))
+      this.#clearDistrustWarning(node)
+    this.#context.reportProblems(`evicted/${node}`)
   }
 
-  disconnected(peer: NodeId): void {
+  handleDisconnect(peer: NodeId): void {
     this.#evictionsSent.delete(peer)
-    this.#context.report(`rejected/${peer}`)
-    this.#context.report(`evicted/${peer}`)
+    this.#context.reportProblems(`rejected/${peer}`)
+    this.#context.reportProblems(`evicted/${peer}`)
   }
 
   /**
@@ -185,10 +196,10 @@ export class GossipEntryReceiver {
    * - The rate limit that all nodes' records share is exceeded.
    * - The record's author publishes too often. This keeps one node from using up the shared limit.
    */
-  #isBurstOfLists({ body, envelope }: SignedEntry): boolean {
+  #exceedsListsRateLimit({ body, envelope }: SignedEntry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
-      return this.isBurst('lists', rateLimitCostOf(envelope))
-    this.#deps.spreadSoon()
+      return this.exceedsRateLimit('lists', rateLimitCostOf(envelope))
+    this.#deps.scheduleEarlyRound()
     return true
   }
 
@@ -201,47 +212,47 @@ export class GossipEntryReceiver {
     const isFullMesh = records.size <= fullMeshNodeLimit && peers.size >= records.size - 1
     if (from !== body.origin || !isFullMesh) return true
     const isNewRun = records.record(body.origin)?.version.incarnation !== body.version.incarnation
-    return isNewRun && !sponsor.sponsors(from)
+    return isNewRun && !sponsor.isSponsoring(from)
   }
 
   /**
    * Handles an entry about this node: an eviction, its own tombstone, or a record from an earlier run or from a clone.
    */
-  #receiveOwn(entry: SignedEntry): Reception {
-    const { records, admission, identity, farewell } = this.#deps
+  #receiveEntryAboutSelf(entry: SignedEntry): ReceiveResult {
+    const { records, admission, identity, leaveAnnouncer } = this.#deps
     const { config, now, phase } = this.#context
     const { body } = entry
-    if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
-    farewell.handle(entry)
+    if (body.cluster !== config.cluster) return { verdict: 'reject', hasChangedState: false }
+    leaveAnnouncer.checkForAck(entry)
     // Ignore an unauthorized eviction of this node, just as all other nodes do.
-    if (body.kind === 'tombstone' && admission.refuses(body, 0)) {
-      return { verdict: 'ignore', isNews: false }
+    if (body.kind === 'tombstone' && admission.reasonToRefuseEntry(body, 0)) {
+      return { verdict: 'ignore', hasChangedState: false }
     }
     const known = records.get(config.self)
     // Merge even an outdated entry. If it is an eviction, it carries counters of how many times each prefix has been
     // freed, and all nodes must agree on those counters.
-    const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
+    const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
-    if (!isOld && phase !== 'left') identity.handle(body)
-    return { verdict: 'ignore', isNews: isFencing }
+    if (!isOld && phase !== 'left') identity.handleForeignEntry(body)
+    return { verdict: 'ignore', hasChangedState: hasFreedPrefixes }
   }
 
   #reportRefused(entry: SignedEntry, why: EntryRejectionReason, from: NodeId): void {
     const { body, hash } = entry
     const via = this.#deps.peers.addressOf(from)
     if (why === 'no-room') {
-      if (this.#isFull) return
-      this.#isFull = true
+      if (this.#isAtNodeLimit) return
+      this.#isAtNodeLimit = true
       const { nodes: most } = this.#context.config.limits
       const problem = { code: 'nodes-full', most, node: body.origin, from, via } as const
-      return this.#context.report('full', problem)
+      return this.#context.reportProblems('full', problem)
     }
     if (why !== 'evicts-the-living' || body.kind !== 'tombstone') {
-      return this.#context.report(`rejected/${from}`, { code: 'entry-rejected', from, why })
+      return this.#context.reportProblems(`rejected/${from}`, { code: 'entry-rejected', from, why })
     }
     const { origin: node, author } = body
     const { records } = this.#deps
-    this.#context.report(`evicted/${node}`, {
+    this.#context.reportProblems(`evicted/${node}`, {
       code: 'eviction-refused',
       node,
       name: records.nameOf(node),
@@ -259,21 +270,26 @@ export class GossipEntryReceiver {
 
   #reportDistrusted({ body }: SignedEntry, why: DistrustReason, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
-    if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
+    if (
+      this.#distrustWarningTimers.size >= distrustWarningsMax &&
+      !this.#distrustWarningTimers.has(node)
+    )
+      return
     const timer =
-      this.#distrusted.get(node) ?? this.#context.timer('distrust', () => this.#endDistrust(node))
-    this.#distrusted.set(node, timer)
-    timer.dueAt(this.#context.now + distrustedMs)
+      this.#distrustWarningTimers.get(node) ??
+      this.#context.createTimer('distrust', () => this.#clearDistrustWarning(node))
+    this.#distrustWarningTimers.set(node, timer)
+    timer.dueAt(this.#context.now + distrustWarningTtlMs)
     const key = `distrusted/${node}`
     const name = body.kind === 'record' ? body.name : ''
     const via = this.#deps.peers.addressOf(from)
-    this.#context.report(key, { code: 'record-refused', node, name, why, from, via })
+    this.#context.reportProblems(key, { code: 'record-refused', node, name, why, from, via })
   }
 
-  #endDistrust(node: NodeId): void {
-    this.#distrusted.get(node)?.dueAt(Number.POSITIVE_INFINITY)
-    this.#distrusted.delete(node)
-    this.#context.report(`distrusted/${node}`)
+  #clearDistrustWarning(node: NodeId): void {
+    this.#distrustWarningTimers.get(node)?.dueAt(Number.POSITIVE_INFINITY)
+    this.#distrustWarningTimers.delete(node)
+    this.#context.reportProblems(`distrusted/${node}`)
   }
 }
 
@@ -311,8 +327,8 @@ export function validateReceivedEntry(
   const { known } = context
   const isKnown = known?.body.kind === 'record' || known?.body.kind === body.kind
   if (!isKnown && !context.hasRoom(body.kind)) return refuse('ignore', 'no-room')
-  if (body.kind === 'record') return admitRecord(body)
-  const ended = admitRecord(body.ended.body)
+  if (body.kind === 'record') return validateRecordClaims(body)
+  const ended = validateRecordClaims(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
   // Accept an eviction that is older than the node's current record. It is harmless, because the newer record keeps
@@ -324,7 +340,7 @@ export function validateReceivedEntry(
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 
-function admitRecord(record: NodeRecord): EntryValidationResult {
+function validateRecordClaims(record: NodeRecord): EntryValidationResult {
   for (const { prefix } of record.claims) {
     if (!record.pools.some((pool) => isSubnetOfPool(pool, prefix))) {
       return refuse('reject', 'claim-outside-pool')

@@ -20,7 +20,7 @@ import { buildDeltaMessages, buildDigestProbeMessage } from './anti-entropy-mess
  * How long this node relays records for a joining peer. This covers the longest time that the peer may wait before
  * dialling other nodes, plus the time to connect.
  */
-const sponsorMs = 10_000
+const relayDurationMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
 const relayIntervalMs = 20
 /**
@@ -32,8 +32,8 @@ const queuedUpdatesMax = 2 * fullMeshNodeLimit
 export interface SponsorOfJoiningNodesDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
-  readonly liveness: Pick<LivenessTracker, 'of'>
-  readonly claimant: Pick<SubnetClaimant, 'agreed' | 'vacant'>
+  readonly liveness: Pick<LivenessTracker, 'stateOf'>
+  readonly claimant: Pick<SubnetClaimant, 'handleClusterAgreement' | 'findSubnetsToOffer'>
 }
 
 export class SponsorOfJoiningNodes {
@@ -48,7 +48,7 @@ export class SponsorOfJoiningNodes {
    * The subnets that we offered to each joining peer. Covers only peers that are connected and have not claimed a
    * subnet yet.
    */
-  readonly #offers = new Map<NodeId, readonly Prefix[]>()
+  readonly #offeredSubnets = new Map<NodeId, readonly Prefix[]>()
   /** For each peer, the nodes whose records or tombstones we still have to send to that peer. */
   readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()
   /** The peers that were asked for the digest of their records and have not answered yet. */
@@ -56,20 +56,20 @@ export class SponsorOfJoiningNodes {
   /**
    * The digest that our records had when we last sent each of two messages. Neither message is repeated until the
    * digest changes.
-   * - `#polled`: the request for the peers' digests.
-   * - `#agreed`: the notice to joining peers that all nodes agree.
+   * - `#lastPolledDigest`: the request for the peers' digests.
+   * - `#lastAgreedDigest`: the notice to joining peers that all nodes agree.
    */
-  #polled = ''
-  #agreed = ''
-  #passedAt: Millis = Number.NEGATIVE_INFINITY
+  #lastPolledDigest = ''
+  #lastAgreedDigest = ''
+  #lastRelayedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: AgentContext, deps: SponsorOfJoiningNodesDeps) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('sponsor', () => this.#flush())
+    this.#timer = context.createTimer('sponsor', () => this.#flush())
   }
 
-  sponsors(peer: NodeId): boolean {
+  isSponsoring(peer: NodeId): boolean {
     return (this.#newcomers.get(peer) ?? 0) > this.#context.now
   }
 
@@ -77,33 +77,35 @@ export class SponsorOfJoiningNodes {
    * Helps a peer to join if it is new to the cluster: starts relaying records for it, and offers it free subnets. If
    * too many peers are already joining, this peer gets no help and must connect to other nodes by itself.
    */
-  connected(peer: NodeId): void {
+  handleConnect(peer: NodeId): void {
     const context = this.#context
     const isNew = context.isInSync && !this.#deps.records.record(peer)
     if (!isNew || this.#newcomers.size >= fullMeshNodeLimit) return
-    this.#newcomers.set(peer, context.now + sponsorMs)
-    this.#timer.dueIn(sponsorMs)
-    const subnets = this.#deps.claimant.vacant([...this.#offers.values()].flat())
-    this.#offers.set(peer, subnets)
+    this.#newcomers.set(peer, context.now + relayDurationMs)
+    this.#timer.dueIn(relayDurationMs)
+    const subnets = this.#deps.claimant.findSubnetsToOffer(
+      [...this.#offeredSubnets.values()].flat(),
+    )
+    this.#offeredSubnets.set(peer, subnets)
     context.send(peer, { type: 'welcome', subnets })
   }
 
-  disconnected(peer: NodeId): void {
-    this.#offers.delete(peer)
+  handleDisconnect(peer: NodeId): void {
+    this.#offeredSubnets.delete(peer)
     this.#awaitedPeers.delete(peer)
   }
 
-  changed({ node, before, after }: RecordChange): void {
+  handleRecordChange({ node, before, after }: RecordChange): void {
     // Records are relayed only while a peer is joining the cluster. The timer is always set during a join, so an unset
     // timer means that there is nothing to relay.
     if (!this.#timer.isSet) return
-    const { config, from, now } = this.#context
+    const { config, currentSender, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
-    if (claims.length > 0) this.#offers.delete(node)
+    if (claims.length > 0) this.#offeredSubnets.delete(node)
     // We relay records to help nodes that are joining. A previously unknown node that already has a confirmed subnet
     // is not joining, but comes from another partition. It has its own connections, so stop relaying for it.
-    if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
-    this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
+    if (!before && claims.some(({ state }) => state === 'confirmed')) this.#stopSponsoring(node)
+    this.#timer.dueBy(Math.max(now, this.#lastRelayedAt + relayIntervalMs))
     // Choose the peers to relay the record to:
     // - This node's own record is not relayed, because gossip delivers it to all peers.
     // - A record from a joining peer goes to all peers if the cluster is small enough for a full mesh. In a larger
@@ -111,16 +113,17 @@ export class SponsorOfJoiningNodes {
     // - In all other cases, the record goes only to the joining peers.
     if (node === config.self) return
     const { records, peers } = this.#deps
-    const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshNodeLimit
+    const isForAll =
+      currentSender && this.#newcomers.has(currentSender) && records.size <= fullMeshNodeLimit
     for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
       const news = this.#queuedUpdates.get(peer) ?? new Set()
-      if (peer !== node && peer !== from && news.size < queuedUpdatesMax)
+      if (peer !== node && peer !== currentSender && news.size < queuedUpdatesMax)
         this.#queuedUpdates.set(peer, news.add(node))
     }
   }
 
   /** Stops waiting for `peer`, which has now sent the digest of its node records. */
-  answered(peer: NodeId): void {
+  handleDigestReceived(peer: NodeId): void {
     if (this.#awaitedPeers.delete(peer) && this.#awaitedPeers.size === 0) this.#timer.dueIn(0)
   }
 
@@ -138,18 +141,18 @@ export class SponsorOfJoiningNodes {
       ))
         this.#context.send(peer, { ...delta, isSponsored: true })
       this.#queuedUpdates.delete(peer)
-      this.#passedAt = now
+      this.#lastRelayedAt = now
     }
     for (const [peer, until] of this.#newcomers) {
       if (until > now) this.#timer.dueBy(until)
-      else this.#end(peer)
+      else this.#stopSponsoring(peer)
     }
-    this.#seekAgreement()
+    this.#confirmClaimsIfAllAgree()
   }
 
-  #end(peer: NodeId): void {
+  #stopSponsoring(peer: NodeId): void {
     if (!this.#newcomers.delete(peer)) return
-    this.#offers.delete(peer)
+    this.#offeredSubnets.delete(peer)
     this.#queuedUpdates.delete(peer)
   }
 
@@ -158,7 +161,7 @@ export class SponsorOfJoiningNodes {
    * show that every node has seen every claim, so any conflict would be known. Does nothing just after startup, when
    * this node may not know the whole cluster.
    */
-  #seekAgreement(): void {
+  #confirmClaimsIfAllAgree(): void {
     const { records, peers, liveness, claimant } = this.#deps
     const { root } = records
     const { config, now, startedAt } = this.#context
@@ -167,20 +170,23 @@ export class SponsorOfJoiningNodes {
     const waiting = [self, ...this.#newcomers.keys()].filter((node) =>
       records.record(node)?.claims.some(({ state }) => state === 'tentative'),
     )
-    if (waiting.length === 0 || root === this.#agreed || this.#awaitedPeers.size > 0) return
+    if (waiting.length === 0 || root === this.#lastAgreedDigest || this.#awaitedPeers.size > 0)
+      return
     if (records.size > fullMeshNodeLimit) return
-    const living = records.members.filter((node) => node !== self && !isNodeDown(liveness.of(node)))
+    const living = records.members.filter(
+      (node) => node !== self && !isNodeDown(liveness.stateOf(node)),
+    )
     if (living.length === 0 || !living.every((node) => peers.isResponsive(node))) return
-    const open = living.filter((node) => peers.get(node)?.root !== root)
-    if (open.length === 0) {
-      this.#agreed = root
+    const differingPeers = living.filter((node) => peers.get(node)?.root !== root)
+    if (differingPeers.length === 0) {
+      this.#lastAgreedDigest = root
       for (const node of waiting) {
-        if (node === self) claimant.agreed()
+        if (node === self) claimant.handleClusterAgreement()
         else this.#context.send(node, { type: 'agreed', root })
       }
-    } else if (root !== this.#polled) {
-      this.#polled = root
-      for (const peer of open) {
+    } else if (root !== this.#lastPolledDigest) {
+      this.#lastPolledDigest = root
+      for (const peer of differingPeers) {
         this.#awaitedPeers.add(peer)
         this.#context.send(peer, buildDigestProbeMessage(records))
       }

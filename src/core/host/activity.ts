@@ -25,19 +25,19 @@ import type { Router } from './router.ts'
  * Traffic is tracked only in clusters with at least this many nodes. In smaller clusters, routine probing covers the
  * path to each host often enough.
  */
-const nodesMin = 5
+const trackingClusterSizeMin = 5
 /**
  * How often to read the nftables sets of addresses with recent traffic. The kernel expires each address after
  * `recentTrafficWindowSeconds`, so the interval is slightly shorter in order not to miss any.
  */
-const readMs = (recentTrafficWindowSeconds - 1) * 1_000
+const readIntervalMs = (recentTrafficWindowSeconds - 1) * 1_000
 /**
  * Delay before traffic tracking starts, so that setting up its nftables table does not compete with more urgent startup
  * work.
  */
-const startMs = 10_000
+const startDelayMs = 10_000
 /** When nodes announce or withdraw prefixes, the nftables table that tracks traffic is updated at most this often. */
-const followMs = 30_000
+const updateThrottleMs = 30_000
 
 interface PathActivityDeps {
   readonly router: Router
@@ -56,33 +56,47 @@ export class PathActivityMonitor {
   constructor(context: AgentContext, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const follow = createThrottledCache<ConfigForTrafficActivityTable>(context, recheck, followMs)
+    const throttledCache = createThrottledCache<ConfigForTrafficActivityTable>(
+      context,
+      recheck,
+      updateThrottleMs,
+    )
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('activity', () => {
+    this.#timer = context.createTimer('activity', () => {
       context.emit({ type: 'read-activity', families: pools.map(({ prefix }) => prefix.family) })
-      this.#timer.dueIn(readMs)
+      this.#timer.dueIn(readIntervalMs)
     })
     const resource = nftTableResource(context, trafficActivityTable, () => {
-      if (bridge === '' || records.size < nodesMin || router.mode === 'purged') return undefined
-      if (context.now >= context.startedAt + startMs)
-        return follow({ own: [], revision: router.reachableRevision }, () => this.#watch())
-      recheck.dueBy(context.startedAt + startMs)
+      if (bridge === '' || records.size < trackingClusterSizeMin || router.mode === 'purged')
+        return undefined
+      if (context.now >= context.startedAt + startDelayMs)
+        return throttledCache({ localState: [], revision: router.reachableRevision }, () =>
+          this.#buildTableConfig(),
+        )
+      recheck.dueBy(context.startedAt + startDelayMs)
       return 'undecided'
     })
-    this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
+    this.resource = {
+      ...resource,
+      handleOutcome: (desired, { error }) => this.#handleApplied(desired, error),
+    }
   }
 
-  read({ sent, heard, error }: PrefixesWithRecentTraffic & { readonly error?: string }): void {
-    this.#countRead(this.#timer.isSet ? error : undefined)
+  handleActivityRead({
+    sent,
+    heard,
+    error,
+  }: PrefixesWithRecentTraffic & { readonly error?: string }): void {
+    this.#trackReadFailures(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
-      this.#deps.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
+      this.#deps.finder.prober.handleTraffic(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #watch(): ConfigForTrafficActivityTable {
+  #buildTableConfig(): ConfigForTrafficActivityTable {
     const { bridge, pools, port: probePort } = this.#context.config
-    const others = this.#deps.router.reachable
+    const others = this.#deps.router.reachablePrefixes
       .filter((prefix) => !pools.some((pool) => isSubnetOfPool(pool, prefix)))
       .sort(comparePrefixes)
     const groups = pools.flatMap(({ prefix, subnetLength }) => {
@@ -96,20 +110,23 @@ export class PathActivityMonitor {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: ConfigForTrafficActivityTable | undefined, error: string | undefined): void {
-    if (desired && error === undefined) this.#timer.dueIn(readMs)
+  #handleApplied(
+    desired: ConfigForTrafficActivityTable | undefined,
+    error: string | undefined,
+  ): void {
+    if (desired && error === undefined) this.#timer.dueIn(readIntervalMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
-    this.#countRead(undefined)
+    this.#trackReadFailures(undefined)
   }
 
   /**
    * Counts consecutive failures to read the nftables table that tracks traffic, and reports a problem after two. One
    * failure is tolerated, because the table may be missing just before the agent restores it.
    */
-  #countRead(error: string | undefined): void {
+  #trackReadFailures(error: string | undefined): void {
     this.#failedReads = error === undefined ? 0 : this.#failedReads + 1
-    this.#context.report(
+    this.#context.reportProblems(
       'activity',
       error !== undefined &&
         this.#failedReads > 1 && {
@@ -124,7 +141,7 @@ export class PathActivityMonitor {
     const { announced, paths } = this.#deps.router
     return new Set(
       addresses.flatMap((address) =>
-        announced.covering(address).flatMap((prefix) => paths.of(prefix) ?? []),
+        announced.covering(address).flatMap((prefix) => paths.forPrefix(prefix) ?? []),
       ),
     )
   }

@@ -43,7 +43,7 @@ interface BridgeResourceDeps {
   readonly host: HostInterfaces
   readonly recheck: Timer
   /** True while the bridge must not get a gateway address, because required firewall rules are not in place yet. */
-  isHeld(): boolean
+  isAwaitingFirewall(): boolean
 }
 
 export class BridgeResource implements KernelResource<DesiredBridgeState> {
@@ -52,23 +52,23 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
    * The gateway addresses that the agent has added to interfaces, in this run or an earlier one. It never removes any
    * other address.
    */
-  gateways: readonly IpAddressOnInterface[]
+  addedGateways: readonly IpAddressOnInterface[]
   /**
    * The subnets that are being scanned for containers that have no lease. The scan needs the bridge to have a gateway
    * address in each subnet.
    */
-  searched: readonly Prefix[] = []
+  subnetsBeingScanned: readonly Prefix[] = []
   readonly #context: AgentContext
   readonly #deps: BridgeResourceDeps
-  #wanted: readonly IpAddressOnInterface[] = []
-  #answers = disabledNeighbourProxyConfig
+  #wantedGateways: readonly IpAddressOnInterface[] = []
+  #proxyConfig = disabledNeighbourProxyConfig
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #appliedProxyConfig: NeighbourProxyConfig | undefined
   /**
    * Whether bridged packets should traverse the firewall. Kernel dumps do not show this setting, so `isPending` tracks
    * whether it has yet to be written.
    */
-  #filter: { readonly isFiltered: boolean; isPending: boolean } | undefined
+  #firewallFiltering: { readonly isFiltered: boolean; isPending: boolean } | undefined
   /**
    * The ifindex of the bridge when the agent last configured it. If the index changes, the bridge was recreated and
    * must be configured again.
@@ -78,11 +78,11 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
   readonly #detachedPorts = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
 
   constructor(context: AgentContext, deps: BridgeResourceDeps) {
-    const { gateways, entry } = deps.store.stored
+    const { gateways: addedGateways, entry } = deps.store.stored
     const { kept = [], awarded = [] } = recordUnlessTombstone(entry) ?? {}
     this.#context = context
     this.#deps = deps
-    this.gateways = gateways
+    this.addedGateways = addedGateways
     this.#appliedProxyConfig =
       kept.length + awarded.length > 0 ? undefined : disabledNeighbourProxyConfig
   }
@@ -91,28 +91,31 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
    * Sets the bridge's gateway addresses. `kept` lists subnets that this node has lost but that its containers still
    * use. Their gateways stay on the bridge as /32 or /128 addresses, so that they create no subnet route.
    */
-  serve({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
+  setGatewaySubnets({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
     const { bridge: link } = this.#context.config
     if (!link) return
     const served = new Set(subnets.map((subnet) => gatewayOf(subnet).text))
     const single = kept.map(gatewayOf).filter(({ text }) => !served.has(text))
-    this.#wanted = [
+    this.#wantedGateways = [
       ...subnets.map((subnet) => this.#gatewayOf(subnet)),
       ...single.map((address) => ({ link, address, length: addressBits(address.family) })),
     ]
-    const added = this.#wanted.filter((gateway) => !isAmong(this.gateways, gateway))
-    if (added.length > 0) this.#remember([...this.gateways, ...added].slice(-gatewaysMax))
+    const added = this.#wantedGateways.filter(
+      (gateway) => !includesGateway(this.addedGateways, gateway),
+    )
+    if (added.length > 0) this.#storeGateways([...this.addedGateways, ...added].slice(-gatewaysMax))
   }
 
-  answerFor(answers: NeighbourProxyConfig): void {
-    if (this.#context.config.bridge) this.#answers = answers
+  setNeighbourProxy(proxyConfig: NeighbourProxyConfig): void {
+    if (this.#context.config.bridge) this.#proxyConfig = proxyConfig
   }
 
-  filter(state: 'on' | 'off'): void {
-    if (this.#context.config.bridge) this.#filter = { isFiltered: state === 'on', isPending: true }
+  setFirewallFiltering(state: 'on' | 'off'): void {
+    if (this.#context.config.bridge)
+      this.#firewallFiltering = { isFiltered: state === 'on', isPending: true }
   }
 
-  changed(change: KernelChange): void {
+  handleKernelChange(change: KernelChange): void {
     if (change.type === 'link-removed') this.#detachedPorts.delete(change.ifindex)
     if (change.type !== 'port-left') return
     this.#detachedPorts.set(change.ifindex, {
@@ -125,13 +128,17 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
    * Called after each full read of the kernel's state. Forces a rewrite of the proxy NDP entries, because the kernel
    * sends no notification when they are removed.
    */
-  dumped(): void {
-    if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined
+  handleKernelDump(): void {
+    if (this.#proxyConfig.neighbours.length > 0) this.#appliedProxyConfig = undefined
   }
 
   desired(): DesiredBridgeState | 'undecided' {
-    if (this.#deps.isHeld()) return 'undecided'
-    if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
+    if (this.#deps.isAwaitingFirewall()) return 'undecided'
+    if (
+      !this.subnetsBeingScanned.every((subnet) =>
+        includesGateway(this.#wantedGateways, this.#gatewayOf(subnet)),
+      )
+    )
       return 'undecided'
     const { now, config } = this.#context
     for (const { dueAt } of this.#detachedPorts.values()) {
@@ -139,11 +146,11 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     }
     return {
       name: config.bridge,
-      addresses: this.#wanted.map(({ address, length }) => ({ address, length })),
-      former: this.gateways.filter((held) => !isAmong(this.#wanted, held)),
-      answers: { ...this.#answers, afresh: this.#appliedProxyConfig === undefined },
+      addresses: this.#wantedGateways.map(({ address, length }) => ({ address, length })),
+      former: this.addedGateways.filter((held) => !includesGateway(this.#wantedGateways, held)),
+      answers: { ...this.#proxyConfig, afresh: this.#appliedProxyConfig === undefined },
       strays: [...this.#detachedPorts.keys()],
-      ...(this.#filter && { isFiltered: this.#filter.isFiltered }),
+      ...(this.#firewallFiltering && { isFiltered: this.#firewallFiltering.isFiltered }),
     }
   }
 
@@ -156,7 +163,7 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     const link = this.#deps.host.linkNamed(name)
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#configuredIfindex))
       return false
-    if (link && this.#filter?.isPending) return false
+    if (link && this.#firewallFiltering?.isPending) return false
     if (name && !isEqual({ arp, neighbours }, this.#appliedProxyConfig)) return false
     if ([...this.#detachedPorts.values()].some(({ dueAt }) => dueAt <= this.#context.now))
       return false
@@ -164,23 +171,25 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     let found = 0
     for (const { ifindex, address, length, owned } of this.#deps.host.routableAddresses()) {
       const held = { link: this.#deps.host.nameOf(ifindex), address, length }
-      if (isAmong(wanted, held)) found += 1
-      else if ((owned && ifindex === link?.ifindex) || isAmong(former, held)) return false
+      if (includesGateway(wanted, held)) found += 1
+      else if ((owned && ifindex === link?.ifindex) || includesGateway(former, held)) return false
     }
     return found === wanted.length
   }
 
-  applied(state: DesiredBridgeState, { error }: ResourceReconcileResult): void {
+  handleOutcome(state: DesiredBridgeState, { error }: ResourceReconcileResult): void {
     if (error) return
     const { name, former, answers, strays = [] } = state
     this.#appliedProxyConfig = { arp: answers.arp, neighbours: answers.neighbours }
-    if (this.#filter && this.#filter.isFiltered === state.isFiltered) this.#filter.isPending = false
+    if (this.#firewallFiltering && this.#firewallFiltering.isFiltered === state.isFiltered)
+      this.#firewallFiltering.isPending = false
     this.#configuredIfindex = this.#deps.host.linkNamed(name)?.ifindex ?? 0
     const ports = strays.flatMap((ifindex) => this.#detachedPorts.get(ifindex)?.name ?? [])
     for (const ifindex of strays) this.#detachedPorts.delete(ifindex)
     const stays = (held: IpAddressOnInterface) =>
-      !isAmong(former, held) || isAmong(this.#wanted, held)
-    if (former.length > 0 && this.isInKernel(state)) this.#remember(this.gateways.filter(stays))
+      !includesGateway(former, held) || includesGateway(this.#wantedGateways, held)
+    if (former.length > 0 && this.isInKernel(state))
+      this.#storeGateways(this.addedGateways.filter(stays))
     const addresses = state.addresses.map(({ address, length }) => `${address.text}/${length}`)
     if (name) {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
@@ -200,13 +209,16 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     return { link: this.#context.config.bridge, address: gatewayOf(subnet), length: subnet.length }
   }
 
-  #remember(gateways: readonly IpAddressOnInterface[]): void {
-    this.gateways = gateways
-    this.#deps.store.changed()
+  #storeGateways(addedGateways: readonly IpAddressOnInterface[]): void {
+    this.addedGateways = addedGateways
+    this.#deps.store.markChanged()
   }
 }
 
-const isAmong = (all: readonly IpAddressOnInterface[], one: IpAddressOnInterface): boolean =>
+const includesGateway = (
+  all: readonly IpAddressOnInterface[],
+  one: IpAddressOnInterface,
+): boolean =>
   all.some(
     ({ link, address, length }) =>
       link === one.link && address.text === one.address.text && length === one.length,

@@ -21,19 +21,19 @@ export class ExcludedSubnetsUpdater {
     this.#context = context
     this.#router = router
     this.#claimant = claimant
-    this.#timer = context.timer('exclusions', () => this.update())
+    this.#timer = context.createTimer('exclusions', () => this.update())
   }
 
   update(): void {
     this.#updatedAt = this.#context.now
-    this.#claimant.exclude(this.#router.wanted.reserved)
+    this.#claimant.updateExclusions(this.#router.wanted.reservedPrefixes)
   }
 
   /**
    * Schedules an update of this host's exclusions (the parts of the address pools that it cannot route). Updates are
    * rate-limited, because each one is gossiped to the whole cluster.
    */
-  kernelChanged(changes: readonly KernelChange[]): void {
+  handleKernelChanges(changes: readonly KernelChange[]): void {
     const { config, now } = this.#context
     if (this.#timer.isSet || !changes.some((change) => this.#isRelevant(change))) return
     this.#timer.dueAt(Math.max(now, this.#updatedAt + config.timing.exclusionMs))

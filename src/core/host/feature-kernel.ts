@@ -11,7 +11,7 @@ import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */
 export type InterfacesView = Readonly<
-  Pick<HostInterfaces, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
+  Pick<HostInterfaces, 'link' | 'nameOf' | 'hasAddress' | 'addresses' | 'routableAddresses'>
 >
 
 export class KernelAccessForFeatures {
@@ -36,18 +36,18 @@ export class KernelAccessForFeatures {
   }
 
   /** The prefixes of other nodes to which this host may route. */
-  get reachable(): readonly Prefix[] {
-    return this.#kernel.router.reachable
+  get reachablePrefixes(): readonly Prefix[] {
+    return this.#kernel.router.reachablePrefixes
   }
 
-  /** Increases whenever `reachable` changes. */
+  /** Increases whenever `reachablePrefixes` changes. */
   get reachableRevision(): number {
     return this.#kernel.router.reachableRevision
   }
 
   /** The parts of the address pools that are set aside for service addresses, as last passed to `reserve`. */
-  get reserved(): readonly Prefix[] {
-    return this.#kernel.router.wanted.reserved
+  get reservedPrefixes(): readonly Prefix[] {
+    return this.#kernel.router.wanted.reservedPrefixes
   }
 
   /** The prefixes that nodes announce in addition to their claimed subnets. */
@@ -59,14 +59,14 @@ export class KernelAccessForFeatures {
 
   /** Returns this host's own addresses, and the routes of other programs that overlap the pool. */
   localNetworks(pool: Prefix): readonly Prefix[] {
-    return this.#kernel.router.locals.inside(pool)
+    return this.#kernel.router.locals.prefixesUsedByHost(pool)
   }
 
   /**
    * Has the agent keep an nftables table in the state that `resource` describes. The table must be one that the
    * feature has declared.
    */
-  keepTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
+  maintainTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }
 
@@ -74,8 +74,8 @@ export class KernelAccessForFeatures {
    * Makes packets between the bridge's ports traverse the firewall. The setting is reverted when the feature's nftables
    * table is removed.
    */
-  filterBridge(): void {
-    this.#kernel.resources.bridge.filter('on')
+  enableBridgeFiltering(): void {
+    this.#kernel.resources.bridge.setFirewallFiltering('on')
     this.surveyBridgeTraffic()
     this.#kernel.wake()
   }
@@ -87,15 +87,15 @@ export class KernelAccessForFeatures {
 
   /** Starts checking whether the host's firewall lets containers reach a server that the feature runs on this host. */
   surveyInboundTraffic(survey: InboundFirewallCheck): void {
-    this.#kernel.resources.survey.inbound = survey
+    this.#kernel.resources.survey.inboundCheck = survey
   }
 
   /**
    * After a restart, keeps the routes that an earlier run of the agent installed for this feature's reserved address
    * ranges. The routes stay until the feature supplies its current ranges by calling `reserve`.
    */
-  holdReservedRoutes(): void {
-    this.#kernel.router.wanted.awaitsReserved = true
+  retainReservedRoutes(): void {
+    this.#kernel.router.wanted.isAwaitingReserved = true
   }
 
   /**
@@ -105,11 +105,11 @@ export class KernelAccessForFeatures {
   reserve(prefixes: readonly Prefix[]): void {
     const { router, exclusions } = this.#kernel
     const { wanted } = router
-    if (!wanted.awaitsReserved && isEqual(prefixes, wanted.reserved)) return
-    wanted.awaitsReserved = false
-    wanted.reserved = prefixes
-    router.writer.markOwned()
-    router.markUnannounced()
+    if (!wanted.isAwaitingReserved && isEqual(prefixes, wanted.reservedPrefixes)) return
+    wanted.isAwaitingReserved = false
+    wanted.reservedPrefixes = prefixes
+    router.writer.markOwnedDirty()
+    router.markUnannouncedDirty()
     if (this.#context.isMet('kernel')) exclusions.update()
     this.#kernel.wake()
   }

@@ -23,7 +23,7 @@ import type { Router } from './router.ts'
  * With `--open-forward`, the agent adds rules to let blocked traffic pass. It waits this long for them to take effect
  * before it reports the blockage.
  */
-const openingMs = 3_000
+const openForwardGraceMs = 3_000
 
 export interface InboundFirewallCheck {
   flows(): readonly InboundFlowToCheck[]
@@ -32,34 +32,36 @@ export interface InboundFirewallCheck {
 
 export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
-  readonly spacingMs = 250
+  readonly writeIntervalMsMin = 250
   readonly recheckMs = 10_000
   /**
    * Traffic from containers to this host that the firewall should allow. Set by a feature that runs a server for
    * containers.
    */
-  inbound: InboundFirewallCheck | undefined
+  inboundCheck: InboundFirewallCheck | undefined
   /** True if traffic between containers on this host's bridge passes through the host's firewall. */
   isBridgeFiltered = false
   readonly #context: AgentContext
   readonly #router: Router
-  readonly #follow: ReturnType<typeof createThrottledCache<FirewallSurveyRequest | undefined>>
+  readonly #throttledCache: ReturnType<
+    typeof createThrottledCache<FirewallSurveyRequest | undefined>
+  >
   #wasDesired = false
   #blockedSince: Millis | undefined
-  #untracked: readonly TunnelPortAndFamily[] = []
+  #untrackedPorts: readonly TunnelPortAndFamily[] = []
 
   constructor(context: AgentContext, router: Router, recheck: Timer) {
     this.#context = context
     this.#router = router
-    this.#follow = createThrottledCache(context, recheck)
+    this.#throttledCache = createThrottledCache(context, recheck)
   }
 
   /**
    * Returns the address families in which the host's firewall accepts packets to this UDP port without connection
    * tracking.
    */
-  untracked(port: number): Family[] {
-    return this.#untracked.flatMap((outer) => (outer.port === port ? outer.family : []))
+  untrackedFamilies(port: number): Family[] {
+    return this.#untrackedPorts.flatMap((outer) => (outer.port === port ? outer.family : []))
   }
 
   desired(): FirewallSurveyRequest | undefined | 'undecided' {
@@ -67,12 +69,12 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
     const revision =
-      router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
+      router.reachableRevision + router.paths.tunnelRevision + router.paths.encryptedRevision
     const { forwardingInterfaces } = router
-    const inbound = this.inbound?.flows() ?? []
-    const own = [forwardingInterfaces, inbound]
-    const survey = this.#follow({ own, revision }, () =>
-      this.#surveyOf(forwardingInterfaces, inbound),
+    const inbound = this.inboundCheck?.flows() ?? []
+    const localState = [forwardingInterfaces, inbound]
+    const survey = this.#throttledCache({ localState, revision }, () =>
+      this.#buildSurveyRequest(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
     // Return `undecided` until the first firewall check is needed, so that the reconciler does nothing. Returning
@@ -80,18 +82,19 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     return this.#wasDesired ? survey : 'undecided'
   }
 
-  applied(_: FirewallSurveyRequest | undefined, { findings }: ResourceReconcileResult): void {
+  handleOutcome(_: FirewallSurveyRequest | undefined, { findings }: ResourceReconcileResult): void {
     const { config, now } = this.#context
-    const { blockage, inboundBlockage, untracked = [] } = findings ?? {}
+    const { blockage, inboundBlockage, untracked: untrackedPorts = [] } = findings ?? {}
     const { bridge } = config
-    this.inbound?.reportBlockage(inboundBlockage)
-    this.#untracked = untracked
+    this.inboundCheck?.reportBlockage(inboundBlockage)
+    this.#untrackedPorts = untrackedPorts
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
-    const opens = config.firewall?.opens === true
-    if (!blockage || (opens && now < since + openingMs)) return this.#context.report('forward')
+    const opens = config.firewall?.opensForwarding === true
+    if (!blockage || (opens && now < since + openForwardGraceMs))
+      return this.#context.reportProblems('forward')
     const isOpenable = blockage.isOpenable && !opens
-    this.#context.report('forward', {
+    this.#context.reportProblems('forward', {
       code: 'forward-dropped',
       bridge,
       ...blockage,
@@ -104,21 +107,23 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     return undefined
   }
 
-  #surveyOf(
+  #buildSurveyRequest(
     forwardingInterfaces: readonly string[],
     inbound: readonly InboundFlowToCheck[],
   ): FirewallSurveyRequest | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
-    const { reachable, paths } = this.#router
-    const { senders } = paths
+    const { reachablePrefixes, paths } = this.#router
+    const { allowedTunnelSenders } = paths
     const outer = ([4, 6] as const).flatMap((family) => [
-      ...(tunnel && senders.some(({ address }) => address.family === family)
+      ...(tunnel && allowedTunnelSenders.some(({ address }) => address.family === family)
         ? [{ family, port: tunnel.port }]
         : []),
       // Check the WireGuard port for both IPv4 and IPv6, because a peer may roam from one to the other.
-      ...(encryption && paths.encrypted.size > 0 ? [{ family, port: encryption.offer.port }] : []),
+      ...(encryption && paths.encrypted.size > 0
+        ? [{ family, port: encryption.advertised.port }]
+        : []),
     ])
-    const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))
+    const kinds = new Set(reachablePrefixes.map((prefix) => paths.forPrefix(prefix)?.current?.kind))
     const carries = (name: string) =>
       name === wireguardDevice
         ? paths.encrypted.size > 0

@@ -19,21 +19,21 @@ import type { Router } from './router.ts'
  * Minimum interval between firewall updates caused by changes on other nodes. It batches the updates, since a thousand
  * nodes may join at once.
  */
-const firewallFollowMs = 1_000
+const firewallThrottleMs = 1_000
 
 export interface FirewallDeps {
   readonly router: Router
   /** When this timer fires, the reconciler recomputes the desired firewall rules. */
   readonly recheck: Timer
-  readonly survey: { untracked(port: number): Family[] }
+  readonly survey: { untrackedFamilies(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
   /**
    * The subnets from which this host assigns addresses to new containers. Unlike `subnets`, this excludes any that
    * another node has taken over.
    */
-  served(): readonly Prefix[]
-  extras(): readonly Prefix[]
+  activeSubnets(): readonly Prefix[]
+  extraPrefixes(): readonly Prefix[]
 }
 
 /**
@@ -43,27 +43,36 @@ export interface FirewallDeps {
  */
 export function createMasqueradeResource(
   context: AgentContext,
-  { router, recheck, subnets, extras }: FirewallDeps,
+  { router, recheck, subnets, extraPrefixes }: FirewallDeps,
 ): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
-  const follow = createThrottledCache<DesiredMasqueradeState>(context, recheck)
+  const throttledCache = createThrottledCache<DesiredMasqueradeState>(context, recheck)
   return nftTableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context
     const sources = subnets()
     if (!isInSync && sources.length === 0) return 'undecided'
-    const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
-    const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
+    const accepted = firewall.accepted.filter(
+      (prefix) => !router.locals.overlapsHostNetwork(prefix),
+    )
+    const own = [...sources, ...extraPrefixes(), ...accepted, ...firewall.internalPrefixes]
     // Write the rules without waiting for peers, so that containers have outbound access right after a restart. Until
     // this node is in sync, it may not know all of the cluster's subnets. To fill the gap, treat the destinations of
     // the previous run's routes as inside the cluster.
     const compute = () => ({
       sources,
-      inside: outermostPrefixes([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
+      inside: outermostPrefixes([
+        ...own,
+        ...router.reachablePrefixes,
+        ...(isInSync ? [] : router.installedPrefixes),
+      ]),
       bridge,
       probePort,
     })
-    return follow({ own: [own, isInSync], revision: router.reachableRevision }, compute)
+    return throttledCache(
+      { localState: [own, isInSync], revision: router.reachableRevision },
+      compute,
+    )
   })
 }
 
@@ -79,7 +88,7 @@ export function createAcceptRulesResource(
     ...(!isOwnBridge(bridge) && { pools: pools.map(({ prefix }) => prefix) }),
     families: pools.map(({ prefix }) => prefix.family),
   }
-  const isOn = firewall?.opens && bridge !== ''
+  const isOn = firewall?.opensForwarding && bridge !== ''
   return firewallResource(context, 'opening', () =>
     isOn && router.mode !== 'purged' ? opening : undefined,
   )
@@ -89,42 +98,45 @@ export function createAcceptRulesResource(
  * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
  */
 export const relayInterfaceNameOf = ({ config }: AgentContext): string | undefined =>
-  config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
+  config.encryption?.advertised.isRelay ? config.wireguardDevice : undefined
 
 export function createTunnelGuardResource(
   context: AgentContext,
-  { router, recheck, subnets, served, extras, survey }: FirewallDeps,
+  { router, recheck, subnets, activeSubnets, extraPrefixes, survey }: FirewallDeps,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = createThrottledCache<TunnelGuardConfig>(context, recheck)
+  const throttledCache = createThrottledCache<TunnelGuardConfig>(context, recheck)
   return nftTableResource(context, tunnelGuardTable, () => {
-    if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
+    if (!tunnel || !paths.needsTunnelDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
-    const announced = extras()
-    const untracked = survey.untracked(tunnel.port)
+    const announced = extraPrefixes()
+    const untracked = survey.untrackedFamilies(tunnel.port)
     // The tunnel's source NAT uses these gateway addresses. If starling manages no bridge, disable the NAT by leaving
     // the list empty. Without a bridge, the rules cannot tell a sender outside the cluster from a container that
     // spoofs its address.
-    const gateways = bridge === '' ? [] : served().map(gatewayOf)
+    const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
-      const { senders } = paths
+      const { allowedTunnelSenders } = paths
       return {
         port: tunnel.port,
         device: tunnel.device,
-        senders,
+        senders: allowedTunnelSenders,
         gateways,
         bridge,
         probePort,
-        hosts: paths.wrappedHosts,
+        hosts: paths.tunnelPeerAddresses,
         sources: outermostPrefixes(sources),
-        inside: outermostPrefixes([...sources, ...announced, ...router.reachable]),
-        isTracked: senders.some(({ address }) => !untracked.includes(address.family)),
+        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
+        isTracked: allowedTunnelSenders.some(({ address }) => !untracked.includes(address.family)),
       }
     }
-    const revision = paths.revision + router.reachableRevision
-    return follow({ own: [sources, announced, gateways, untracked], revision }, compute)
+    const revision = paths.tunnelRevision + router.reachableRevision
+    return throttledCache(
+      { localState: [sources, announced, gateways, untracked], revision },
+      compute,
+    )
   })
 }
 
@@ -145,10 +157,10 @@ export function firewallResource<T>(
 ): KernelResource<T> {
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
-    spacingMs: 250,
+    writeIntervalMsMin: 250,
     recheckMs: 30_000,
     desired,
-    applied(_, { restored = [] }) {
+    handleOutcome(_, { restored = [] }) {
       if (restored.length > 0) context.note({ code: 'firewall-restored', part })
     },
     problem: ({ error, isProgramMissing }) => ({
@@ -160,8 +172,8 @@ export function firewallResource<T>(
   }
 }
 
-interface Inputs {
-  readonly own: readonly unknown[]
+interface CacheInputs {
+  readonly localState: readonly unknown[]
   /**
    * A counter that increases on each relevant change to other nodes' state. It tells `createThrottledCache` that the
    * cached value needs recomputing.
@@ -170,25 +182,25 @@ interface Inputs {
 }
 
 /**
- * Caches a computed value. It is recomputed immediately when local state (`own`) changes. When other nodes' state
- * (`revision`) changes, it is recomputed at most once per `followMs`. That limit is lifted while a command is waiting
+ * Caches a computed value. It is recomputed immediately when local state (`localState`) changes. When other nodes' state
+ * (`revision`) changes, it is recomputed at most once per `throttleMs`. That limit is lifted while a command is waiting
  * for the kernel to be updated.
  */
 export function createThrottledCache<T>(
   context: AgentContext,
   recheck: Timer,
-  followMs = firewallFollowMs,
-): (inputs: Inputs, compute: () => T) => T {
-  let last: (Inputs & { readonly value: T; readonly until: Millis }) | undefined
+  throttleMs = firewallThrottleMs,
+): (inputs: CacheInputs, compute: () => T) => T {
+  let last: (CacheInputs & { readonly value: T; readonly until: Millis }) | undefined
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision
     const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
-    if (!last || !isEqual(inputs.own, last.own) || (isStale && isDue)) {
+    if (!last || !isEqual(inputs.localState, last.localState) || (isStale && isDue)) {
       const fresh = compute()
       // Keep the old object if the new one is equal. The reconciler compares this value very often, and comparing an
       // object with itself is instant.
       const value = last && isEqual(last.value, fresh) ? last.value : fresh
-      last = { ...inputs, value, until: context.now + followMs }
+      last = { ...inputs, value, until: context.now + throttleMs }
     } else if (isStale) recheck.dueBy(last.until)
     return last.value
   }

@@ -10,7 +10,7 @@ import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { KernelResource } from './reconciler.ts'
 
-const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
+const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
 export class IpForwardingResource implements KernelResource<DesiredForwardingState> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
@@ -19,7 +19,7 @@ export class IpForwardingResource implements KernelResource<DesiredForwardingSta
   /** The address families for which the agent has had to switch on host-wide IP forwarding since it started. */
   switchedOn: readonly Family[] = []
   readonly #context: AgentContext
-  #how: 'first' | 'again' = 'first'
+  #occurrence: 'first' | 'again' = 'first'
 
   constructor(context: AgentContext) {
     this.#context = context
@@ -30,16 +30,16 @@ export class IpForwardingResource implements KernelResource<DesiredForwardingSta
     return this.links ? { families, links: this.links } : 'undecided'
   }
 
-  applied(
+  handleOutcome(
     { families }: DesiredForwardingState,
     { restored: settings = [], error }: ResourceReconcileResult,
   ): void {
     this.switchedOn = families.filter(
-      (family) => this.switchedOn.includes(family) || settings.includes(globalSettings[family]),
+      (family) => this.switchedOn.includes(family) || settings.includes(forwardingSysctls[family]),
     )
-    const how = this.#how
+    const how = this.#occurrence
     if (settings.length > 0) this.#context.note({ code: 'forwarding-restored', settings, how })
-    if (!error) this.#how = 'again'
+    if (!error) this.#occurrence = 'again'
   }
 
   problem({ error }: ResourceFailure): Problem {

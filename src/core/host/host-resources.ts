@@ -35,7 +35,7 @@ export interface HostKernelResourcesDeps extends RouterDeps {
   readonly store: OwnStateStore
   readonly claimant: SubnetClaimant
   readonly router: Router
-  readonly staleness: KernelCacheInvalidator
+  readonly cacheInvalidator: KernelCacheInvalidator
   /** Schedules an update of every component that depends on kernel state. */
   wake(): void
   requestDump(): void
@@ -49,21 +49,21 @@ export class HostKernelResources {
   readonly #context: AgentContext
   readonly #deps: HostKernelResourcesDeps
   readonly #forwarding: IpForwardingResource
-  #served: readonly Prefix[] = []
+  #activeSubnets: readonly Prefix[] = []
   /** Subnets that this node no longer holds, but in which its containers still have addresses. */
-  #kept: readonly Prefix[] = []
+  #lostSubnetsInUse: readonly Prefix[] = []
   /** True until this node has left the cluster and has no containers left. */
   #mayHaveContainers = true
 
   constructor(context: AgentContext, deps: HostKernelResourcesDeps) {
     const { router } = deps
-    const recheck = context.timer('resources', deps.wake)
+    const recheck = context.createTimer('resources', deps.wake)
     this.#context = context
     this.#deps = deps
     this.bridge = new BridgeResource(context, {
       ...deps,
       recheck,
-      isHeld: () => this.withholdsAddresses,
+      isAwaitingFirewall: () => this.withholdsAddresses,
     })
     this.#forwarding = new IpForwardingResource(context)
     this.survey = new FirewallSurvey(context, router, recheck)
@@ -73,14 +73,14 @@ export class HostKernelResources {
       survey: this.survey,
       records: deps.cluster.records,
       subnets: () => this.subnets,
-      served: () => this.#served,
-      extras: () => deps.own.extras,
+      activeSubnets: () => this.#activeSubnets,
+      extraPrefixes: () => deps.own.extraPrefixes,
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
     // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
     // behind. An enabled feature overrides this default by calling `keepTable`.
-    const featureTables = (context.config.tables ?? []).map((table) => [
+    const featureTables = (context.config.featureTables ?? []).map((table) => [
       table.name,
       nftTableResource(context, table, () => undefined),
     ])
@@ -101,13 +101,13 @@ export class HostKernelResources {
   }
 
   /** The subnets from which this host assigns addresses to new containers. */
-  get served(): readonly Prefix[] {
-    return this.#served
+  get activeSubnets(): readonly Prefix[] {
+    return this.#activeSubnets
   }
 
   /** All subnets in which this host's containers have addresses, including subnets lost to other nodes. */
   get subnets(): Prefix[] {
-    return [...this.#served, ...this.#kept]
+    return [...this.#activeSubnets, ...this.#lostSubnetsInUse]
   }
 
   /**
@@ -120,7 +120,7 @@ export class HostKernelResources {
 
   /** True if the bridge is in its desired state. After the node has left the cluster, that means removed. */
   get isBridgeSettled(): boolean {
-    return this.reconciler.isMet('bridge')
+    return this.reconciler.isInDesiredState('bridge')
   }
 
   get hasWireguardDevice(): boolean {
@@ -131,23 +131,30 @@ export class HostKernelResources {
    * Sets the subnets for which the bridge acts as the containers' gateway. `searched` lists the subnets that are being
    * scanned for containers without a lease.
    */
-  serve({ subnets, searched }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
-    if (isEqual(subnets, this.#served) && isEqual(searched, this.bridge.searched)) return
-    this.#served = subnets
-    this.#deps.router.checks.ownPrefixesChanged()
-    this.bridge.searched = searched
-    this.bridge.serve({ subnets, kept: this.#kept })
+  setActiveSubnets({
+    subnets,
+    searched: subnetsBeingScanned,
+  }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
+    if (
+      isEqual(subnets, this.#activeSubnets) &&
+      isEqual(subnetsBeingScanned, this.bridge.subnetsBeingScanned)
+    )
+      return
+    this.#activeSubnets = subnets
+    this.#deps.router.checks.handleOwnPrefixesChange()
+    this.bridge.subnetsBeingScanned = subnetsBeingScanned
+    this.bridge.setGatewaySubnets({ subnets, kept: this.#lostSubnetsInUse })
     this.#deps.wake()
   }
 
   /**
    * Keeps the bridge working as the gateway for `subnets`. This node has lost those subnets to another node, but local
-   * containers still use them. `answers` configures proxy ARP and proxy NDP on the bridge.
+   * containers still use them. `proxyConfig` configures proxy ARP and proxy NDP on the bridge.
    */
-  keep(subnets: readonly Prefix[], answers: NeighbourProxyConfig): void {
-    this.#kept = subnets
-    this.bridge.serve({ subnets: this.#served, kept: subnets })
-    this.bridge.answerFor(answers)
+  keepGatewaysFor(subnets: readonly Prefix[], proxyConfig: NeighbourProxyConfig): void {
+    this.#lostSubnetsInUse = subnets
+    this.bridge.setGatewaySubnets({ subnets: this.#activeSubnets, kept: subnets })
+    this.bridge.setNeighbourProxy(proxyConfig)
     this.#deps.wake()
   }
 
@@ -155,28 +162,28 @@ export class HostKernelResources {
     this.#mayHaveContainers = remainingLeases > 0
   }
 
-  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath {
+  readinessToProbe(path: Path, candidate: PathCandidate): ReadinessToProbePath {
     return checkPathCanBeProbed(path, candidate, this.#deps.router, this.reconciler)
   }
 
   checkForwarding(): void {
-    const { claimant, own, staleness, router } = this.#deps
-    const hasPrefixes = claimant.confirmed.length > 0 || own.extras.length > 0
+    const { claimant, own, cacheInvalidator, router } = this.#deps
+    const hasPrefixes = claimant.confirmedClaims.length > 0 || own.extraPrefixes.length > 0
     if (this.withholdsAddresses || !hasPrefixes) return
-    staleness.markFresh('forwarding')
+    cacheInvalidator.markFresh('forwarding')
     this.#forwarding.links = router.forwardingInterfaces
     this.reconciler.markDirty('forwarding')
   }
 
-  dumped(): void {
-    this.bridge.dumped()
-    this.reconciler.dumped()
+  handleKernelDump(): void {
+    this.bridge.handleKernelDump()
+    this.reconciler.handleKernelDump()
   }
 
-  reconciled({ resource, outcome }: Extract<AgentEvent, { type: 'reconciled' }>): void {
+  handleReconcileResult({ resource, outcome }: Extract<AgentEvent, { type: 'reconciled' }>): void {
     const wasWithholding = this.withholdsAddresses
-    if (outcome.wasRemoved) this.bridge.filter('off')
-    if (this.reconciler.answered(resource, outcome)) this.#deps.requestDump()
+    if (outcome.wasRemoved) this.bridge.setFirewallFiltering('off')
+    if (this.reconciler.handleResult(resource, outcome)) this.#deps.requestDump()
     const isReleased = wasWithholding && !this.withholdsAddresses
     if (resource === 'bridge' || isReleased) this.checkForwarding()
     if (isReleased) this.#context.wake('subnets')

@@ -20,9 +20,12 @@ const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
  * The number of kernel changes to assume when netlink notifications were lost. It is high enough to count as heavy
  * churn, which makes the agent reread kernel state less often.
  */
-const lostChanges = 1_000
+const assumedLostChanges = 1_000
 
-type HostKernelDeps = Omit<HostKernelResourcesDeps, 'router' | 'staleness' | 'wake' | 'requestDump'>
+type HostKernelDeps = Omit<
+  HostKernelResourcesDeps,
+  'router' | 'cacheInvalidator' | 'wake' | 'requestDump'
+>
 
 export class HostKernel {
   readonly router: Router
@@ -30,8 +33,8 @@ export class HostKernel {
   readonly exclusions: ExcludedSubnetsUpdater
   readonly #context: AgentContext
   readonly #deps: HostKernelDeps
-  readonly #staleness: KernelCacheInvalidator
-  readonly #follower: KernelEventHandler
+  readonly #cacheInvalidator: KernelCacheInvalidator
+  readonly #eventHandler: KernelEventHandler
   readonly #resyncTimer: Timer
   /**
    * The revision of `router.reachable` (the other nodes' prefixes that this host may route to) at the last firewall
@@ -43,21 +46,21 @@ export class HostKernel {
   constructor(context: AgentContext, deps: HostKernelDeps) {
     this.#context = context
     this.#deps = deps
-    this.#staleness = new KernelCacheInvalidator(context)
-    this.router = new Router(context, deps, this.#staleness, () => [
-      ...this.resources.served,
-      ...deps.own.extras,
+    this.#cacheInvalidator = new KernelCacheInvalidator(context)
+    this.router = new Router(context, deps, this.#cacheInvalidator, () => [
+      ...this.resources.activeSubnets,
+      ...deps.own.extraPrefixes,
     ])
     const { router } = this
-    this.#follower = new KernelEventHandler(context, router, this.#staleness)
-    this.#resyncTimer = context.timer('kernel', () => this.resync())
+    this.#eventHandler = new KernelEventHandler(context, router, this.#cacheInvalidator)
+    this.#resyncTimer = context.createTimer('kernel', () => this.resync())
     this.exclusions = new ExcludedSubnetsUpdater(context, router, deps.claimant)
     this.resources = new HostKernelResources(context, {
       ...deps,
       router,
-      staleness: this.#staleness,
+      cacheInvalidator: this.#cacheInvalidator,
       wake: () => this.wake(),
-      requestDump: () => this.#follower.wantDump(),
+      requestDump: () => this.#eventHandler.requestDump(),
     })
   }
 
@@ -66,21 +69,22 @@ export class HostKernel {
    * - it has exactly the wanted routes, and uses them;
    * - the bridge has a gateway address in each subnet on which this node has a confirmed claim.
    */
-  get isEqual(): boolean {
-    const isServed = this.resources.served.length === this.#deps.claimant.confirmed.length
-    const isSearching = this.resources.bridge.searched.length > 0
+  get matchesDesiredState(): boolean {
+    const isServed =
+      this.resources.activeSubnets.length === this.#deps.claimant.confirmedClaims.length
+    const isSearching = this.resources.bridge.subnetsBeingScanned.length > 0
     return (
       isServed &&
       !isSearching &&
-      this.router.settled &&
-      this.router.states.areInUse &&
+      this.router.isSettled &&
+      this.router.states.areAllRoutesInUse &&
       this.resources.isBridgeSettled
     )
   }
 
   /** True if every kernel change has either completed or failed. */
   get isSettled(): boolean {
-    return this.#isKnown && this.router.settled && this.resources.reconciler.isSettled
+    return this.#hasReadKernel && this.router.isSettled && this.resources.reconciler.isSettled
   }
 
   /**
@@ -88,15 +92,17 @@ export class HostKernel {
    * bridge yet.
    */
   get isBusy(): boolean {
-    return !this.isSettled || this.resources.served.length < this.#deps.claimant.claims.length
+    return (
+      !this.isSettled || this.resources.activeSubnets.length < this.#deps.claimant.claims.length
+    )
   }
 
-  get #isKnown(): boolean {
+  get #hasReadKernel(): boolean {
     return this.#context.isMet('kernel')
   }
 
   start(): void {
-    this.#follower.wantDump()
+    this.#eventHandler.requestDump()
     this.locateUplink()
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
     this.wake()
@@ -104,9 +110,9 @@ export class HostKernel {
 
   /** Rereads the kernel's state and checks all of it again. Called periodically, and to retry failed writes. */
   resync(): void {
-    this.#follower.wantDump()
+    this.#eventHandler.requestDump()
     this.#markAllStale(1)
-    this.#staleness.markFresh('fib')
+    this.#cacheInvalidator.markFresh('fib')
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
@@ -125,7 +131,7 @@ export class HostKernel {
    */
   allowRemovals(): void {
     this.router.mode = 'active'
-    const routes = this.#isKnown ? this.router.states.leftovers.length : 0
+    const routes = this.#hasReadKernel ? this.router.states.staleRoutes.length : 0
     if (routes > 0) this.#context.note({ code: 'pruned', routes })
     this.wake()
   }
@@ -140,7 +146,7 @@ export class HostKernel {
     this.removeRoutes()
   }
 
-  holdRemovals(): void {
+  suspendRemovals(): void {
     this.router.mode = 'held'
     this.wake()
   }
@@ -151,13 +157,14 @@ export class HostKernel {
   }
 
   /** Handles a changed record. The node's host addresses or announced prefixes may have changed. */
-  changed({ node, before, after }: RecordChange): void {
+  handleRecordChange({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map(
         (entry) => recordUnlessTombstone(entry)?.extras,
       )
-      if (is.length > 0 && textOf(is) !== textOf(was)) this.resources.checkForwarding()
-      if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
+      if (is.length > 0 && comparisonKeyOf(is) !== comparisonKeyOf(was))
+        this.resources.checkForwarding()
+      if (comparisonKeyOf(is) !== comparisonKeyOf(was)) this.router.checks.handleOwnPrefixesChange()
       // Schedule a firewall update, because the rules depend on this node's announced prefixes.
       return this.#context.wake('host')
     }
@@ -165,8 +172,8 @@ export class HostKernel {
       before: recordUnlessTombstone(before)?.nextHops ?? [],
       after: recordUnlessTombstone(after)?.nextHops ?? [],
     }
-    if (textOf(hops.before) === textOf(hops.after)) return
-    this.router.nextHopsChanged(hops)
+    if (comparisonKeyOf(hops.before) === comparisonKeyOf(hops.after)) return
+    this.router.handleNextHopsChange(hops)
     this.#context.wake('kernel')
   }
 
@@ -188,26 +195,26 @@ export class HostKernel {
   #dispatch(event: KernelAdapterEvent): void {
     switch (event.type) {
       case 'kernel-dumped':
-        return this.#dumped(event.dump)
+        return this.#handleKernelDump(event.dump)
       case 'kernel-unreadable':
-        this.#follower.dumpFailed()
-        this.#context.report('kernel', { code: 'kernel-unreadable', reason: event.reason })
+        this.#eventHandler.handleDumpFailure()
+        this.#context.reportProblems('kernel', { code: 'kernel-unreadable', reason: event.reason })
         return this.#resyncTimer.dueIn(writeBackoff.minMs)
       case 'kernel-changed':
-        return this.#changedByOthers(event.changes)
+        return this.#handleKernelChanges(event.changes)
       case 'kernel-overrun':
         this.#context.note({ code: 'kernel-resync', reason: event.reason })
-        return this.#markAllStale(lostChanges)
+        return this.#markAllStale(assumedLostChanges)
       case 'routes-applied':
-        return this.#applied(event.results)
+        return this.#handleWriteResults(event.results)
       case 'next-hops-looked-up':
-        return this.#follower.lookedUp(event.answers)
+        return this.#eventHandler.handleNextHopAnswers(event.answers)
       case 'usage-looked-up':
-        return this.router.checks.answered(event.answers)
+        return this.router.checks.handleLookupResults(event.answers)
       case 'reconciled':
-        return this.resources.reconciled(event)
+        return this.resources.handleReconcileResult(event)
       case 'firewall-changed':
-        return this.resources.reconciler.firewallChanged()
+        return this.resources.reconciler.handleFirewallChange()
       default:
         return unreachable(event)
     }
@@ -217,20 +224,20 @@ export class HostKernel {
   flush(): void {
     // If the kernel's state has not been read yet, only request a dump of it. We need the dump to know which routes to
     // write.
-    if (!this.#isKnown) return this.router.askDump()
+    if (!this.#hasReadKernel) return this.router.requestDumpIfDue()
     this.router.flush()
     const { reachableRevision } = this.router
     const { firewall, encryption } = this.#context.config
-    const followsNodes = encryption || this.#deps.own.extras.length > 0
+    const followsNodes = encryption || this.#deps.own.extraPrefixes.length > 0
     if (!followsNodes && (!firewall || reachableRevision === this.#reachableRevision)) return
     this.#reachableRevision = reachableRevision
     this.#context.wake('host')
   }
 
   /** Reconciles the bridge and the firewall, and refreshes stale cached kernel state. */
-  flushHost(): void {
-    if (!this.#isKnown) return
-    this.#checkStale()
+  flushResources(): void {
+    if (!this.#hasReadKernel) return
+    this.#refreshStaleCaches()
     this.resources.reconciler.flush()
   }
 
@@ -239,52 +246,52 @@ export class HostKernel {
     this.#context.wake('kernel', 'host', 'paths')
   }
 
-  #dumped(dump: KernelDump): void {
-    const isFirst = !this.#isKnown
+  #handleKernelDump(dump: KernelDump): void {
+    const isFirst = !this.#hasReadKernel
     this.#context.markMet('kernel')
-    this.#follower.dumped(dump, isFirst ? 'first' : 'later')
-    this.#staleness.markFresh('fib')
-    this.#staleness.raise('dumped')
-    this.resources.dumped()
-    this.#context.report('kernel')
+    this.#eventHandler.applyDump(dump, isFirst ? 'first' : 'later')
+    this.#cacheInvalidator.markFresh('fib')
+    this.#cacheInvalidator.invalidate('dumped')
+    this.resources.handleKernelDump()
+    this.#context.reportProblems('kernel')
     if (isFirst) {
       this.#context.wake('features')
       // Next-hop lookups and route removals had to wait for this first read of the kernel's state. Let them proceed
       // now.
-      this.#follower.refresh('next-hops')
+      this.#eventHandler.refresh('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }
     this.exclusions.update()
   }
 
   /** Handles the results of route writes. Writes that failed for an unknown reason are retried with backoff. */
-  #applied(results: readonly RouteChangeResult[]): void {
-    this.#follower.applied(results)
+  #handleWriteResults(results: readonly RouteChangeResult[]): void {
+    this.#eventHandler.handleWriteResults(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {
       this.#failedWrites += 1
       this.#resyncTimer.dueIn(backoffMs(writeBackoff, this.#failedWrites))
     } else if (results.length > 0) this.#failedWrites = 0
   }
 
-  #changedByOthers(changes: readonly KernelChange[]): void {
-    for (const change of changes) this.resources.bridge.changed(change)
-    this.#follower.changed(changes)
-    this.exclusions.kernelChanged(changes)
+  #handleKernelChanges(changes: readonly KernelChange[]): void {
+    for (const change of changes) this.resources.bridge.handleKernelChange(change)
+    this.#eventHandler.applyChanges(changes)
+    this.exclusions.handleKernelChanges(changes)
   }
 
-  #checkStale(): void {
-    const stale = this.#staleness.take()
+  #refreshStaleCaches(): void {
+    const stale = this.#cacheInvalidator.takeDueCaches()
     if (stale.length > 0) this.#context.wake('kernel')
-    for (const belief of stale) {
-      if (belief === 'uplink') this.locateUplink()
-      else if (belief === 'forwarding') this.resources.checkForwarding()
-      else this.#follower.refresh(belief)
-      if (belief === 'usage' || belief === 'marked-usage') this.router.checks.ask()
+    for (const cache of stale) {
+      if (cache === 'uplink') this.locateUplink()
+      else if (cache === 'forwarding') this.resources.checkForwarding()
+      else this.#eventHandler.refresh(cache)
+      if (cache === 'usage' || cache === 'marked-usage') this.router.checks.requestLookups()
     }
   }
 
   #markAllStale(changes: number): void {
-    this.#staleness.raise('unknown', changes)
+    this.#cacheInvalidator.invalidate('unknown', changes)
     this.wake()
   }
 }
@@ -302,4 +309,5 @@ export type KernelAdapterEvent = Extract<
   }
 >
 
-const textOf = (all: readonly { text: string }[]): string => all.map(({ text }) => text).join()
+const comparisonKeyOf = (all: readonly { text: string }[]): string =>
+  all.map(({ text }) => text).join()

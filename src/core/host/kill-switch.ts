@@ -25,15 +25,28 @@ interface KillSwitchDeps extends FirewallDeps {
  * Minimum interval between kill switch updates caused by changes on other nodes. The kill switch drops unencrypted
  * traffic, so a peer that turns encryption off is cut off for up to this long.
  */
-const followMs = 250
+const updateThrottleMs = 250
 
 export function createKillSwitchResource(
   context: AgentContext,
   deps: KillSwitchDeps,
 ): KernelResource {
-  const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = deps
+  const {
+    router,
+    recheck,
+    survey,
+    subnets,
+    activeSubnets,
+    extraPrefixes,
+    records,
+    mayHaveContainers,
+  } = deps
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
-  const follow = createThrottledCache<DesiredKillSwitchState>(context, recheck, followMs)
+  const throttledCache = createThrottledCache<DesiredKillSwitchState>(
+    context,
+    recheck,
+    updateThrottleMs,
+  )
   let deliveries: DesiredKillSwitchState['deliveries'] = []
   const resource = nftTableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
@@ -42,38 +55,42 @@ export function createKillSwitchResource(
     // If encryption is required, keep the rules even after `starling purge` has removed our routes. Containers' packets
     // would otherwise take the default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
-    const { here } = router.paths
+    const { ownUnderlay } = router.paths
     // Build the rules that block plaintext traffic even if this node has not yet synchronized with the cluster. The
     // node records stored on disk are enough until the first peer answers.
     const sources = outermostPrefixes([...subnets(), ...router.paths.subnets])
     const gateways =
-      bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
-    const announced = extras()
-    const locals = router.locals.all
+      bridge === ''
+        ? []
+        : (context.isInSync ? activeSubnets() : router.paths.subnets).map(gatewayOf)
+    const announced = extraPrefixes()
+    const locals = router.locals.allNetworks
     const aliens = outermostPrefixes(
       pools
-        .flatMap((pool) => router.locals.inside(pool))
+        .flatMap((pool) => router.locals.prefixesUsedByHost(pool))
         .filter((one) => router.locals.isInPools(one)),
     )
     deliveries = [...sources, ...announced].flatMap((prefix) => {
       const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
-      const holders = router.locals.linksOf(prefix)
+      const holders = router.locals.linksAttachedTo(prefix)
       // The prefix is not on any interface right now, for example because a LAN interface has lost its address. Keep
       // its previous firewall rule, so that packets to the prefix do not leak via the default route.
       if (!isOnBridge && holders.length === 0)
         return deliveries.filter((one) => one.prefix.text === prefix.text)
       if (isOnBridge && !sources.includes(prefix)) return []
-      const names = [...(isOnBridge ? [] : holders), ...router.locals.linksWithin(prefix)].map(
-        ({ name }) => name,
-      )
+      const names = [
+        ...(isOnBridge ? [] : holders),
+        ...router.locals.linksOfAlienRoutesIn(prefix),
+      ].map(({ name }) => name)
       return { prefix, links: [...new Set(names)].sort() }
     })
-    const { port } = encryption.offer
+    const { port } = encryption.advertised
     // Behind NAT, keep connection tracking on for the WireGuard port (0 exempts no port). The firewall of a host
     // behind NAT usually accepts only replies on tracked connections, so it would drop untracked WireGuard packets.
-    const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
+    const untrackedPort =
+      !ownUnderlay?.nat && survey.untrackedFamilies(port).length === 2 ? port : 0
     const compute = (): DesiredKillSwitchState => {
-      const secret = router.announced.all().flatMap((selected) => {
+      const encryptedRoutes = router.announced.all().flatMap((selected) => {
         const { prefix, origin, outcome } = selected
         const record = records.record(origin)
         if (
@@ -85,13 +102,13 @@ export function createKillSwitchResource(
           return []
         return isRequired || record.wireguard ? { prefix, record } : []
       })
-      const covered = outermostPrefixes(secret.map(({ prefix }) => prefix))
+      const covered = outermostPrefixes(encryptedRoutes.map(({ prefix }) => prefix))
       const isInside = (own: Prefix) =>
         covered.some((one) => one.length < own.length && contains(one, own))
-      const hosts = [...new Set(secret.map(({ record }) => record))]
-        .filter((record) => !record.nat || (here && !areSeparatedByNat(here, record)))
+      const hosts = [...new Set(encryptedRoutes.map(({ record }) => record))]
+        .filter((record) => !record.nat || (ownUnderlay && !areSeparatedByNat(ownUnderlay, record)))
         .flatMap(tunnelEndpointsOf)
-        .filter((address) => !router.host.has(address))
+        .filter((address) => !router.host.hasAddress(address))
       return {
         covered,
         pools,
@@ -106,13 +123,22 @@ export function createKillSwitchResource(
         probePort,
         own: outermostPrefixes([...sources, ...announced]),
         spared: outermostPrefixes([...locals, ...announced].filter(isInside)),
-        inside: outermostPrefixes([...sources, ...announced, ...router.reachable]),
+        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
       }
     }
-    const revision = router.selections
-    return follow(
+    const revision = router.selectionCount
+    return throttledCache(
       {
-        own: [sources, gateways, announced, locals, aliens, deliveries, here, untrackedPort],
+        localState: [
+          sources,
+          gateways,
+          announced,
+          locals,
+          aliens,
+          deliveries,
+          ownUnderlay,
+          untrackedPort,
+        ],
         revision,
       },
       compute,

@@ -19,7 +19,7 @@ export interface LocalRouteCheckerDeps {
    * True if the address has its own /32 or /128 route. A lookup would return that route, so the address cannot be used
    * to test the route to the enclosing prefix.
    */
-  isApart(address: Address): boolean
+  hasHostRoute(address: Address): boolean
   poolOf(prefix: Prefix): string | undefined
 }
 
@@ -27,7 +27,7 @@ export interface LocalRouteCheckerDeps {
  * A sentinel route metric that no real route has. It tags the route lookups made by this class, so that it can
  * recognize their results.
  */
-const metric = -1
+const sentinelMetric = -1
 
 export class LocalRouteChecker {
   readonly #context: AgentContext
@@ -45,18 +45,20 @@ export class LocalRouteChecker {
    * Returns the kernel lookups needed to check the routes to this host's own prefixes. Skips prefixes that are not
    * directly connected, because only the operator knows how those should be routed.
    */
-  ask(): EffectiveRouteQuery[] {
+  takeDueLookups(): EffectiveRouteQuery[] {
     if (!this.isStale) return []
     this.isStale = false
-    const { locals, prefixes, isApart } = this.#deps
+    const { locals, prefixes, hasHostRoute } = this.#deps
     const questions = prefixes().flatMap((prefix) => {
-      const destination = [...sampleAddressesIn(prefix)].find((sample) => !isApart(sample))
-      const isAttached = locals.linksOf(prefix).some(({ up }) => up)
-      return destination && isAttached ? { key: { prefix, metric }, destination } : []
+      const destination = [...sampleAddressesIn(prefix)].find((sample) => !hasHostRoute(sample))
+      const isAttached = locals.linksAttachedTo(prefix).some(({ up }) => up)
+      return destination && isAttached
+        ? { key: { prefix, metric: sentinelMetric }, destination }
+        : []
     })
     const queried = new Set(questions.map(({ key }) => key.prefix.text))
     for (const text of this.#queried)
-      if (!queried.has(text)) this.#context.report(`own-route/${text}`)
+      if (!queried.has(text)) this.#context.reportProblems(`own-route/${text}`)
     this.#queried = queried
     return questions
   }
@@ -65,11 +67,11 @@ export class LocalRouteChecker {
    * Handles the result of a kernel route lookup, and reports any problem that it reveals. Returns false if another
    * component requested the lookup.
    */
-  take(answer: EffectiveRouteResult): boolean {
+  handleLookupResult(answer: EffectiveRouteResult): boolean {
     const { key } = answer.question
-    if (key.metric !== metric) return false
+    if (key.metric !== sentinelMetric) return false
     if (this.#queried.has(key.prefix.text))
-      this.#context.report(`own-route/${key.prefix.text}`, this.#problemOf(answer))
+      this.#context.reportProblems(`own-route/${key.prefix.text}`, this.#problemOf(answer))
     return true
   }
 
@@ -81,7 +83,7 @@ export class LocalRouteChecker {
     const { prefix } = question.key
     const { locals, poolOf } = this.#deps
     const pool = poolOf(prefix)
-    const links = locals.linksOf(prefix)
+    const links = locals.linksAttachedTo(prefix)
     const note = (by: string, isInPool: boolean): Problem => ({
       code: 'route-shadowed',
       prefix: prefix.text,

@@ -21,25 +21,26 @@ export function checkPathCanBeProbed(
 ): ReadinessToProbePath {
   const { subnet, testRoute, family } = path
   const { paths, host, rib, kernel, checks } = router
-  const { keyOf, of: wantedAt } = router.wanted
-  const own = paths.subnetOf(family)
+  const { keyOf, routeFor: wantedAt } = router.wanted
+  const own = paths.ownSubnetOf(family)
   if (!subnet || !own) return 'unready'
-  const isCaptured =
-    candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
+  const wouldLoopIntoTunnel =
+    candidate.kind === 'vxlan' &&
+    rib.covering(candidate.far).some((prefix) => paths.routeTargetFor(prefix))
   // Probes are sent to the peer's gateway address. If this host has the same address, they would be delivered locally.
   // That happens when this host has lost the subnet to the peer, but still has containers in it.
-  const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
-  if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
+  const isLocal = host.hasAddress(gatewayOf(subnet)) && !path.sharesGateway
+  if (wouldLoopIntoTunnel || isLocal || checks.usage.whyUnused(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)
   const wanted = wantedAt(key)
-  const owned = kernel.fib.owned(key)
+  const owned = kernel.fib.ownedRoute(key)
   const isRouted =
     wanted && owned && isSameRouteTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
-  if (!isRouted || !host.has(path.probeAddressIn(own))) return 'unready'
-  return passesProbes(path, candidate, paths, reconciler) ? 'ready' : 'unready'
+  if (!isRouted || !host.hasAddress(path.probeAddressIn(own))) return 'unready'
+  return canProbesPass(path, candidate, paths, reconciler) ? 'ready' : 'unready'
 }
 
-function passesProbes(
+function canProbesPass(
   path: Path,
   candidate: PathCandidate,
   paths: PathTable,

@@ -3,7 +3,7 @@
  * or an nftables table.
  *
  * Each flush compares every resource's desired state with its last observed state, and asks an adapter to apply any
- * difference. A resource has at most one request in flight. It is created after the resources that it `needs`, and
+ * difference. A resource has at most one request in flight. It is created after the resources that it `dependsOn`, and
  * removed before them.
  *
  * Failures are retried with backoff, as are changes that another program immediately undoes. After a failure the
@@ -40,11 +40,11 @@ export interface KernelResource<T = unknown> {
    * The resources that this resource depends on. Dependencies are created first and removed last. If a dependency
    * disappears, this resource is removed too.
    */
-  readonly needs?: readonly string[]
+  readonly dependsOn?: readonly string[]
   /** If true, containers get no addresses until the agent has set up this resource in the kernel. */
   readonly withholdsAddresses?: boolean
   /** Minimum time between two attempts to write this resource's desired state to the kernel. */
-  readonly spacingMs?: Millis
+  readonly writeIntervalMsMin?: Millis
   /** Interval between checks, for state that can change without a notification. */
   readonly recheckMs?: Millis
   /**
@@ -61,16 +61,16 @@ export interface KernelResource<T = unknown> {
    * True if the cached kernel state already matches `desired`. In that case, there is no need to reread the kernel's
    * state to verify a write.
    */
-  isShown?(desired: T): boolean
+  isInCachedState?(desired: T): boolean
   /**
    * Called with the outcome of each request. If the resource defines `isInKernel`, a success is reported only after a
    * kernel dump has verified it.
    */
-  applied?(desired: T, outcome: ResourceReconcileResult): void
+  handleOutcome?(desired: T, outcome: ResourceReconcileResult): void
   problem(failure: ResourceFailure): Problem | undefined
 }
 
-interface Slot {
+interface TrackedResource {
   readonly name: string
   resource: KernelResource
   desired: unknown
@@ -79,10 +79,10 @@ interface Slot {
    * The request in progress to bring the resource to its `desired` state. If `outcome` is set, the request has
    * finished, but the agent has yet to verify the result by rereading the kernel's state.
    */
-  pending?: { readonly desired: unknown; outcome?: ResourceReconcileResult } | undefined
+  pendingRequest?: { readonly desired: unknown; outcome?: ResourceReconcileResult } | undefined
   /** When to write the resource to the kernel again, even if it appears to be in its desired state. */
-  dirtyAt: Millis
-  readyAt: Millis
+  rewriteAt: Millis
+  earliestWriteAt: Millis
   failures: number
   /**
    * True if the resource has been wanted at any time since the agent started. If false, the agent only cleans up what
@@ -91,7 +91,7 @@ interface Slot {
   wasDesired: boolean
   wasPresent: boolean
   /** True if `starling resync` has asked for this resource to be rewritten, even if it appears to be up to date. */
-  isResync: boolean
+  isResyncRequested: boolean
 }
 
 const never = Number.POSITIVE_INFINITY
@@ -99,7 +99,7 @@ const never = Number.POSITIVE_INFINITY
 export class Reconciler {
   readonly #context: AgentContext
   readonly #timer: Timer
-  readonly #slots: readonly Slot[]
+  readonly #slots: readonly TrackedResource[]
 
   /** The caller must set up `timer` so that this reconciler's `flush` runs whenever it fires. */
   constructor(
@@ -114,29 +114,33 @@ export class Reconciler {
       resource,
       desired: 'undecided',
       observed: { state: 'unknown' },
-      dirtyAt: never,
-      readyAt: 0,
+      rewriteAt: never,
+      earliestWriteAt: 0,
       failures: 0,
       wasDesired: false,
       wasPresent: false,
-      isResync: false,
+      isResyncRequested: false,
     }))
   }
 
   /** True if every resource is in its desired state, has failed, or is waiting for a failed dependency. */
   get isSettled(): boolean {
-    const isDone = (slot: Slot) =>
-      slot.failures > 0 || this.#dueAt(slot) === never || this.isMet(slot.name)
-    return this.#slots.every((slot) => !slot.pending && isDone(slot))
+    const isDone = (slot: TrackedResource) =>
+      slot.failures > 0 || this.#dueAt(slot) === never || this.isInDesiredState(slot.name)
+    return this.#slots.every((slot) => !slot.pendingRequest && isDone(slot))
   }
 
   replace(name: string, resource: KernelResource): void {
     this.#slot(name).resource = resource
   }
 
-  isMet(name: string): boolean {
+  isInDesiredState(name: string): boolean {
     const slot = this.#slot(name)
-    return !slot.pending && slot.desired !== 'undecided' && matches(slot, slot.desired)
+    return (
+      !slot.pendingRequest &&
+      slot.desired !== 'undecided' &&
+      matchesDesiredState(slot, slot.desired)
+    )
   }
 
   /**
@@ -157,7 +161,7 @@ export class Reconciler {
   }
 
   /** Called when another program has changed the firewall. */
-  firewallChanged(): void {
+  handleFirewallChange(): void {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
@@ -169,13 +173,13 @@ export class Reconciler {
 
   /** Forces a rewrite of all our nftables tables, even those that appear to be up to date. */
   resyncFirewall(): void {
-    for (const slot of this.#slots) slot.isResync = slot.resource.table !== undefined
-    this.firewallChanged()
+    for (const slot of this.#slots) slot.isResyncRequested = slot.resource.table !== undefined
+    this.handleFirewallChange()
   }
 
   /** Called when a resource may have changed behind the agent's back. */
   markDirty(name: string): void {
-    this.#slot(name).dirtyAt = 0
+    this.#slot(name).rewriteAt = 0
     this.#context.wake('host')
   }
 
@@ -185,7 +189,7 @@ export class Reconciler {
    */
   flush(): void {
     for (const slot of this.#slots) {
-      slot.desired = this.#decide(slot)
+      slot.desired = this.#computeDesiredState(slot)
       const dueAt = this.#dueAt(slot)
       if (dueAt <= this.#context.now) this.#request(slot)
       else this.#timer.dueBy(dueAt)
@@ -196,68 +200,77 @@ export class Reconciler {
    * Handles the result of a request to change the named kernel resource. Returns true if the kernel's state must be
    * reread to verify the change.
    */
-  answered(name: string, outcome: ResourceReconcileResult): boolean {
+  handleResult(name: string, outcome: ResourceReconcileResult): boolean {
     const slot = this.#slot(name)
-    if (!slot.pending) return false
-    const { isInKernel, isShown } = slot.resource
+    if (!slot.pendingRequest) return false
+    const { isInKernel, isInCachedState } = slot.resource
     const needsDump =
-      outcome.error === undefined && isInKernel !== undefined && !isShown?.(slot.pending.desired)
-    if (needsDump) slot.pending.outcome = outcome
-    else this.#conclude(slot, outcome)
+      outcome.error === undefined &&
+      isInKernel !== undefined &&
+      !isInCachedState?.(slot.pendingRequest.desired)
+    if (needsDump) slot.pendingRequest.outcome = outcome
+    else this.#finishRequest(slot, outcome)
     return needsDump
   }
 
-  dumped(): void {
+  handleKernelDump(): void {
     for (const slot of this.#slots) {
-      if (slot.pending?.outcome) this.#conclude(slot, slot.pending.outcome)
+      if (slot.pendingRequest?.outcome) this.#finishRequest(slot, slot.pendingRequest.outcome)
     }
   }
 
-  #decide(slot: Slot): unknown {
-    if (this.#needsOf(slot).some(({ observed }) => observed.state === 'absent')) return undefined
+  #computeDesiredState(slot: TrackedResource): unknown {
+    if (this.#dependenciesOf(slot).some(({ observed }) => observed.state === 'absent'))
+      return undefined
     const desired = slot.resource.desired()
-    const isUser = (other: Slot) =>
-      other.resource.needs?.includes(slot.name) && (other.pending || !matches(other, undefined))
-    const isHeld = desired === 'undecided' || (!desired && this.#slots.some(isUser))
+    const isDependent = (other: TrackedResource) =>
+      other.resource.dependsOn?.includes(slot.name) &&
+      (other.pendingRequest || !matchesDesiredState(other, undefined))
+    const isHeld = desired === 'undecided' || (!desired && this.#slots.some(isDependent))
     return isHeld ? slot.desired : desired
   }
 
-  #dueAt(slot: Slot): Millis {
-    const { desired, pending, dirtyAt, readyAt } = slot
-    if (pending || desired === 'undecided') return never
-    const isMissing = (need: Slot) =>
-      need.observed.state !== 'present' || (need.pending && !need.pending.desired)
-    if (desired && this.#needsOf(slot).some(isMissing)) return never
-    return Math.max(readyAt, matches(slot, desired) ? dirtyAt : 0)
+  #dueAt(slot: TrackedResource): Millis {
+    const { desired, pendingRequest, rewriteAt, earliestWriteAt } = slot
+    if (pendingRequest || desired === 'undecided') return never
+    const isMissing = (need: TrackedResource) =>
+      need.observed.state !== 'present' || (need.pendingRequest && !need.pendingRequest.desired)
+    if (desired && this.#dependenciesOf(slot).some(isMissing)) return never
+    return Math.max(earliestWriteAt, matchesDesiredState(slot, desired) ? rewriteAt : 0)
   }
 
-  #request(slot: Slot): void {
+  #request(slot: TrackedResource): void {
     const { now } = this.#context
-    const { name: resource, desired, isResync } = slot
-    const { table, spacingMs = 0, recheckMs = never } = slot.resource
-    slot.pending = { desired }
-    slot.isResync = false
+    const { name: resource, desired, isResyncRequested } = slot
+    const { table, writeIntervalMsMin = 0, recheckMs = never } = slot.resource
+    slot.pendingRequest = { desired }
+    slot.isResyncRequested = false
     slot.wasDesired ||= desired !== undefined
-    slot.readyAt = now + spacingMs
-    slot.dirtyAt = desired ? now + recheckMs : never
-    const request = { resource, desired, table, ...(isResync && { isResync }) }
+    slot.earliestWriteAt = now + writeIntervalMsMin
+    slot.rewriteAt = desired ? now + recheckMs : never
+    const request = {
+      resource,
+      desired,
+      table,
+      ...(isResyncRequested && { isResync: isResyncRequested }),
+    }
     this.#context.emit({ type: 'reconcile', ...(request as ResourceReconcileRequest) })
   }
 
-  #conclude(slot: Slot, outcome: ResourceReconcileResult): void {
+  #finishRequest(slot: TrackedResource, outcome: ResourceReconcileResult): void {
     const { name, resource, wasDesired } = slot
     const { error, isAbsent } = outcome
-    const value = slot.pending?.desired
-    slot.pending = undefined
+    const value = slot.pendingRequest?.desired
+    slot.pendingRequest = undefined
     if (error) slot.observed = { state: isAbsent ? 'absent' : 'unknown' }
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     slot.wasPresent ||= slot.observed.state === 'present'
-    resource.applied?.(value, outcome)
-    // The `applied` callback may have shortened the resource's check interval (`recheckMs`). If so, bring the next
+    resource.handleOutcome?.(value, outcome)
+    // The `handleOutcome` callback may have shortened the resource's check interval (`recheckMs`). If so, bring the next
     // check forward.
     if (value)
-      slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
-    this.#context.report(
+      slot.rewriteAt = Math.min(slot.rewriteAt, this.#context.now + (resource.recheckMs ?? never))
+    this.#context.reportProblems(
       `host/${name}`,
       wasDesired && error !== undefined && resource.problem({ ...outcome, error }),
     )
@@ -265,24 +278,24 @@ export class Reconciler {
       this.#context.note({ code: 'sweep-failed', resource: name, error })
     }
     // Count a failure and back off if the write failed, or if another program immediately undid it.
-    slot.failures = error || !matches(slot, value) ? slot.failures + 1 : 0
+    slot.failures = error || !matchesDesiredState(slot, value) ? slot.failures + 1 : 0
     if (slot.failures === 0) return
-    slot.dirtyAt = 0
-    slot.readyAt = this.#context.now + backoffMs(resource.backoff, slot.failures)
+    slot.rewriteAt = 0
+    slot.earliestWriteAt = this.#context.now + backoffMs(resource.backoff, slot.failures)
   }
 
-  #needsOf({ resource }: Slot): Slot[] {
-    return (resource.needs ?? []).map((name) => this.#slot(name))
+  #dependenciesOf({ resource }: TrackedResource): TrackedResource[] {
+    return (resource.dependsOn ?? []).map((name) => this.#slot(name))
   }
 
-  #slot(name: string): Slot {
+  #slot(name: string): TrackedResource {
     const slot = this.#slots.find((each) => each.name === name)
     invariant(slot !== undefined, 'every resource has a slot')
     return slot
   }
 }
 
-const matches = ({ resource, observed }: Slot, desired: unknown): boolean =>
+const matchesDesiredState = ({ resource, observed }: TrackedResource, desired: unknown): boolean =>
   resource.isInKernel?.(desired, observed) ?? matchesObservedState(desired, observed)
 
 export const matchesObservedState = <T>(desired: T, observed: ObservedResourceState<T>): boolean =>

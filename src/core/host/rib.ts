@@ -30,11 +30,16 @@ import { unreachable } from '../step/invariant.ts'
 /** The parts of the route policy that depend on this host. */
 export type RibDeps = Pick<
   RoutePolicy,
-  'guards' | 'isLocal' | 'isInNetwork' | 'isOwnAddress' | 'isGone' | 'hasBridge'
+  | 'wouldDivertOwnTraffic'
+  | 'isInsideAlienRoute'
+  | 'isInConnectedNetwork'
+  | 'isOwnAddress'
+  | 'isGone'
+  | 'hasBridge'
 >
 
 export class Rib {
-  readonly #announced: (prefix: Prefix) => PrefixClaimsAndAnnouncers
+  readonly #claimsAndAnnouncersOf: (prefix: Prefix) => PrefixClaimsAndAnnouncers
   readonly #policy: RoutePolicy
   /**
    * The maximum number of routes, counted separately for two kinds:
@@ -43,27 +48,27 @@ export class Rib {
    *
    * Routes to claimed subnets are not limited.
    */
-  readonly #routedMax: number
+  readonly #routeLimit: number
   readonly #selected = new Map<string, SelectedRoute>()
-  readonly #routed = { extra: 0, kept: 0 }
-  /** The routes that were refused because `#routedMax` was reached, in order of arrival. */
-  readonly #leftOut = new Map<string, SelectedRoute>()
+  readonly #routeCounts = { extra: 0, kept: 0 }
+  /** The routes that were refused because `#routeLimit` was reached, in order of arrival. */
+  readonly #routesOverLimit = new Map<string, SelectedRoute>()
   readonly #trie = new PrefixTrie<Prefix>()
 
   constructor(
     { self, pools, accept, limits, tunnel, encryption }: CoreConfig,
-    announced: (prefix: Prefix) => PrefixClaimsAndAnnouncers,
-    surroundings: RibDeps,
+    claimsAndAnnouncersOf: (prefix: Prefix) => PrefixClaimsAndAnnouncers,
+    deps: RibDeps,
   ) {
-    this.#announced = announced
-    this.#routedMax = limits.routes
+    this.#claimsAndAnnouncersOf = claimsAndAnnouncersOf
+    this.#routeLimit = limits.routes
     this.#policy = {
       self,
       pools,
       accept,
-      wraps: tunnel !== undefined,
-      encrypts: encryption !== undefined,
-      ...surroundings,
+      hasTunnel: tunnel !== undefined,
+      hasEncryption: encryption !== undefined,
+      ...deps,
     }
   }
 
@@ -72,13 +77,15 @@ export class Rib {
    * wanted.
    */
   select(prefix: Prefix): boolean {
-    const before = limitedKind(this.#selected.get(prefix.text))
-    if (before) this.#routed[before] -= 1
-    const selected = this.#within(selectRoute(this.#announced(prefix), this.#policy))
-    const after = limitedKind(selected)
-    if (after) this.#routed[after] += 1
-    if (selected && isOverRouteLimit(selected)) this.#leftOut.set(prefix.text, selected)
-    else this.#leftOut.delete(prefix.text)
+    const before = kindCountedTowardsLimit(this.#selected.get(prefix.text))
+    if (before) this.#routeCounts[before] -= 1
+    const selected = this.#applyRouteLimit(
+      selectRoute(this.#claimsAndAnnouncersOf(prefix), this.#policy),
+    )
+    const after = kindCountedTowardsLimit(selected)
+    if (after) this.#routeCounts[after] += 1
+    if (selected && isOverRouteLimit(selected)) this.#routesOverLimit.set(prefix.text, selected)
+    else this.#routesOverLimit.delete(prefix.text)
     if (selected) {
       this.#selected.set(prefix.text, selected)
       this.#trie.set(prefix, prefix)
@@ -93,9 +100,9 @@ export class Rib {
    * Marks the route as refused if the limit on the number of routes is reached. Refused routes are reconsidered after
    * the kernel's routing table is next read in full.
    */
-  #within(selected: SelectedRoute | undefined): SelectedRoute | undefined {
-    const kind = limitedKind(selected)
-    return selected && kind && this.#routed[kind] >= this.#routedMax
+  #applyRouteLimit(selected: SelectedRoute | undefined): SelectedRoute | undefined {
+    const kind = kindCountedTowardsLimit(selected)
+    return selected && kind && this.#routeCounts[kind] >= this.#routeLimit
       ? { ...selected, outcome: { refusal: 'no-room' } }
       : selected
   }
@@ -108,9 +115,9 @@ export class Rib {
     return [...this.#selected.values()]
   }
 
-  prefixes(which: (selected: SelectedRoute) => boolean = () => true): Prefix[] {
+  prefixes(predicate: (selected: SelectedRoute) => boolean = () => true): Prefix[] {
     return this.all()
-      .filter(which)
+      .filter(predicate)
       .map(({ prefix }) => prefix)
   }
 
@@ -118,15 +125,21 @@ export class Rib {
    * Reports that this host has reached its maximum number of routes, and how many routes were left out. Undefined if
    * none were left out.
    */
-  get problem(): Extract<LogNote, { code: 'routes-full' }> | undefined {
-    const [first] = this.#leftOut.values()
+  get routeLimitProblem(): Extract<LogNote, { code: 'routes-full' }> | undefined {
+    const [first] = this.#routesOverLimit.values()
     if (!first) return undefined
     const { origin: node, name } = first
-    return { code: 'routes-full', most: this.#routedMax, leftOut: this.#leftOut.size, node, name }
+    return {
+      code: 'routes-full',
+      most: this.#routeLimit,
+      leftOut: this.#routesOverLimit.size,
+      node,
+      name,
+    }
   }
 
   covering(address: Address): Prefix[] {
-    return [...this.#trie.covering(singleAddressPrefix(address))]
+    return [...this.#trie.valuesContaining(singleAddressPrefix(address))]
   }
 
   overlapping(prefix: Prefix): Prefix[] {
@@ -138,7 +151,9 @@ export class Rib {
  * Returns the route's kind, or undefined if the route does not count towards the limit on the number of routes. Routes
  * to nodes' claimed subnets never count.
  */
-const limitedKind = (selected: SelectedRoute | undefined): 'extra' | 'kept' | undefined =>
+const kindCountedTowardsLimit = (
+  selected: SelectedRoute | undefined,
+): 'extra' | 'kept' | undefined =>
   selected && selected.kind !== 'claim' && 'hop' in selected.outcome ? selected.kind : undefined
 
 export const isOverRouteLimit = ({ outcome }: SelectedRoute): boolean =>
@@ -162,10 +177,10 @@ export const lacksNextHopOrInvolvesNat = (
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
 
-interface Reached {
+interface NextHopOutcome {
   readonly hop: AnnouncedNextHop
   /** True if the next hop's host is down. The route then rejects packets, so that senders fail fast. */
-  readonly isGone: boolean
+  readonly isHostDown: boolean
   readonly record: NodeRecord
 }
 
@@ -180,7 +195,7 @@ export interface SelectedRoute {
   readonly origin: NodeId
   readonly name: string
   readonly outcome:
-    | Reached
+    | NextHopOutcome
     /** The route leads to the local bridge, because its destination is a container on this host. */
     | { readonly onBridge: true }
     /**
@@ -199,27 +214,27 @@ export interface RoutePolicy {
    * True if a route to `prefix` would divert traffic meant for this host's networks, its containers' subnet, or a next
    * hop.
    */
-  guards(prefix: Prefix): boolean
+  wouldDivertOwnTraffic(prefix: Prefix): boolean
   /**
    * True if another program on this host has a route inside an address pool, and `prefix` is a smaller part of that
    * route's prefix.
    */
-  isLocal(prefix: Prefix): boolean
+  isInsideAlienRoute(prefix: Prefix): boolean
   /** True if `prefix` lies in a directly connected network, whether inside the pools or not. */
-  isInNetwork(prefix: Prefix): boolean
+  isInConnectedNetwork(prefix: Prefix): boolean
   isOwnAddress(address: Address): boolean
   readonly hasBridge: boolean
   /** True if the node's whole host is down, not just its agent. */
   isGone(node: NodeId): boolean
-  readonly wraps: boolean
-  readonly encrypts?: boolean
+  readonly hasTunnel: boolean
+  readonly hasEncryption?: boolean
 }
 
 export function selectRoute(
   announced: PrefixClaimsAndAnnouncers,
   policy: RoutePolicy,
 ): SelectedRoute | undefined {
-  const holder = holderOf(announced, policy)
+  const holder = chooseDestinationNode(announced, policy)
   if (!holder) return undefined
   const isOwn = holder.origin === policy.self
   if (isOwn && !(holder.kind === 'kept' && policy.hasBridge)) return undefined
@@ -234,7 +249,7 @@ export function selectRoute(
   return { prefix, kind, origin, name: record.name, outcome }
 }
 
-interface Holder {
+interface DestinationNode {
   readonly kind: SelectedRoute['kind']
   readonly origin: NodeId
   readonly fault?: ReasonToRejectAnnouncedPrefix
@@ -247,11 +262,14 @@ interface Holder {
  * 3. a node that announces a route to the prefix. This node comes first, then live nodes, then the rest. The lowest id
  *    breaks ties.
  */
-function holderOf(announced: PrefixClaimsAndAnnouncers, policy: RoutePolicy): Holder | undefined {
-  const { winner, announcers, prefix, world } = announced
+function chooseDestinationNode(
+  announced: PrefixClaimsAndAnnouncers,
+  policy: RoutePolicy,
+): DestinationNode | undefined {
+  const { winner, announcers, prefix, ownerLookup } = announced
   // A subnet gets a route only once its claim is confirmed.
   if (winner?.claim.state === 'confirmed') return { kind: 'claim', origin: winner.origin }
-  const keeper = announced.keeper(policy)
+  const keeper = announced.keptAddressOwner(policy)
   if (keeper !== undefined) return { kind: 'kept', origin: keeper }
   const nodes = [...announcers].sort()
   const inOrder = [
@@ -259,9 +277,9 @@ function holderOf(announced: PrefixClaimsAndAnnouncers, policy: RoutePolicy): Ho
     ...nodes.filter((node) => !policy.isGone(node)),
     ...nodes.filter((node) => policy.isGone(node)),
   ]
-  let refused: Holder | undefined
+  let refused: DestinationNode | undefined
   for (const origin of inOrder) {
-    const fault = validateAnnouncedPrefix(prefix, origin, policy, world)
+    const fault = validateAnnouncedPrefix(prefix, origin, policy, ownerLookup)
     if (!fault) return { kind: 'extra', origin }
     if (origin !== policy.self) refused ??= { kind: 'extra', origin, fault }
   }
@@ -273,32 +291,33 @@ function evaluateRoute(
   policy: RoutePolicy,
 ): SelectedRoute['outcome'] {
   const { prefix, kind, record } = route
-  const fault = faultOf(prefix, kind, policy)
+  const fault = reasonToRefuseRoute(prefix, kind, policy)
   if (fault) return { refusal: fault }
-  if (policy.isLocal(prefix)) return { refusal: 'local-network' }
-  if (kind === 'extra' && policy.isInNetwork(prefix)) return { refusal: 'inside-network' }
+  if (policy.isInsideAlienRoute(prefix)) return { refusal: 'local-network' }
+  if (kind === 'extra' && policy.isInConnectedNetwork(prefix)) return { refusal: 'inside-network' }
   const hops = announcedNextHops(record.nextHops)
-  const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
+  const isTunnelled =
+    (policy.hasTunnel && record.tunnel) || (policy.hasEncryption && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
     // A tunnel can carry IPv4 over IPv6 and vice versa, so tunnelled traffic may use a next hop of either family.
-    hops.find(({ address }) => isWrapped && !isLinkLocal(address))
+    hops.find(({ address }) => isTunnelled && !isLinkLocal(address))
   if (!hop) return { refusal: 'no-next-hop' }
-  const isGone = policy.isGone(record.origin)
+  const isHostDown = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
   // Refuse a next hop that is this host's own address, with two exceptions. A node behind NAT may have the same private
   // address at another site. A node that is down is probably this host under an earlier identity, and gets an
   // `unreachable` route like any other dead node.
-  if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
+  if (!isHostDown && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
-  return { hop, isGone, record }
+  return { hop, isHostDown, record }
 }
 
 /**
  * Returns why the prefix must not be routed, or undefined if it may be. A prefix is refused if the policy does not
  * allow it, or if its route would divert addresses that this host uses.
  */
-function faultOf(
+function reasonToRefuseRoute(
   prefix: Prefix,
   kind: SelectedRoute['kind'],
   policy: RoutePolicy,
@@ -311,7 +330,7 @@ function faultOf(
         !isPrefixOnAcceptList(prefix, accept)
       )
         return 'other-pool'
-      return policy.guards(prefix) ? 'own-address' : undefined
+      return policy.wouldDivertOwnTraffic(prefix) ? 'own-address' : undefined
     }
     case 'kept':
       // A `kept` route leads to a single container whose node has lost its subnet. This host may hold that subnet now,
@@ -320,7 +339,7 @@ function faultOf(
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
       if (!isPrefixOnAcceptList(prefix, accept)) return 'accept-list'
-      return policy.guards(prefix) ? 'own-address' : undefined
+      return policy.wouldDivertOwnTraffic(prefix) ? 'own-address' : undefined
     default:
       return unreachable(kind)
   }
@@ -338,8 +357,8 @@ export type RouteWritingMode = 'held' | 'active' | 'purged'
  * The metric of the `unreachable` route for a whole pool, which rejects packets to unclaimed addresses. It is so high
  * that every other route to the pool takes precedence.
  */
-const refusalMetric = 0xff00_0000
-const reservedMetric = refusalMetric - 1
+const unreachablePoolMetric = 0xff00_0000
+const reservedMetric = unreachablePoolMetric - 1
 
 export interface WantedFibDeps {
   readonly rib: Rib
@@ -353,18 +372,18 @@ export class WantedFib {
    * Parts of the address pools that a feature has reserved, for example for service addresses. They are routed to the
    * bridge, so that the host's own processes can reach them.
    */
-  reserved: readonly Prefix[] = []
+  reservedPrefixes: readonly Prefix[] = []
   /**
-   * True from startup until `reserved` is first set, for example to the ranges used for service addresses. In the
+   * True from startup until `reservedPrefixes` is first set, for example to the ranges used for service addresses. In the
    * meantime, the agent keeps the routes that its previous run installed for reserved prefixes.
    */
-  awaitsReserved = false
+  isAwaitingReserved = false
   readonly #config: CoreConfig
-  readonly #sources: WantedFibDeps
+  readonly #deps: WantedFibDeps
 
-  constructor(config: CoreConfig, sources: WantedFibDeps) {
+  constructor(config: CoreConfig, deps: WantedFibDeps) {
     this.#config = config
-    this.#sources = sources
+    this.#deps = deps
   }
 
   keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: this.#config.metric[prefix.family] })
@@ -373,18 +392,21 @@ export class WantedFib {
    * The keys of the catch-all routes. Each address pool gets an `unreachable` route if `refusesUnclaimed` is set. Each
    * reserved prefix, such as a range of service addresses, gets a route to the bridge.
    */
-  get fallbacks(): RouteKey[] {
+  get catchAllKeys(): RouteKey[] {
     const { refusesUnclaimed, pools } = this.#config
     return [
-      ...(refusesUnclaimed ? pools : []).map(({ prefix }) => ({ prefix, metric: refusalMetric })),
-      ...this.reserved.map((prefix) => ({ prefix, metric: reservedMetric })),
+      ...(refusesUnclaimed ? pools : []).map(({ prefix }) => ({
+        prefix,
+        metric: unreachablePoolMetric,
+      })),
+      ...this.reservedPrefixes.map((prefix) => ({ prefix, metric: reservedMetric })),
     ]
   }
 
-  isFallback({ prefix, metric }: RouteKey): boolean {
+  isCatchAll({ prefix, metric }: RouteKey): boolean {
     const isThis = (key: RouteKey) => key.metric === metric && key.prefix.text === prefix.text
-    if (metric === reservedMetric && this.awaitsReserved) return true
-    return metric >= reservedMetric && this.fallbacks.some(isThis)
+    if (metric === reservedMetric && this.isAwaitingReserved) return true
+    return metric >= reservedMetric && this.catchAllKeys.some(isThis)
   }
 
   /**
@@ -393,32 +415,34 @@ export class WantedFib {
    * - It carries the probes of a path test.
    * - It is the catch-all route for an address pool, or for a reserved part of a pool.
    */
-  isSelected(key: RouteKey): boolean {
-    if (this.isFallback(key)) return true
-    const { rib, paths } = this.#sources
+  isWanted(key: RouteKey): boolean {
+    if (this.isCatchAll(key)) return true
+    const { rib, paths } = this.#deps
     const isThere = rib.get(key.prefix) !== undefined || paths.isTestRoute(key.prefix)
-    return isThere && this.#isCurrent(key)
+    return isThere && this.#hasConfiguredMetric(key)
   }
 
-  of = (key: RouteKey): WantedRoute | undefined => {
-    const { rib, paths } = this.#sources
+  routeFor = (key: RouteKey): WantedRoute | undefined => {
+    const { rib, paths } = this.#deps
     if (this.mode === 'purged') return undefined
-    if (this.isFallback(key))
+    if (this.isCatchAll(key))
       return key.metric === reservedMetric
-        ? this.#toBridge(key)
+        ? this.#routeToBridge(key)
         : { ...key, target: { type: 'unreachable' } }
-    if (!this.#isCurrent(key)) return undefined
+    if (!this.#hasConfiguredMetric(key)) return undefined
     const outcome = rib.get(key.prefix)?.outcome
-    if (!outcome || ('hop' in outcome && !outcome.isGone)) {
-      const target = paths.target(key.prefix)
+    if (!outcome || ('hop' in outcome && !outcome.isHostDown)) {
+      const target = paths.routeTargetFor(key.prefix)
       return target && { ...key, target }
     }
     if ('refusal' in outcome) return undefined
-    return 'onBridge' in outcome ? this.#toBridge(key) : { ...key, target: { type: 'unreachable' } }
+    return 'onBridge' in outcome
+      ? this.#routeToBridge(key)
+      : { ...key, target: { type: 'unreachable' } }
   }
 
-  #toBridge(key: RouteKey): WantedRoute | undefined {
-    const bridge = this.#sources.host.linkNamed(this.#config.bridge)
+  #routeToBridge(key: RouteKey): WantedRoute | undefined {
+    const bridge = this.#deps.host.linkNamed(this.#config.bridge)
     return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
   }
 
@@ -426,10 +450,10 @@ export class WantedFib {
    * If the prefix's next hop is behind a router and no tunnel reaches it, returns that next hop and why there is no
    * tunnel. Otherwise returns undefined.
    */
-  offLink = (prefix: Prefix): OffLinkNextHopDiagnosis | undefined => {
-    const { rib, paths } = this.#sources
+  diagnoseOffLink = (prefix: Prefix): OffLinkNextHopDiagnosis | undefined => {
+    const { rib, paths } = this.#deps
     const outcome = rib.get(prefix)?.outcome
-    const path = paths.of(prefix)
+    const path = paths.forPrefix(prefix)
     if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
       return undefined
     const nextHop = outcome.hop.address.text
@@ -437,7 +461,7 @@ export class WantedFib {
     // encapsulated packets would loop back into the tunnel. Report this case as `no-address`.
     if (path.current && containsAddress(prefix, path.current.far))
       return { nextHop, lack: 'no-address' }
-    const found = diagnoseOffLinkNextHop(path, paths.here)
+    const found = diagnoseOffLinkNextHop(path, paths.ownUnderlay)
     return found && { nextHop, ...found }
   }
 
@@ -445,16 +469,16 @@ export class WantedFib {
    * True if the existing kernel route should be left alone for now, because the path is not chosen yet or the tunnel
    * device is not up yet.
    */
-  isAwaited({ prefix }: RouteKey): boolean {
-    const { paths } = this.#sources
-    const path = paths.of(prefix)
+  isAwaitingPath({ prefix }: RouteKey): boolean {
+    const { paths } = this.#deps
+    const path = paths.forPrefix(prefix)
     if (this.mode === 'purged' || !path) return false
-    const lacksDevice = path.current?.kind === 'vxlan' && !paths.device?.up
-    return path.isUndecided || (lacksDevice && path.wrapReason !== 'behind-router')
+    const lacksDevice = path.current?.kind === 'vxlan' && !paths.tunnelDevice?.up
+    return path.isUndecided || (lacksDevice && path.tunnelReason !== 'behind-router')
   }
 
   /** True if the route has the currently configured metric, rather than one left over from earlier settings. */
-  #isCurrent({ prefix, metric }: RouteKey): boolean {
+  #hasConfiguredMetric({ prefix, metric }: RouteKey): boolean {
     return metric === this.#config.metric[prefix.family]
   }
 }

@@ -36,11 +36,11 @@ export class RouteStateTracker {
   readonly #context: AgentContext
   readonly #router: RouteStatesDeps
   readonly #deps: NodeLookupDeps
-  readonly #reported = new Map<string, RouteState>()
+  readonly #lastLoggedStates = new Map<string, RouteState>()
   readonly #changed = new Set<string>()
   /** Routes that have changed. Each stays in this set until a lookup confirms that the kernel uses it. */
-  readonly #unused = new Set<string>()
-  #isFull = false
+  readonly #unconfirmedRoutes = new Set<string>()
+  #isAtRouteLimit = false
 
   constructor(context: AgentContext, router: RouteStatesDeps, deps: NodeLookupDeps) {
     this.#context = context
@@ -51,13 +51,13 @@ export class RouteStateTracker {
   /**
    * Our routes in the kernel that are stale: no node announces their prefix, or their metric is not the configured one.
    */
-  get leftovers(): KernelRoute[] {
+  get staleRoutes(): KernelRoute[] {
     const { kernel, wanted } = this.#router
-    return [...kernel.fib.allOwned()].filter((route) => !wanted.isSelected(route))
+    return [...kernel.fib.allOwned()].filter((route) => !wanted.isWanted(route))
   }
 
   get problems(): Problem[] {
-    const full = this.#router.rib.problem
+    const full = this.#router.rib.routeLimitProblem
     const ofRoutes = this.#possiblyFaulty.flatMap((selected) => this.#problem(selected) ?? [])
     return full ? [full, ...ofRoutes] : ofRoutes
   }
@@ -69,12 +69,12 @@ export class RouteStateTracker {
       if (selected) yield this.#view(selected)
     }
     for (const route of [...kernel.fib.allOwned()])
-      if (!wanted.isSelected(route)) yield leftoverView(route)
+      if (!wanted.isWanted(route)) yield staleRouteView(route)
   }
 
   /** The routes that may have a problem, so that a status query can skip the thousands of healthy routes. */
   get #possiblyFaulty(): SelectedRoute[] {
-    const texts = new Set([...this.#unused, ...this.#changed])
+    const texts = new Set([...this.#unconfirmedRoutes, ...this.#changed])
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
@@ -82,61 +82,61 @@ export class RouteStateTracker {
    * True if the kernel uses all of our routes and holds no stale ones. Prefixes that this node refuses to route are
    * ignored.
    */
-  get areInUse(): boolean {
+  get areAllRoutesInUse(): boolean {
     const areUsed = this.#possiblyFaulty.every((selected) => {
-      const state = this.of(selected)
+      const state = this.stateOf(selected)
       if (state === 'refused') return true
-      if (!this.#isChecked(selected)) return false
-      const bypass = this.#bypass(selected.prefix)
+      if (!this.#isUsageKnown(selected)) return false
+      const bypass = this.#whyUnused(selected.prefix)
       // A more specific route may divert part of our route's prefix. Count our route as in use anyway: the diversion
       // is reported to the operator, but may be intentional.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
-    return areUsed && this.leftovers.length === 0
+    return areUsed && this.staleRoutes.length === 0
   }
 
   /**
    * Marks the route's state for re-evaluation. Must be called whenever anything that affects that state may have
    * changed.
    */
-  changed({ text }: Prefix): void {
+  markChanged({ text }: Prefix): void {
     this.#changed.add(text)
   }
 
   /** Logs new route problems. A route is logged once, when its problem begins. */
-  noteNews(): void {
+  logNewProblems(): void {
     const { rib } = this.#router
-    const full = rib.problem
-    if (full && !this.#isFull) this.#context.note(full)
-    this.#isFull = full !== undefined
+    const full = rib.routeLimitProblem
+    if (full && !this.#isAtRouteLimit) this.#context.note(full)
+    this.#isAtRouteLimit = full !== undefined
     for (const text of this.#changed) {
-      this.#unused.delete(text)
+      this.#unconfirmedRoutes.delete(text)
       const selected = rib.get({ text })
       if (!selected) continue
-      const state = this.of(selected)
-      if (state !== 'installed' || !this.#isChecked(selected)) this.#unused.add(text)
+      const state = this.stateOf(selected)
+      if (state !== 'installed' || !this.#isUsageKnown(selected)) this.#unconfirmedRoutes.add(text)
       // Log only a new state, and skip the transient `missing` state. Otherwise every failed retry would log the same
       // problem again.
-      if (state === 'missing' || this.#reported.get(text) === state) continue
-      this.#reported.set(text, state)
+      if (state === 'missing' || this.#lastLoggedStates.get(text) === state) continue
+      this.#lastLoggedStates.set(text, state)
       const problem = this.#problem(selected)
       if (problem) this.#context.note(problem)
     }
     this.#changed.clear()
   }
 
-  of({ prefix, outcome }: SelectedRoute): RouteState {
+  stateOf({ prefix, outcome }: SelectedRoute): RouteState {
     const { kernel, wanted: wantedFib } = this.#router
     const key = wantedFib.keyOf(prefix)
     if ('refusal' in outcome) return 'refused'
-    if (wantedFib.offLink(prefix)) return 'not-on-link'
-    const wanted = wantedFib.of(key)
-    const owned = kernel.fib.owned(key)
+    if (wantedFib.diagnoseOffLink(prefix)) return 'not-on-link'
+    const wanted = wantedFib.routeFor(key)
+    const owned = kernel.fib.ownedRoute(key)
     if (owned && wanted && isSameRouteTarget(owned.target, wanted.target)) {
-      return this.#bypass(prefix)?.type ?? 'installed'
+      return this.#whyUnused(prefix)?.type ?? 'installed'
     }
-    if (this.#alien(key)) return 'alien'
-    const failure = kernel.failure(key)
+    if (this.#blockingAlienRoute(key)) return 'alien'
+    const failure = kernel.writeFailureOf(key)
     // An `alien` failure means that another program's route blocked ours. Report our route as `missing` until a kernel
     // dump shows which route is in the way.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
@@ -144,7 +144,7 @@ export class RouteStateTracker {
 
   /** Called when the route is no longer wanted. If it comes back with the same problem, the problem is logged again. */
   forget(prefix: Prefix): void {
-    this.#reported.delete(prefix.text)
+    this.#lastLoggedStates.delete(prefix.text)
   }
 
   #problem(selected: SelectedRoute): Problem | undefined {
@@ -153,12 +153,12 @@ export class RouteStateTracker {
     // Do not report problems with `kept` routes, because there may be thousands of them. Each leads to one container
     // that kept its address after its node lost the subnet. A faulty next hop is still reported, for the route to that
     // node's current subnet.
-    const isOneOfMany = selected.kind === 'kept'
-    switch (this.of(selected)) {
+    const isKeptRoute = selected.kind === 'kept'
+    switch (this.stateOf(selected)) {
       case 'refused': {
-        if (!('refusal' in outcome) || isOverRouteLimit(selected) || isOneOfMany) return undefined
+        if (!('refusal' in outcome) || isOverRouteLimit(selected) || isKeptRoute) return undefined
         const { kind, name } = selected
-        const by = this.#refusedFor(selected)
+        const by = this.#describeConflict(selected)
         const via = this.#deps.peers.get(origin)?.address
         return {
           code: 'route-refused',
@@ -171,15 +171,15 @@ export class RouteStateTracker {
         }
       }
       case 'not-on-link': {
-        const offLink = this.#offLink(selected)
-        return offLink && !isOneOfMany
+        const offLink = this.#diagnoseOffLink(selected)
+        return offLink && !isKeptRoute
           ? { code: 'route-off-link', ...route, ...offLink }
           : undefined
       }
       case 'alien':
         return { code: 'route-alien', ...route }
       case 'shadowed':
-        return this.#shadowNote(selected)
+        return this.#shadowedRouteProblem(selected)
       case 'dead':
         return { code: 'route-dead', prefix: prefix.text }
       case 'failed':
@@ -194,66 +194,67 @@ export class RouteStateTracker {
     const { wanted, kernel, paths } = this.#router
     const { liveness, cluster } = this.#deps
     const key = wanted.keyOf(prefix)
-    const found = paths.of(prefix)
+    const found = paths.forPrefix(prefix)
     const path =
-      found && toPathView(found, liveness.of(found.node), this.#context.config, cluster.records)
-    const state = this.of(selected)
+      found &&
+      toPathView(found, liveness.stateOf(found.node), this.#context.config, cluster.records)
+    const state = this.stateOf(selected)
     return {
       prefix,
       origin,
       name,
       kind,
-      wanted: wanted.of(key)?.target,
-      kernel: kernel.fib.owned(key) ?? this.#alien(key),
+      wanted: wanted.routeFor(key)?.target,
+      kernel: kernel.fib.ownedRoute(key) ?? this.#blockingAlienRoute(key),
       state,
       refusal: 'refusal' in outcome ? outcome.refusal : undefined,
-      refusedFor: this.#refusedFor(selected) ?? '',
+      refusedFor: this.#describeConflict(selected) ?? '',
       wrapped: path?.wrapped,
       path,
-      offLink: state === 'not-on-link' ? this.#offLink(selected) : undefined,
-      shadow: this.#bypass(prefix),
+      offLink: state === 'not-on-link' ? this.#diagnoseOffLink(selected) : undefined,
+      shadow: this.#whyUnused(prefix),
       error: this.#errorOf(prefix),
     }
   }
 
-  #refusedFor({ prefix, outcome }: SelectedRoute): string | undefined {
+  #describeConflict({ prefix, outcome }: SelectedRoute): string | undefined {
     if (!('refusal' in outcome)) return undefined
     const isLocal = outcome.refusal === 'own-address' || outcome.refusal === 'local-network'
-    return isLocal ? this.#router.locals.overlapping(prefix) : outcome.by
+    return isLocal ? this.#router.locals.describeOverlappingRoute(prefix) : outcome.by
   }
 
-  #offLink({ prefix, outcome }: SelectedRoute): OffLinkNextHopDiagnosis | undefined {
+  #diagnoseOffLink({ prefix, outcome }: SelectedRoute): OffLinkNextHopDiagnosis | undefined {
     if (!('hop' in outcome)) return undefined
-    return this.#router.wanted.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
+    return this.#router.wanted.diagnoseOffLink(prefix) ?? { nextHop: outcome.hop.address.text }
   }
 
-  #shadowNote({ prefix, name }: SelectedRoute): Problem | undefined {
-    const bypass = this.#bypass(prefix)
+  #shadowedRouteProblem({ prefix, name }: SelectedRoute): Problem | undefined {
+    const bypass = this.#whyUnused(prefix)
     if (bypass?.type !== 'shadowed') return undefined
     const { type: _, ...shadow } = bypass
     return { code: 'route-shadowed', prefix: prefix.text, name, ...shadow }
   }
 
-  #alien(key: RouteKey): KernelRoute | undefined {
+  #blockingAlienRoute(key: RouteKey): KernelRoute | undefined {
     const { locals, kernel } = this.#router
-    return locals.isLeaving(key.prefix) ? undefined : kernel.fib.alien(key)
+    return locals.isOwnedBridgeSubnet(key.prefix) ? undefined : kernel.fib.findAlienRoute(key)
   }
 
-  #isChecked({ prefix }: SelectedRoute): boolean {
+  #isUsageKnown({ prefix }: SelectedRoute): boolean {
     return this.#router.checks.usage.isKnown(this.#router.wanted.keyOf(prefix))
   }
 
-  #bypass(prefix: Prefix): WhyRouteIsUnused | undefined {
-    return this.#router.checks.usage.bypass(this.#router.wanted.keyOf(prefix))
+  #whyUnused(prefix: Prefix): WhyRouteIsUnused | undefined {
+    return this.#router.checks.usage.whyUnused(this.#router.wanted.keyOf(prefix))
   }
 
   #errorOf(prefix: Prefix): string {
-    return this.#router.kernel.failure(this.#router.wanted.keyOf(prefix))?.error ?? ''
+    return this.#router.kernel.writeFailureOf(this.#router.wanted.keyOf(prefix))?.error ?? ''
   }
 }
 
 /** Describes a stale route of ours: nobody announces it, or its metric is outdated. */
-const leftoverView = (kernel: KernelRoute): RouteView => ({
+const staleRouteView = (kernel: KernelRoute): RouteView => ({
   prefix: kernel.prefix,
   origin: undefined,
   name: '',

@@ -20,13 +20,13 @@ export interface RouteDrift {
 export class RouteChangePlanner {
   readonly #kernel: KernelRoutes
   readonly #wanted: WantedFib
-  readonly #marked: (prefix: Prefix) => void
+  readonly #onMarkedDirty: (prefix: Prefix) => void
   readonly #dirty = new Map<string, RouteKey>()
 
-  constructor(kernel: KernelRoutes, wanted: WantedFib, marked: (prefix: Prefix) => void) {
+  constructor(kernel: KernelRoutes, wanted: WantedFib, onMarkedDirty: (prefix: Prefix) => void) {
     this.#kernel = kernel
     this.#wanted = wanted
-    this.#marked = marked
+    this.#onMarkedDirty = onMarkedDirty
   }
 
   /** True if every route is either correct or known to be impossible to install. */
@@ -34,13 +34,13 @@ export class RouteChangePlanner {
     return this.#dirty.size === 0 && this.#kernel.isIdle
   }
 
-  mark(key: RouteKey): void {
+  markDirty(key: RouteKey): void {
     this.#dirty.set(routeKeyString(key), { prefix: key.prefix, metric: key.metric })
-    this.#marked(key.prefix)
+    this.#onMarkedDirty(key.prefix)
   }
 
-  markOwned(): void {
-    for (const key of this.#kernel.fib.allOwned()) this.mark(key)
+  markOwnedDirty(): void {
+    for (const key of this.#kernel.fib.allOwned()) this.markDirty(key)
   }
 
   takeChanges(): RouteChange[] {
@@ -51,13 +51,14 @@ export class RouteChangePlanner {
       if (this.#kernel.isInFlight(key)) continue
       // Keep a route with an outdated metric until its replacement is installed. The old route stays in `#dirty`, so
       // it is checked again later.
-      if (removals === 'allowed' && this.#isServing(key)) continue
+      if (removals === 'allowed' && this.#isAwaitingReplacement(key)) continue
       this.#dirty.delete(text)
-      const wanted = this.#wanted.of(key)
-      if (this.#kernel.isKnownToFail(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
+      const wanted = this.#wanted.routeFor(key)
+      if (this.#kernel.isKnownToFail(key, wanted?.target) || this.#wanted.isAwaitingPath(key))
+        continue
       const needed = reconcileRoute(key, wanted, this.#kernel.fib, { removals })
-      for (const change of makeBeforeBreak(needed, this.#kernel.fib.owned(key)?.target)) {
-        this.#kernel.sent(change.key)
+      for (const change of makeBeforeBreak(needed, this.#kernel.fib.ownedRoute(key)?.target)) {
+        this.#kernel.markInFlight(change.key)
         changes.push(change)
       }
     }
@@ -68,26 +69,26 @@ export class RouteChangePlanner {
    * True if this route must stay in the kernel for now. It is being replaced by a route with a different metric, and
    * the replacement is not installed yet.
    */
-  #isServing(key: RouteKey): boolean {
+  #isAwaitingReplacement(key: RouteKey): boolean {
     const { fib } = this.#kernel
     const current = this.#wanted.keyOf(key.prefix)
-    if (key.metric === current.metric || this.#wanted.isFallback(key) || !fib.owned(key))
+    if (key.metric === current.metric || this.#wanted.isCatchAll(key) || !fib.ownedRoute(key))
       return false
-    if (this.#wanted.isAwaited(current)) return true
-    const wanted = this.#wanted.of(current)
-    if (!wanted || fib.owned(current) || fib.alien(current)) return false
+    if (this.#wanted.isAwaitingPath(current)) return true
+    const wanted = this.#wanted.routeFor(current)
+    if (!wanted || fib.ownedRoute(current) || fib.findAlienRoute(current)) return false
     return !this.#kernel.isKnownToFail(current, wanted.target)
   }
 
-  routeChanged(
+  handleRouteChange(
     route: KernelRoute,
     type: 'route-added' | 'route-removed',
     drifted: RouteDrift[],
   ): void {
-    const before = this.#kernel.fib.owned(route)
-    this.#kernel.changed(route, type)
-    this.mark(route)
-    const wanted = this.#wanted.of(route)
+    const before = this.#kernel.fib.ownedRoute(route)
+    this.#kernel.handleRouteChange(route, type)
+    this.markDirty(route)
+    const wanted = this.#wanted.routeFor(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
       // Report that another program removed our route, but only if we had installed it or are writing it now. During a

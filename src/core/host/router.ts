@@ -37,13 +37,13 @@ export class Router {
   readonly writer: RouteChangePlanner
   readonly states: RouteStateTracker
   /** Incremented each time route selection runs for a prefix. */
-  selections = 0
+  selectionCount = 0
   /** The uplink's interface index. Undefined until the kernel has reported it. */
-  uplink: number | undefined
+  uplinkIfindex: number | undefined
   readonly #context: AgentContext
   readonly #config: CoreConfig
   /** Prefixes to re-evaluate because the host's state has changed. */
-  readonly #backlog: BatchedWorkQueue<Prefix>
+  readonly #reselectQueue: BatchedWorkQueue<Prefix>
   #reachableRevision = 0
   #nextHopsRevision = 0
 
@@ -51,15 +51,15 @@ export class Router {
   constructor(
     context: AgentContext,
     deps: RouterDeps,
-    staleness: KernelCacheInvalidator,
+    cacheInvalidator: KernelCacheInvalidator,
     ownPrefixes: () => readonly Prefix[],
   ) {
     const { config } = context
     const { cluster, liveness, host, finder } = deps
     this.#context = context
     this.#config = config
-    this.#backlog = new BatchedWorkQueue(
-      (run) => context.timer('routes', run),
+    this.#reselectQueue = new BatchedWorkQueue(
+      (run) => context.createTimer('routes', run),
       (prefixes) => {
         this.reselect(prefixes)
         context.wake('kernel', 'host')
@@ -69,25 +69,25 @@ export class Router {
     this.paths = finder.paths
     this.nextHops = finder.nextHops
     this.locals = new LocalNetworks(config, this.host, () => this.kernel.fib)
-    this.rib = new Rib(config, (prefix) => cluster.announced(prefix), {
-      guards: (prefix) =>
+    this.rib = new Rib(config, (prefix) => cluster.claimsAndAnnouncersOf(prefix), {
+      wouldDivertOwnTraffic: (prefix) =>
         this.locals.isCutOffBy(prefix) ||
         this.paths.capturesTunnelEndpoint(prefix) ||
-        this.nextHops.anyInUse(prefix, (hop) => this.locals.isOnNetwork(hop)),
-      isLocal: (prefix) => this.locals.surrounds(prefix),
-      isInNetwork: (prefix) => this.locals.isInNetwork(prefix),
-      isOwnAddress: (address) => this.host.has(address),
+        this.nextHops.hasOnLinkHopIn(prefix, (hop) => this.locals.isOnConnectedNetwork(hop)),
+      isInsideAlienRoute: (prefix) => this.locals.isInsideAlienRoute(prefix),
+      isInConnectedNetwork: (prefix) => this.locals.isInsideConnectedNetwork(prefix),
+      isOwnAddress: (address) => this.host.hasAddress(address),
       hasBridge: config.bridge !== '',
-      isGone: (node) => isHostGone(liveness.of(node)),
+      isGone: (node) => isHostGone(liveness.stateOf(node)),
     })
     this.wanted = new WantedFib(config, { rib: this.rib, host: this.host, paths: this.paths })
-    const changed = (prefix: Prefix) => this.states.changed(prefix)
-    this.writer = new RouteChangePlanner(this.kernel, this.wanted, changed)
+    const onUsageChanged = (prefix: Prefix) => this.states.markChanged(prefix)
+    this.writer = new RouteChangePlanner(this.kernel, this.wanted, onUsageChanged)
     this.checks = new EffectiveRouteChecker(context, {
       host,
-      staleness,
+      cacheInvalidator,
       ownPrefixes,
-      changed,
+      onUsageChanged,
       locals: this.locals,
       paths: this.paths,
       rib: this.rib,
@@ -98,16 +98,16 @@ export class Router {
   }
 
   /** True if no work is pending: every route is either correct or known to be impossible to install. */
-  get settled(): boolean {
-    return this.writer.isSettled && this.#backlog.isIdle
+  get isSettled(): boolean {
+    return this.writer.isSettled && this.#reselectQueue.isIdle
   }
 
   /** Sets the uplink and the local tunnel endpoints. The uplink is the default interface for link-local next hops. */
-  relocate(ifindex: number, here: UnderlayInfo): void {
-    this.uplink = ifindex
+  setUplink(ifindex: number, ownUnderlay: UnderlayInfo): void {
+    this.uplinkIfindex = ifindex
     this.nextHops.uplink = ifindex
-    if (isEqual(here, this.paths.here)) return
-    this.paths.here = here
+    if (isEqual(ownUnderlay, this.paths.ownUnderlay)) return
+    this.paths.ownUnderlay = ownUnderlay
     // Re-evaluate all prefixes at once rather than in batches. Otherwise the tunnel's firewall would briefly block the
     // hosts that had not been re-evaluated yet.
     this.reselect(this.rib.prefixes())
@@ -122,14 +122,14 @@ export class Router {
   }
 
   /** Prefixes of other nodes that this node's policy lets it route to. */
-  get reachable(): Prefix[] {
+  get reachablePrefixes(): Prefix[] {
     return this.rib.prefixes(isRoutePermitted)
   }
 
   /**
    * The prefixes of our routes in the kernel, even if no node announces them any more. Unreachable routes are excluded.
    */
-  get routed(): Prefix[] {
+  get installedPrefixes(): Prefix[] {
     return [...this.kernel.fib.allOwned()]
       .filter(({ target }) => target.type !== 'unreachable')
       .map(({ prefix }) => prefix)
@@ -162,16 +162,16 @@ export class Router {
   set mode(mode: RouteWritingMode) {
     if (mode === 'purged' || this.mode === 'purged') this.#context.wake('features')
     this.wanted.mode = mode
-    this.writer.markOwned()
-    this.touchAll()
+    this.writer.markOwnedDirty()
+    this.refreshAllRoutes()
   }
 
-  installed(prefix: Prefix): RouteTarget | undefined {
-    return this.kernel.fib.owned(this.wanted.keyOf(prefix))?.target
+  installedTarget(prefix: Prefix): RouteTarget | undefined {
+    return this.kernel.fib.ownedRoute(this.wanted.keyOf(prefix))?.target
   }
 
-  rerouted(prefix: Prefix): void {
-    this.writer.mark(this.wanted.keyOf(prefix))
+  handlePathChange(prefix: Prefix): void {
+    this.writer.markDirty(this.wanted.keyOf(prefix))
     this.#context.wake('kernel')
   }
 
@@ -183,9 +183,9 @@ export class Router {
    * Called when the addresses through which a node is reached (its next hops) have changed. None of our routes may
    * cover such an address, so the routes that cover the old or new addresses are re-evaluated.
    */
-  nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
+  handleNextHopsChange(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1
-    for (const hop of announcedNextHops(change.after)) this.nextHops.use(hop)
+    for (const hop of announcedNextHops(change.after)) this.nextHops.retain(hop)
     for (const hop of announcedNextHops(change.before)) this.nextHops.release(hop)
     for (const address of [...change.before, ...change.after]) {
       for (const prefix of this.rib.covering(address)) this.#reselect(prefix)
@@ -194,76 +194,81 @@ export class Router {
 
   /** Requests the route writes, next-hop lookups and kernel dump that are due, and reports problems with routes. */
   flush(): void {
-    const { questions, lost } = this.nextHops.ask()
-    this.touchUsersOf(lost)
+    const { questions, lost } = this.nextHops.takeLookupBatch()
+    this.refreshRoutesVia(lost)
     const changes = this.writer.takeChanges()
     if (changes.length > 0) this.#context.emit({ type: 'apply-routes', changes })
     if (questions.length > 0) this.#context.emit({ type: 'look-up-next-hops', questions })
-    this.askDump()
-    this.states.noteNews()
+    this.requestDumpIfDue()
+    this.states.logNewProblems()
   }
 
-  askDump(): void {
-    if (this.kernel.askDump()) this.#context.emit({ type: 'dump-kernel' })
+  requestDumpIfDue(): void {
+    if (this.kernel.startDumpIfWanted()) this.#context.emit({ type: 'dump-kernel' })
   }
 
   /** True once this node knows which other hosts are directly reachable and which are behind routers. */
   get knowsPaths(): boolean {
-    return this.#context.isInSync && this.uplink !== undefined && this.nextHops.areKnown
+    return (
+      this.#context.isInSync && this.uplinkIfindex !== undefined && this.nextHops.areAllResolved
+    )
   }
 
   #reselect(prefix: Prefix): void {
     const key = this.wanted.keyOf(prefix)
-    this.selections += 1
+    this.selectionCount += 1
     const wasPermitted = isRoutePermitted(this.rib.get(prefix))
-    if (this.rib.select(prefix)) this.checks.selected(key)
+    if (this.rib.select(prefix)) this.checks.scheduleFirstLookup(key)
     else {
       this.states.forget(prefix)
       this.checks.forget(key)
     }
     if (isRoutePermitted(this.rib.get(prefix)) !== wasPermitted) this.#reachableRevision += 1
-    this.kernel.retry(key)
-    this.#touch(prefix)
+    this.kernel.clearFailure(key)
+    this.#refreshRoute(prefix)
   }
 
   /** Queues the prefixes to have their routes selected again. The queue is processed in batches. */
   reselectSoon(prefixes: readonly Prefix[]): void {
-    this.#backlog.add(prefixes)
+    this.#reselectQueue.add(prefixes)
   }
 
-  touchUsersOf(addresses: readonly Address[]): void {
+  refreshRoutesVia(addresses: readonly Address[]): void {
     if (addresses.length === 0) return
     const moved = new Set(addresses.map(({ text }) => text))
     for (const { prefix, outcome } of this.rib.all()) {
       if ('hop' in outcome && moved.has(outcome.hop.address.text)) {
-        this.kernel.retry(this.wanted.keyOf(prefix))
-        this.#touch(prefix)
+        this.kernel.clearFailure(this.wanted.keyOf(prefix))
+        this.#refreshRoute(prefix)
       }
     }
   }
 
-  touchAll(): void {
-    this.markUnannounced()
-    for (const { prefix } of this.rib.all()) this.#touch(prefix)
+  refreshAllRoutes(): void {
+    this.markUnannouncedDirty()
+    for (const { prefix } of this.rib.all()) this.#refreshRoute(prefix)
   }
 
-  #touch(prefix: Prefix): void {
-    this.writer.mark(this.wanted.keyOf(prefix))
+  #refreshRoute(prefix: Prefix): void {
+    this.writer.markDirty(this.wanted.keyOf(prefix))
     // Wait until the kernel's routes have been read before choosing a path to another host. The installed routes show
     // which paths worked before this agent started.
     if (!this.#context.isMet('kernel')) return
     const { outcome, kind } = this.rib.get(prefix) ?? {}
-    const isReached = outcome && 'hop' in outcome && !outcome.isGone
-    this.paths.put(prefix, isReached ? { ...outcome, isSubnet: kind === 'claim' } : undefined)
+    const isReached = outcome && 'hop' in outcome && !outcome.isHostDown
+    this.paths.setDestination(
+      prefix,
+      isReached ? { ...outcome, isSubnet: kind === 'claim' } : undefined,
+    )
   }
 
   /** Marks for reconciliation the routes that no node announces: fallback routes and routes for path tests. */
-  markUnannounced(): void {
-    for (const key of this.wanted.fallbacks) this.writer.mark(key)
-    for (const prefix of this.paths.testRoutes) this.writer.mark(this.wanted.keyOf(prefix))
+  markUnannouncedDirty(): void {
+    for (const key of this.wanted.catchAllKeys) this.writer.markDirty(key)
+    for (const prefix of this.paths.testRoutes) this.writer.markDirty(this.wanted.keyOf(prefix))
   }
 
-  isDevice(name: string): boolean {
+  isTunnelDevice(name: string): boolean {
     return name === this.#config.tunnel?.device || name === this.#config.wireguardDevice
   }
 }

@@ -101,10 +101,10 @@ const coalesceMs = 50
  * Minimum interval between two refreshes of the same cached kernel state. It is normally `calm`, and rises to `churn`
  * if the kernel has changed more than `calmChangesMax` times since the last refresh.
  */
-const spacingMs = { calm: 400, churn: 1_000 }
+const refreshIntervalMsMin = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16
 
-interface StaleBelief {
+interface StaleCache {
   changes: number
   since: Millis
 }
@@ -112,18 +112,18 @@ interface StaleBelief {
 export class KernelCacheInvalidator {
   readonly #context: AgentContext
   readonly #timer: Timer
-  readonly #stale = new Map<KernelCacheName, StaleBelief>()
-  readonly #checkedAt = new Map<KernelCacheName, Millis>()
+  readonly #stale = new Map<KernelCacheName, StaleCache>()
+  readonly #refreshedAt = new Map<KernelCacheName, Millis>()
 
   constructor(context: AgentContext) {
     this.#context = context
-    this.#timer = context.timer('staleness', () => context.wake('kernel', 'host', 'paths'))
+    this.#timer = context.createTimer('staleness', () => context.wake('kernel', 'host', 'paths'))
   }
 
   /**
    * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
    */
-  raise(cause: CacheInvalidationCause, changes = 1): void {
+  invalidate(cause: CacheInvalidationCause, changes = 1): void {
     for (const cache of cachesInvalidatedBy[cause]) {
       const stale = this.#stale.get(cache)
       if (stale) stale.changes += changes
@@ -133,7 +133,7 @@ export class KernelCacheInvalidator {
   }
 
   /** Returns the caches that are due for a refresh, and marks them as fresh. */
-  take(): KernelCacheName[] {
+  takeDueCaches(): KernelCacheName[] {
     const { now } = this.#context
     const due = [...this.#stale.keys()].filter((cache) => this.#dueAt(cache) <= now).sort()
     for (const cache of due) this.markFresh(cache)
@@ -146,7 +146,7 @@ export class KernelCacheInvalidator {
    */
   markFresh(cache: KernelCacheName): void {
     this.#stale.delete(cache)
-    this.#checkedAt.set(cache, this.#context.now)
+    this.#refreshedAt.set(cache, this.#context.now)
     this.#schedule()
   }
 
@@ -159,8 +159,9 @@ export class KernelCacheInvalidator {
   #dueAt(cache: KernelCacheName): Millis {
     const stale = this.#stale.get(cache)
     if (!stale) return Number.POSITIVE_INFINITY
-    const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
-    const askedAt = this.#checkedAt.get(cache) ?? Number.NEGATIVE_INFINITY
+    const spacing =
+      stale.changes > calmChangesMax ? refreshIntervalMsMin.churn : refreshIntervalMsMin.calm
+    const askedAt = this.#refreshedAt.get(cache) ?? Number.NEGATIVE_INFINITY
     return Math.max(stale.since + coalesceMs, askedAt + spacing)
   }
 }
@@ -168,16 +169,16 @@ export class KernelCacheInvalidator {
 export interface KernelChangeRelevanceChecks {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
-  matters(link: Link): boolean
+  isLinkRelevant(link: Link): boolean
   /** True if some next hop is not directly reachable on any interface. A new interface might make it reachable. */
-  seeksLinks(): boolean
+  hasOffLinkNextHop(): boolean
   /** True if a write of one of our routes has failed, or if another program has a route that may be in the way. */
-  anyObstacle(): boolean
+  hasObstacle(): boolean
 }
 
 export function classifyKernelChange(
   change: KernelChange,
-  situation: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelChangeRelevanceChecks,
 ): CacheInvalidationCause[] {
   switch (change.type) {
     case 'route-added':
@@ -185,17 +186,17 @@ export function classifyKernelChange(
       return [change.route.owned ? 'owned-route' : 'alien-route']
     case 'foreign-routes-changed':
     case 'nexthop-objects-changed':
-      return situation.anyObstacle() ? [change.type, 'obstacle-may-be-gone'] : [change.type]
+      return relevanceChecks.hasObstacle() ? [change.type, 'obstacle-may-be-gone'] : [change.type]
     case 'link-changed':
-      return causesOfLink(change.link, situation)
+      return classifyLinkChange(change.link, relevanceChecks)
     case 'link-removed': {
-      const link = situation.link(change.ifindex)
-      return link && situation.matters(link) ? ['link-went'] : []
+      const link = relevanceChecks.link(change.ifindex)
+      return link && relevanceChecks.isLinkRelevant(link) ? ['link-went'] : []
     }
     case 'address-added':
-      return canAddressAffectRouting(change.address, situation) ? ['address-came'] : []
+      return canAddressAffectRouting(change.address, relevanceChecks) ? ['address-came'] : []
     case 'address-removed':
-      return canAddressAffectRouting(change.address, situation) ? ['address-went'] : []
+      return canAddressAffectRouting(change.address, relevanceChecks) ? ['address-went'] : []
     default:
       return [change.type]
   }
@@ -207,24 +208,24 @@ export function classifyKernelChange(
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
-  situation: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelChangeRelevanceChecks,
 ): boolean {
-  const link = situation.link(ifindex)
-  return !isLinkLocal(address) || (link !== undefined && situation.matters(link))
+  const link = relevanceChecks.link(ifindex)
+  return !isLinkLocal(address) || (link !== undefined && relevanceChecks.isLinkRelevant(link))
 }
 
 /**
  * Returns the reasons why a change to a network interface makes cached kernel state stale. Most interfaces belong to
  * containers and are ignored. An interface matters only if routes or next hops use it, or might come to use it.
  */
-function causesOfLink(
+function classifyLinkChange(
   link: Link,
-  situation: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelChangeRelevanceChecks,
 ): CacheInvalidationCause[] {
-  const before = situation.link(link.ifindex)
+  const before = relevanceChecks.link(link.ifindex)
   if (isEqual(before, link)) return []
   // Treat any change to a known interface as if the interface had gone down (`link-went`), so that the routes are read
   // again. It may have gone down and back up unnoticed, which deletes its IPv4 routes.
-  if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
-  return link.up && situation.seeksLinks() ? ['link-came'] : []
+  if (relevanceChecks.isLinkRelevant(link)) return [before ? 'link-went' : 'link-came']
+  return link.up && relevanceChecks.hasOffLinkNextHop() ? ['link-came'] : []
 }

@@ -19,29 +19,38 @@ import type { KernelResource } from './reconciler.ts'
 
 export function createForwardPolicyResource(
   context: AgentContext,
-  { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
+  {
+    router,
+    recheck,
+    records,
+    subnets,
+    extraPrefixes,
+  }: FirewallDeps & { readonly records: RecordMap },
   forwarding: IpForwardingResource,
 ): KernelResource<DesiredForwardPolicy> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
   const relay = relayInterfaceNameOf(context)
-  const opens = firewall?.opens === true
-  const follow = createThrottledCache<Prefix[]>(context, recheck)
-  const followCluster = (): Prefix[] => {
+  const opens = firewall?.opensForwarding === true
+  const throttledCache = createThrottledCache<Prefix[]>(context, recheck)
+  const clusterSourcePrefixes = (): Prefix[] => {
     const { isInSync } = context
     const revision = router.reachableRevision + router.nextHopsRevision
-    return follow({ own: [isInSync], revision }, () => {
+    return throttledCache({ localState: [isInSync], revision }, () => {
       const others = records.records().filter(({ origin }) => origin !== self)
-      const routed = isInSync ? [] : router.routed
-      return sourcePrefixesOfClusterTraffic([...pools, ...router.reachable, ...routed], others)
+      const routed = isInSync ? [] : router.installedPrefixes
+      return sourcePrefixesOfClusterTraffic(
+        [...pools, ...router.reachablePrefixes, ...routed],
+        others,
+      )
     })
   }
   return firewallResource<DesiredForwardPolicy>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }
-    const announced = extras()
-    const cluster = announced.length > 0 ? followCluster() : []
+    const announced = extraPrefixes()
+    const cluster = announced.length > 0 ? clusterSourcePrefixes() : []
     const traffic = { bridge, relay, opens, subnets: subnets(), announced, cluster }
     return { pools, switchedOn, traffic }
   })

@@ -14,7 +14,7 @@ import { type KernelResource, matchesObservedState } from './reconciler.ts'
  * How long the tunnel device is kept once it is unused. Without the delay, a flapping host would cause the device to
  * be deleted and recreated repeatedly.
  */
-const lingerMs = 5_000
+const unusedDeviceLingerMs = 5_000
 
 export function createTunnelResource(
   context: AgentContext,
@@ -24,20 +24,22 @@ export function createTunnelResource(
   const { paths, host } = router
   let unusedSince: Millis | undefined
   const isConfigured = ({ mtu, gateways, trialAddresses }: DesiredTunnelState): boolean => {
-    const { device } = paths
-    if (!device?.up || device.mtu !== mtu) return false
-    return [...gateways, ...trialAddresses].every((address) => host.hasOn(device, address))
+    const { tunnelDevice } = paths
+    if (!tunnelDevice?.up || tunnelDevice.mtu !== mtu) return false
+    return [...gateways, ...trialAddresses].every((address) =>
+      host.hasAddressOnLink(tunnelDevice, address),
+    )
   }
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
-    needs: [tunnelGuardTable.name],
+    dependsOn: [tunnelGuardTable.name],
     desired() {
       if (!tunnel || router.mode === 'purged') return undefined
-      if (paths.needsDevice || !paths.device) unusedSince = undefined
-      if (!paths.needsDevice && !paths.device) return undefined
+      if (paths.needsTunnelDevice || !paths.tunnelDevice) unusedSince = undefined
+      if (!paths.needsTunnelDevice && !paths.tunnelDevice) return undefined
       if (!router.knowsPaths) return 'undecided'
-      if (paths.needsDevice) {
-        const mtu = paths.deviceMtu
+      if (paths.needsTunnelDevice) {
+        const mtu = paths.tunnelDeviceMtu
         // Leave out a subnet if the device's MTU is too small for its address family. The kernel disables IPv6 on a
         // device with an MTU below 1280.
         const subnets = paths.subnets.filter(({ family }) => mtu >= minimumMtuByFamily[family])
@@ -49,15 +51,17 @@ export function createTunnelResource(
         }
       }
       unusedSince ??= context.now
-      if (context.now >= unusedSince + lingerMs) return undefined
-      recheck.dueBy(unusedSince + lingerMs)
+      if (context.now >= unusedSince + unusedDeviceLingerMs) return undefined
+      recheck.dueBy(unusedSince + unusedDeviceLingerMs)
       return 'undecided'
     },
     // Define `isInKernel` only if tunnels are enabled, because the check needs the tunnel device's name from the
     // settings. With tunnels disabled, the kernel adapter itself looks for a leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
-        desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,
+        desired
+          ? isConfigured(desired) && matchesObservedState(desired, observed)
+          : !paths.tunnelDevice,
     }),
     problem: ({ error }) => ({ code: 'tunnel-failed', error }),
   }

@@ -14,84 +14,84 @@ import type { Rib, WantedFib } from './rib.ts'
 import type { KernelCacheInvalidator } from './staleness.ts'
 import { EffectiveRouteCache, isRouteMissing } from './usage.ts'
 
-interface RouteUsageChecksDeps {
+interface EffectiveRouteCheckerDeps {
   readonly host: HostInterfaces
   readonly locals: LocalNetworks
   readonly paths: PathTable
   readonly rib: Rib
   readonly wanted: WantedFib
   readonly kernel: KernelRoutes
-  readonly staleness: KernelCacheInvalidator
+  readonly cacheInvalidator: KernelCacheInvalidator
   /** This host's subnets and announced prefixes. */
   ownPrefixes(): readonly Prefix[]
   /** Called when route lookups show a change in whether the kernel uses our route to the prefix. */
-  changed(prefix: Prefix): void
+  onUsageChanged(prefix: Prefix): void
 }
 
 export class EffectiveRouteChecker {
   readonly usage: EffectiveRouteCache
   readonly #context: AgentContext
-  readonly #deps: RouteUsageChecksDeps
-  readonly #ownRoutes: LocalRouteChecker
+  readonly #deps: EffectiveRouteCheckerDeps
+  readonly #localRouteChecker: LocalRouteChecker
   /** The keys of our routes that a kernel lookup did not find. */
-  readonly #missed = new Set<string>()
+  readonly #missingRouteKeys = new Set<string>()
 
-  constructor(context: AgentContext, deps: RouteUsageChecksDeps) {
+  constructor(context: AgentContext, deps: EffectiveRouteCheckerDeps) {
     const { config } = context
     const { host, locals, paths, rib, ownPrefixes } = deps
     this.#context = context
     this.#deps = deps
-    const isApart = (address: Address) =>
-      host.has(address) ||
+    const hasHostRoute = (address: Address) =>
+      host.hasAddress(address) ||
       rib.get(singleAddressPrefix(address)) !== undefined ||
       paths.isTestRoute(singleAddressPrefix(address))
     const poolOf = (prefix: Prefix) =>
       config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
-    this.#ownRoutes = new LocalRouteChecker(context, {
+    this.#localRouteChecker = new LocalRouteChecker(context, {
       locals,
       prefixes: ownPrefixes,
-      isApart,
+      hasHostRoute,
       poolOf,
     })
     this.usage = new EffectiveRouteCache({
       table: config.table,
-      changed: deps.changed,
-      aliensWithin: (prefix) => this.#insiders(prefix),
-      isApart,
+      onUsageChanged: deps.onUsageChanged,
+      aliensWithin: (prefix) => this.#alienRoutesWithin(prefix),
+      hasHostRoute,
       poolOf,
     })
   }
 
   markAllStale(): void {
     const { kernel, wanted } = this.#deps
-    this.#ownRoutes.isStale = true
-    for (const key of kernel.fib.allOwned()) if (!wanted.isFallback(key)) this.usage.markStale(key)
+    this.#localRouteChecker.isStale = true
+    for (const key of kernel.fib.allOwned()) if (!wanted.isCatchAll(key)) this.usage.markStale(key)
   }
 
   /**
    * Schedules a lookup to check that the kernel uses an installed route. Lookups normally follow a write, so a route
    * left by an earlier run would otherwise never be checked.
    */
-  selected(key: RouteKey): void {
-    if (!this.#deps.kernel.fib.owned(key) || this.usage.isKnown(key)) return
+  scheduleFirstLookup(key: RouteKey): void {
+    if (!this.#deps.kernel.fib.ownedRoute(key) || this.usage.isKnown(key)) return
     this.usage.markStale(key)
-    this.#deps.staleness.raise('route-found')
+    this.#deps.cacheInvalidator.invalidate('route-found')
   }
 
   forget(key: RouteKey): void {
-    this.#missed.delete(routeKeyString(key))
+    this.#missingRouteKeys.delete(routeKeyString(key))
   }
 
-  ownPrefixesChanged(): void {
-    this.#ownRoutes.isStale = true
-    this.#deps.staleness.raise('route-found')
+  handleOwnPrefixesChange(): void {
+    this.#localRouteChecker.isStale = true
+    this.#deps.cacheInvalidator.invalidate('route-found')
   }
 
   /**
    * Schedules lookups for the routes that a change to `prefix` can affect: our route to that prefix, and our routes
    * that cover it.
    */
-  markStaleAround(prefix: Prefix): void {
+  markAffectedRoutesStale(prefix: Prefix): void {
     for (const around of [prefix, ...this.#deps.rib.covering(address(prefix.family, prefix.first))])
       this.usage.markStale(this.#deps.wanted.keyOf(around))
   }
@@ -100,31 +100,32 @@ export class EffectiveRouteChecker {
    * Asks the kernel for route lookups, to check that it really uses the routes that we installed. Call this method
    * only when no route writes are pending.
    */
-  ask(): void {
-    const questions = this.usage.ask(
-      (key) => this.#deps.wanted.isSelected(key) && this.#deps.kernel.fib.owned(key) !== undefined,
+  requestLookups(): void {
+    const questions = this.usage.takeDueLookups(
+      (key) =>
+        this.#deps.wanted.isWanted(key) && this.#deps.kernel.fib.ownedRoute(key) !== undefined,
     )
-    questions.push(...this.#ownRoutes.ask())
+    questions.push(...this.#localRouteChecker.takeDueLookups())
     if (questions.length > 0) this.#context.emit({ type: 'look-up-usage', questions })
   }
 
-  answered(answers: readonly EffectiveRouteResult[]): void {
-    const queried = new Set(this.#missed)
+  handleLookupResults(answers: readonly EffectiveRouteResult[]): void {
+    const alreadyMissing = new Set(this.#missingRouteKeys)
     for (const given of answers) {
-      if (this.#ownRoutes.take(given)) continue
-      const answer = this.#asWanted(given)
+      if (this.#localRouteChecker.handleLookupResult(given)) continue
+      const answer = this.#acceptExpectedFailure(given)
       const key = routeKeyString(answer.question.key)
       // If the lookup does not find our route, the kernel may have removed it without a notification. The first time
       // that happens, request a route dump, after which the lookup is repeated.
-      if (!isRouteMissing(answer)) this.#missed.delete(key)
-      else if (!queried.has(key)) {
-        this.#missed.add(key)
-        this.#deps.staleness.raise('route-missing')
+      if (!isRouteMissing(answer)) this.#missingRouteKeys.delete(key)
+      else if (!alreadyMissing.has(key)) {
+        this.#missingRouteKeys.add(key)
+        this.#deps.cacheInvalidator.invalidate('route-missing')
         continue
       }
-      this.usage.answer(answer)
+      this.usage.recordLookupResult(answer)
     }
-    if (answers.length >= kernelRequestBatchSize) this.ask()
+    if (answers.length >= kernelRequestBatchSize) this.requestLookups()
   }
 
   /**
@@ -132,22 +133,23 @@ export class EffectiveRouteChecker {
    * - We installed an `unreachable` route, and the lookup fails with EHOSTUNREACH.
    * - Our route to the bridge is reported as dead, because a bridge without containers has no carrier.
    */
-  #asWanted(answer: EffectiveRouteResult): EffectiveRouteResult {
+  #acceptExpectedFailure(answer: EffectiveRouteResult): EffectiveRouteResult {
     const { question, use } = answer
     if (use.type === 'ours') return answer
-    const wanted = this.#deps.wanted.of(question.key)?.target.type
+    const wanted = this.#deps.wanted.routeFor(question.key)?.target.type
     const isRejected = use.type === 'none' && use.error === 'EHOSTUNREACH'
     const isOurs =
       (isRejected && wanted === 'unreachable') || (use.type === 'dead' && wanted === 'on-link')
     return isOurs ? { question, use: { type: 'ours' } } : answer
   }
 
-  *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
+  *#alienRoutesWithin(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
       // After this node loses a subnet, the subnet's gateway address may still be on the bridge. Skip the kernel's
       // /128 route for that address, so that it is not mistaken for another program's route.
-      if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
+      if (alien.prefix.first === alien.prefix.last && locals.isOwnedBridgeSubnet(alien.prefix))
+        continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }
     }
   }

@@ -31,13 +31,13 @@ interface InnerRoute {
   readonly text: string
 }
 
-interface RouteUsageDeps {
+interface EffectiveRouteCacheDeps {
   readonly table: number | undefined
   /** Returns the known routes of other programs inside a prefix. */
   aliensWithin(prefix: Prefix): Iterable<InnerRoute>
-  isApart(address: Address): boolean
+  hasHostRoute(address: Address): boolean
   /** Called when a kernel route lookup for an address in `prefix` gives a new result. */
-  changed(prefix: Prefix): void
+  onUsageChanged(prefix: Prefix): void
   /**
    * Returns the address pool that contains the prefix, if any. The agent has a complete view of other programs' routes
    * only inside the pools.
@@ -52,57 +52,60 @@ interface RouteUsageDeps {
 const innerRoutesMax = 4
 
 export class EffectiveRouteCache {
-  readonly #surroundings: RouteUsageDeps
+  readonly #deps: EffectiveRouteCacheDeps
   /**
    * The latest results of kernel route lookups, by route key and then by the address that was looked up. A result is
    * undefined while its first lookup is pending.
    */
-  readonly #answers = new Map<string, Map<string, EffectiveRouteResult['use'] | undefined>>()
-  readonly #due = new Map<string, RouteKey>()
+  readonly #lookupResults = new Map<string, Map<string, EffectiveRouteResult['use'] | undefined>>()
+  readonly #recheckQueue = new Map<string, RouteKey>()
 
-  constructor(surroundings: RouteUsageDeps) {
-    this.#surroundings = surroundings
+  constructor(deps: EffectiveRouteCacheDeps) {
+    this.#deps = deps
   }
 
   /** Queues a kernel lookup to recheck whether the route is in use. The cached result applies in the meantime. */
   markStale(key: RouteKey): void {
-    this.#due.set(routeKeyString(key), key)
+    this.#recheckQueue.set(routeKeyString(key), key)
   }
 
   /**
    * Takes a batch of routes off the recheck queue. Returns the kernel lookups that will show whether those routes are
    * in use.
    */
-  ask(isThere: (key: RouteKey) => boolean): EffectiveRouteQuery[] {
+  takeDueLookups(isInstalled: (key: RouteKey) => boolean): EffectiveRouteQuery[] {
     const questions: EffectiveRouteQuery[] = []
-    for (const [text, key] of this.#due) {
+    for (const [text, key] of this.#recheckQueue) {
       if (questions.length >= kernelRequestBatchSize) break
-      this.#due.delete(text)
-      if (!isThere(key)) {
-        this.#answers.delete(text)
+      this.#recheckQueue.delete(text)
+      if (!isInstalled(key)) {
+        this.#lookupResults.delete(text)
         continue
       }
-      const before = this.#answers.get(text)
-      const destinations = this.#destinations(key.prefix)
+      const before = this.#lookupResults.get(text)
+      const destinations = this.#chooseLookupAddresses(key.prefix)
       const isSame =
         before?.size === destinations.length && destinations.every((to) => before.has(to.text))
       if (!isSame) {
-        this.#surroundings.changed(key.prefix)
-        this.#answers.set(text, new Map(destinations.map((to) => [to.text, before?.get(to.text)])))
+        this.#deps.onUsageChanged(key.prefix)
+        this.#lookupResults.set(
+          text,
+          new Map(destinations.map((to) => [to.text, before?.get(to.text)])),
+        )
       }
       for (const destination of destinations) questions.push({ key, destination })
     }
     return questions
   }
 
-  answer({ question, use }: EffectiveRouteResult): void {
-    const answers = this.#answers.get(routeKeyString(question.key))
+  recordLookupResult({ question, use }: EffectiveRouteResult): void {
+    const answers = this.#lookupResults.get(routeKeyString(question.key))
     const { text } = question.destination
     if (!answers?.has(text)) return
     const before = answers.get(text)
     if (before && formatRouteUse(before) === formatRouteUse(use)) return
     answers.set(text, use)
-    this.#surroundings.changed(question.key.prefix)
+    this.#deps.onUsageChanged(question.key.prefix)
   }
 
   /**
@@ -110,21 +113,27 @@ export class EffectiveRouteCache {
    * all of those lookups must have been answered.
    */
   isKnown(key: RouteKey): boolean {
-    const answers = this.#answers.get(routeKeyString(key))
+    const answers = this.#lookupResults.get(routeKeyString(key))
     return answers !== undefined && ![...answers.values()].includes(undefined)
   }
 
-  bypass(key: RouteKey): WhyRouteIsUnused | undefined {
-    const answers = [...(this.#answers.get(routeKeyString(key)) ?? [])]
+  whyUnused(key: RouteKey): WhyRouteIsUnused | undefined {
+    const answers = [...(this.#lookupResults.get(routeKeyString(key)) ?? [])]
     if (answers.some(([, use]) => use?.type === 'dead')) return { type: 'dead' }
-    const taken = answers.filter(([, use]) => use?.type === 'other' || use?.type === 'none')
-    const [first] = taken
+    const diverted = answers.filter(([, use]) => use?.type === 'other' || use?.type === 'none')
+    const [first] = diverted
     if (!first) return undefined
-    const part = taken.length === answers.length ? 'all' : 'some'
-    const { poolOf, table } = this.#surroundings
+    const part = diverted.length === answers.length ? 'all' : 'some'
+    const { poolOf, table } = this.#deps
     const pool = poolOf(key.prefix)
-    const taker = this.#describeOverridingRoute(key.prefix, first)
-    return { type: 'shadowed', ...taker, part, ...(pool && { pool }), ...(table && { table }) }
+    const overridingRoute = this.#describeOverridingRoute(key.prefix, first)
+    return {
+      type: 'shadowed',
+      ...overridingRoute,
+      part,
+      ...(pool && { pool }),
+      ...(table && { table }),
+    }
   }
 
   /**
@@ -132,25 +141,25 @@ export class EffectiveRouteCache {
    * - sample addresses that should take our route;
    * - one address from each more specific route of another program, up to `innerRoutesMax`.
    */
-  #destinations(prefix: Prefix): Address[] {
-    const { aliensWithin, isApart, poolOf } = this.#surroundings
-    const insiders: Prefix[] = []
+  #chooseLookupAddresses(prefix: Prefix): Address[] {
+    const { aliensWithin, hasHostRoute, poolOf } = this.#deps
+    const innerPrefixes: Prefix[] = []
     for (const alien of aliensWithin(prefix)) {
-      if (insiders.length >= innerRoutesMax) break
-      insiders.push(alien.prefix)
+      if (innerPrefixes.length >= innerRoutesMax) break
+      innerPrefixes.push(alien.prefix)
     }
     const found: Address[] = []
     for (const sample of sampleAddressesIn(prefix)) {
-      if (insiders.some((inside) => containsAddress(inside, sample))) continue
-      if (prefix.first !== prefix.last && isApart(sample)) continue
+      if (innerPrefixes.some((inside) => containsAddress(inside, sample))) continue
+      if (prefix.first !== prefix.last && hasHostRoute(sample)) continue
       found.push(sample)
       // Inside an address pool, looking up the route to one address is enough, because the agent knows all competing
       // routes there. Outside the pools, look up several addresses to detect routes that it does not know.
       if (poolOf(prefix)) break
     }
-    if (found.length === 0) found.push(firstSample(prefix))
-    for (const inside of insiders) {
-      const destination = firstSample(inside)
+    if (found.length === 0) found.push(firstUsableAddress(prefix))
+    for (const inside of innerPrefixes) {
+      const destination = firstUsableAddress(inside)
       if (!found.some(({ text }) => text === destination.text)) found.push(destination)
     }
     return found
@@ -164,10 +173,10 @@ export class EffectiveRouteCache {
     prefix: Prefix,
     [destination, use]: [string, EffectiveRouteResult['use'] | undefined],
   ): { by: string; isInPool: boolean } {
-    const { aliensWithin, poolOf } = this.#surroundings
+    const { aliensWithin, poolOf } = this.#deps
     if (use?.type === 'other') return { by: use.route, isInPool: !!poolOf(use.prefix) }
     for (const alien of aliensWithin(prefix)) {
-      if (firstSample(alien.prefix).text !== destination) continue
+      if (firstUsableAddress(alien.prefix).text !== destination) continue
       return { by: alien.text, isInPool: !!poolOf(alien.prefix) }
     }
     return { by: `no route (${use?.type === 'none' ? use.error : ''})`, isInPool: false }
@@ -194,7 +203,7 @@ export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean
  */
 export function* sampleAddressesIn(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
-  yield firstSample(prefix)
+  yield firstUsableAddress(prefix)
   if (last - first < 2n) return
   const half = first + (last - first) / 2n
   for (const value of [last - 1n, half, first + (half - first) / 2n, half + (last - half) / 2n]) {
@@ -202,7 +211,7 @@ export function* sampleAddressesIn(prefix: Prefix): Generator<Address> {
   }
 }
 
-const firstSample = ({ family, first, last }: Prefix): Address =>
+const firstUsableAddress = ({ family, first, last }: Prefix): Address =>
   address(family, last - first < 2n ? first : first + 1n)
 
 const formatRouteUse = (use: EffectiveRouteResult['use']): string =>

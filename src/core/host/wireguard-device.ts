@@ -26,8 +26,8 @@ import type { Router } from './router.ts'
  * long.
  */
 const keepaliveSeconds = 25
-const followMs = 50
-const recheckMs = 30_000
+const updateThrottleMs = 50
+const pollIntervalMs = 30_000
 
 interface WireguardResourceDeps extends FirewallDeps {
   readonly finder: PathFinder
@@ -41,49 +41,55 @@ export function createWireguardResource(
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
   const { handshakes } = finder
-  const follow = createThrottledCache<DesiredWireguardState>(context, recheck, followMs)
+  const throttledCache = createThrottledCache<DesiredWireguardState>(
+    context,
+    recheck,
+    updateThrottleMs,
+  )
   let wasUserspace = false
-  const isShown = (desired: DesiredWireguardState | undefined): boolean => {
+  const isInCachedState = (desired: DesiredWireguardState | undefined): boolean => {
     const device = host.linkNamed(wireguardDevice)
     if (!desired || !device) return !desired && !device
     return (
       device.up &&
       device.mtu === desired.mtu &&
-      [...desired.gateways, ...desired.trialAddresses].every((one) => host.hasOn(device, one))
+      [...desired.gateways, ...desired.trialAddresses].every((one) =>
+        host.hasAddressOnLink(device, one),
+      )
     )
   }
   return {
     backoff: { minMs: 250, maxMs: 10_000 },
     // Poll, because the kernel sends no notifications about WireGuard peers.
     get recheckMs() {
-      return handshakes.readInMs ?? recheckMs
+      return handshakes.nextCounterReadInMs ?? pollIntervalMs
     },
     desired() {
       if (!encryption || router.mode === 'purged') return undefined
-      const { here, subnets, encryptedRevision: revision } = paths
+      const { ownUnderlay, subnets, encryptedRevision: revision } = paths
       // Leave the WireGuard device alone until this node is in sync with the cluster. The node records restored from
       // disk may be incomplete, and a peer list built from them could omit working peers.
-      if (!here || !router.knowsPaths) return 'undecided'
-      return follow({ own: [here, subnets], revision }, () => ({
-        port: encryption.offer.port,
+      if (!ownUnderlay || !router.knowsPaths) return 'undecided'
+      return throttledCache({ localState: [ownUnderlay, subnets], revision }, () => ({
+        port: encryption.advertised.port,
         // Never go below IPv6's minimum MTU, or the kernel disables IPv6 on the device.
-        mtu: Math.max(minimumMtuByFamily[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
+        mtu: Math.max(minimumMtuByFamily[6], (ownUnderlay.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
         trialAddresses: subnets.map(addressForPathTests),
-        peers: peersOf(router, handshakes, here),
+        peers: desiredPeers(router, handshakes, ownUnderlay),
       }))
     },
-    isShown,
+    isInCachedState,
     isInKernel: (desired, observed) =>
-      isShown(desired) && (!desired || matchesObservedState(desired, observed)),
-    applied(desired, { error, isUserspace = false, counters = [] }) {
-      if (!error) handshakes.counted(counters)
+      isInCachedState(desired) && (!desired || matchesObservedState(desired, observed)),
+    handleOutcome(desired, { error, isUserspace = false, counters = [] }) {
+      if (!error) handshakes.handleByteCounters(counters)
       if (!desired || error) return
       if (isUserspace && !wasUserspace) context.note({ code: 'encryption-in-userspace' })
       wasUserspace = isUserspace
       if (isUserspace === own.wireguard.isUserspace) return
       own.wireguard = { ...own.wireguard, isUserspace }
-      finder.offerChanged()
+      finder.handleOwnUnderlayChange()
     },
     problem: ({ error, isProgramMissing }) => ({
       code: 'encryption-failed',
@@ -103,7 +109,7 @@ export function wireguardPeerKeyOf(
   paths: PathTable,
 ): string | undefined {
   if (candidate.kind !== 'relay') return record.wireguard?.publicKey
-  return paths.to(candidate.relay).find((leg) => leg.current?.kind === 'wireguard')?.record
+  return paths.toNode(candidate.relay).find((leg) => leg.current?.kind === 'wireguard')?.record
     .wireguard?.publicKey
 }
 
@@ -111,27 +117,27 @@ export function wireguardPeerKeyOf(
  * Returns the desired WireGuard peers. A host remains a peer even while its traffic goes through a relay, so that a
  * WireGuard session exists for probing the direct path.
  */
-function peersOf(
+function desiredPeers(
   { paths, announced }: Router,
   handshakes: WireguardHandshakeMonitor,
   here: UnderlayInfo,
 ): WireguardPeer[] {
   // True if the address is outside the prefixes that we route to other nodes. A peer's endpoint must pass this test,
   // or WireGuard's own packets could loop back into the device.
-  const isOutside = (address: Address) =>
-    !announced.covering(address).some((prefix) => paths.target(prefix))
-  const loads = [...paths.encrypted].flatMap((path) => {
+  const isOutsideRoutedPrefixes = (address: Address) =>
+    !announced.covering(address).some((prefix) => paths.routeTargetFor(prefix))
+  const peerPrefixes = [...paths.encrypted].flatMap((path) => {
     const { current, trial, testRoute } = path
     return [
       ...(current
-        ? [{ key: wireguardPeerKeyOf(path, current, paths), prefixes: routedBy(path) }]
+        ? [{ key: wireguardPeerKeyOf(path, current, paths), prefixes: encryptedPrefixesOf(path) }]
         : []),
       ...(trial && testRoute
         ? [{ key: wireguardPeerKeyOf(path, trial, paths), prefixes: [testRoute] }]
         : []),
     ]
   })
-  const carried = Map.groupBy(loads, ({ key }) => key)
+  const prefixesByPeerKey = Map.groupBy(peerPrefixes, ({ key }) => key)
   const direct = [...paths.encrypted].filter(
     ({ candidates }) => candidates[0]?.kind === 'wireguard',
   )
@@ -143,15 +149,17 @@ function peersOf(
       (here.nat && !record.nat) || own.some((path) => handshakes.isMonitored(path))
     return {
       publicKey,
-      allowed: carried.get(publicKey)?.flatMap(({ prefixes }) => prefixes) ?? [],
-      endpoints: best.endpoints.filter(isOutside).map((address) => ({ address, port })),
+      allowed: prefixesByPeerKey.get(publicKey)?.flatMap(({ prefixes }) => prefixes) ?? [],
+      endpoints: best.endpoints
+        .filter(isOutsideRoutedPrefixes)
+        .map((address) => ({ address, port })),
       keepaliveSeconds: isKeptAlive ? keepaliveSeconds : 0,
       failures: Math.max(...own.map(({ failures }) => failures)),
     }
   })
 }
 
-const routedBy = ({ prefixes, current }: Path): Prefix[] =>
+const encryptedPrefixesOf = ({ prefixes, current }: Path): Prefix[] =>
   [...prefixes.values()].filter(
     (prefix) => isEncrypted(current) && !containsAddress(prefix, current.far),
   )

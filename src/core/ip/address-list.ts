@@ -23,7 +23,7 @@ export function packAddresses(
   const bytes: number[] = []
   let before = prefix.first
   for (const { value } of sorted) {
-    const number = leb128(value - before)
+    const number = encodeLeb128(value - before)
     if (bytes.length + number.length > bytesMax) break
     bytes.push(...number)
     before = value
@@ -33,7 +33,7 @@ export function packAddresses(
 
 /** Yields the addresses of a packed list, which must be well formed. */
 export function* addressesIn({ prefix, packed }: PackedAddressList): Generator<Address> {
-  for (const value of valuesIn(prefix, packed)) {
+  for (const value of decodeValues(prefix, packed)) {
     if (value === undefined) return
     yield address(prefix.family, value)
   }
@@ -41,20 +41,21 @@ export function* addressesIn({ prefix, packed }: PackedAddressList): Generator<A
 
 /** True if the list is ascending, without duplicates, inside its prefix and in the shortest encoding. */
 export function isAddressListWellFormed({ prefix, packed }: PackedAddressList): boolean {
-  for (const value of valuesIn(prefix, packed)) if (value === undefined) return false
+  for (const value of decodeValues(prefix, packed)) if (value === undefined) return false
   return true
 }
 
 export const areAddressListsEqual = (
   a: readonly PackedAddressList[],
   b: readonly PackedAddressList[],
-): boolean => a.length === b.length && a.every((list, at) => textOf(list) === textOf(b[at]))
+): boolean =>
+  a.length === b.length && a.every((list, at) => comparisonKeyOf(list) === comparisonKeyOf(b[at]))
 
-const textOf = (list: PackedAddressList | undefined): string =>
+const comparisonKeyOf = (list: PackedAddressList | undefined): string =>
   list ? `${list.prefix.text} ${list.packed.join()}` : ''
 
 /** Decodes a packed address list into integers. At the first malformed item, it yields undefined and stops. */
-function* valuesIn(prefix: Prefix, packed: Uint8Array): Generator<bigint | undefined> {
+function* decodeValues(prefix: Prefix, packed: Uint8Array): Generator<bigint | undefined> {
   let value = prefix.first
   for (let at = 0; at < packed.length; ) {
     const isFirst = at === 0
@@ -68,8 +69,8 @@ function* valuesIn(prefix: Prefix, packed: Uint8Array): Generator<bigint | undef
       at += 1
     }
     value += distance
-    const isLonger = byte === 0 && shift > 7n
-    if (byte >= 0x80 || isLonger || (distance === 0n && !isFirst) || value > prefix.last) {
+    const isOverlong = byte === 0 && shift > 7n
+    if (byte >= 0x80 || isOverlong || (distance === 0n && !isFirst) || value > prefix.last) {
       yield undefined
       return
     }
@@ -77,7 +78,7 @@ function* valuesIn(prefix: Prefix, packed: Uint8Array): Generator<bigint | undef
   }
 }
 
-function leb128(distance: bigint): number[] {
+function encodeLeb128(distance: bigint): number[] {
   const bytes: number[] = []
   let rest = distance
   while (rest >= 0x80n) {

@@ -38,7 +38,7 @@ export function parseAddressRange(text: string): { first: Address; last: Address
 }
 
 export function address(family: Family, value: bigint): Address {
-  return { family, value, text: family === 4 ? printV4(Number(value)) : printV6(value) }
+  return { family, value, text: family === 4 ? formatV4(Number(value)) : formatV6(value) }
 }
 
 export function compareAddresses(a: Address, b: Address): number {
@@ -72,13 +72,13 @@ export function isUnroutable(a: Address): boolean {
 export function isPrivate(a: Address): boolean {
   if (isLinkLocal(a)) return true
   if (a.family === 6) return a.value === 1n || a.value >> 121n === 0x7en
-  return privateV4.some(([first, length]) => a.value >> BigInt(32 - length) === first)
+  return privateV4Ranges.some(([first, length]) => a.value >> BigInt(32 - length) === first)
 }
 
 /**
  * 127.0.0.0/8, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 and 100.64.0.0/10, each as `[network bits, prefix length]`.
  */
-const privateV4: readonly (readonly [bigint, number])[] = [
+const privateV4Ranges: readonly (readonly [bigint, number])[] = [
   [127n, 8],
   [10n, 8],
   [0xac1n, 12],
@@ -98,11 +98,11 @@ function parseV6(text: string): Address | undefined {
   return address(6, BigInt(`0x${expandIPv6Number(text).replaceAll(':', '')}`))
 }
 
-function printV4(value: number): string {
+function formatV4(value: number): string {
   return `${value >>> 24}.${(value >>> 16) & 255}.${(value >>> 8) & 255}.${value & 255}`
 }
 
-function printV6(value: bigint): string {
+function formatV6(value: bigint): string {
   const groups: number[] = []
   for (let shift = 112n; shift >= 0n; shift -= 16n) groups.push(Number((value >> shift) & 0xffffn))
   const run = longestZeroRun(groups)

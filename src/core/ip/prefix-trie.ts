@@ -6,16 +6,16 @@
 import { addressBits, type Family } from './address.ts'
 import { contains, type NumericPrefix, type Prefix, toNumericPrefix } from './prefix.ts'
 
-interface Node<V> {
+interface TrieNode<V> {
   readonly prefix: NumericPrefix
   /** The value stored for `prefix`. Undefined if this trie node exists only as a branching point. */
   value: V | undefined
-  zero: Node<V> | undefined
-  one: Node<V> | undefined
+  zero: TrieNode<V> | undefined
+  one: TrieNode<V> | undefined
 }
 
 export class PrefixTrie<V> {
-  readonly #roots = new Map<Family, Node<V>>()
+  readonly #roots = new Map<Family, TrieNode<V>>()
 
   get(key: Prefix): V | undefined {
     let node = this.#roots.get(key.family)
@@ -40,14 +40,14 @@ export class PrefixTrie<V> {
   }
 
   /** Yields the values of all keys that contain `key`, including itself, shortest first. */
-  *covering(key: Prefix): Generator<V> {
-    yield* this.#above(key)
+  *valuesContaining(key: Prefix): Generator<V> {
+    yield* this.#ancestorValues(key)
     const own = this.get(key)
     if (own !== undefined) yield own
   }
 
   /** Yields the values of all keys inside `key`, including itself, in ascending order. */
-  *covered(key: Prefix): Generator<V> {
+  *valuesWithin(key: Prefix): Generator<V> {
     let node = this.#roots.get(key.family)
     while (node && !contains(key, node.prefix)) {
       if (!contains(node.prefix, key)) return
@@ -58,8 +58,8 @@ export class PrefixTrie<V> {
 
   /** Yields the values of all keys that overlap `key`. */
   *overlapping(key: Prefix): Generator<V> {
-    yield* this.#above(key)
-    yield* this.covered(key)
+    yield* this.#ancestorValues(key)
+    yield* this.valuesWithin(key)
   }
 
   overlaps(key: Prefix): boolean {
@@ -75,7 +75,7 @@ export class PrefixTrie<V> {
   }
 
   /** Yields the values of all stored prefixes that contain `key`, excluding `key` itself. */
-  *#above(key: Prefix): Generator<V> {
+  *#ancestorValues(key: Prefix): Generator<V> {
     let node = this.#roots.get(key.family)
     while (node && node.prefix.length < key.length && contains(node.prefix, key)) {
       if (node.value !== undefined) yield node.value
@@ -84,31 +84,34 @@ export class PrefixTrie<V> {
   }
 }
 
-function* valuesOf<V>(node: Node<V>): Generator<V> {
+function* valuesOf<V>(node: TrieNode<V>): Generator<V> {
   if (node.value !== undefined) yield node.value
   if (node.zero) yield* valuesOf(node.zero)
   if (node.one) yield* valuesOf(node.one)
 }
 
-function insert<V>(node: Node<V> | undefined, key: Prefix, value: V): Node<V> {
-  const shared = node ? sharedLength(node.prefix, key) : key.length
+function insert<V>(node: TrieNode<V> | undefined, key: Prefix, value: V): TrieNode<V> {
+  const shared = node ? commonPrefixLength(node.prefix, key) : key.length
   const top =
     node?.prefix.length === shared
       ? node
-      : branch(shared === key.length ? key : toNumericPrefix(key.family, key.first, shared), node)
+      : createBranchNode(
+          shared === key.length ? key : toNumericPrefix(key.family, key.first, shared),
+          node,
+        )
   if (shared === key.length) top.value = value
   else if (bitAt(key, shared)) top.one = insert(top.one, key, value)
   else top.zero = insert(top.zero, key, value)
   return top
 }
 
-function branch<V>(prefix: NumericPrefix, below: Node<V> | undefined): Node<V> {
-  const isOne = below !== undefined && bitAt(below.prefix, prefix.length)
-  const [zero, one] = isOne ? [undefined, below] : [below, undefined]
+function createBranchNode<V>(prefix: NumericPrefix, child: TrieNode<V> | undefined): TrieNode<V> {
+  const isOne = child !== undefined && bitAt(child.prefix, prefix.length)
+  const [zero, one] = isOne ? [undefined, child] : [child, undefined]
   return { prefix, value: undefined, zero, one }
 }
 
-function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
+function remove<V>(node: TrieNode<V>, key: Prefix): TrieNode<V> | undefined {
   if (!contains(node.prefix, key)) return node
   if (node.prefix.length === key.length) node.value = undefined
   else if (bitAt(key, node.prefix.length)) node.one = node.one && remove(node.one, key)
@@ -124,19 +127,19 @@ function bitAt(key: NumericPrefix, index: number): boolean {
   return ((key.first >> BigInt(shift)) & 1n) === 1n
 }
 
-function sharedLength(a: NumericPrefix, b: NumericPrefix): number {
-  const most = Math.min(a.length, b.length)
+function commonPrefixLength(a: NumericPrefix, b: NumericPrefix): number {
+  const lengthMax = Math.min(a.length, b.length)
   const difference = a.first ^ b.first
-  if (difference === 0n) return most
-  return Math.min(most, addressBits(a.family) - bitLength(difference))
+  if (difference === 0n) return lengthMax
+  return Math.min(lengthMax, addressBits(a.family) - bitLength(difference))
 }
 
 function bitLength(value: bigint): number {
   let rest = value
-  let words = 0
+  let shiftedBits = 0
   while (rest > 0xffffffffn) {
     rest >>= 32n
-    words += 32
+    shiftedBits += 32
   }
-  return words + 32 - Math.clz32(Number(rest))
+  return shiftedBits + 32 - Math.clz32(Number(rest))
 }

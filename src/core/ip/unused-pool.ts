@@ -7,7 +7,7 @@ import { contains, overlaps, type Prefix, parsePrefix, prefix } from './prefix.t
  * (10.0), k3s (10.42), podman (10.88) and kubeadm (10.96). Pools in 10.128.0.0/9 come later, because Google Cloud uses
  * that range and the host's routes would not reveal the conflict.
  */
-const candidates: readonly Prefix[] = [
+const candidatePools: readonly Prefix[] = [
   ...[48, 112, 64, 16, 224, 208, 192, 176, 160, 144].map((second) => `10.${second}.0.0/12`),
   '100.80.0.0/12',
   '198.18.0.0/15',
@@ -25,7 +25,7 @@ export const findUnusedPool = (
   used: readonly Prefix[],
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
-  [...preferred, ...candidates].find(
+  [...preferred, ...candidatePools].find(
     (pool) => !used.some((each) => doesPoolOverlapUsedPrefix(pool, each)),
   )
 
@@ -36,10 +36,10 @@ export const findUnusedPool = (
 export function widenPoolByOneBit({ family, first, length }: Prefix): Prefix | undefined {
   const wider = prefix(family, first, length - 1)
   const isAllowed = family === 4 || wider.length >= 16
-  return isAllowed && nonPublic.some((space) => contains(space, wider)) ? wider : undefined
+  return isAllowed && nonPublicRanges.some((space) => contains(space, wider)) ? wider : undefined
 }
 
-const nonPublic: readonly Prefix[] = [
+const nonPublicRanges: readonly Prefix[] = [
   ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16'],
   ...['100.64.0.0/10', '198.18.0.0/15', 'fc00::/7'],
 ].flatMap((text) => parsePrefix(text) ?? [])

@@ -22,29 +22,29 @@ export interface RouteWriteFailure {
  * Adding a route can fail with EEXIST even though route dumps show no conflicting route. After this many attempts, the
  * agent gives up until the route changes in the kernel or a resync is run.
  */
-const blockedTriesMax = 3
+const blockedAttemptsMax = 3
 
 export class KernelRoutes {
   #fib = new FibView()
   readonly #inFlight = new Set<string>()
   readonly #failures = new Map<string, RouteWriteFailure>()
-  readonly #blockedTries = new Map<string, { readonly key: RouteKey; readonly tries: number }>()
+  readonly #blockedAttempts = new Map<string, { readonly key: RouteKey; readonly tries: number }>()
   /** The state of the route dump. `outdated` means that a dump is in progress, but another must follow. */
-  #dump: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
+  #dumpState: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
 
   get fib(): FibView {
     return this.#fib
   }
 
   get isIdle(): boolean {
-    return this.#inFlight.size === 0 && this.#dump === 'idle'
+    return this.#inFlight.size === 0 && this.#dumpState === 'idle'
   }
 
   isInFlight(key: RouteKey): boolean {
     return this.#inFlight.has(routeKeyString(key))
   }
 
-  failure(key: RouteKey): RouteWriteFailure | undefined {
+  writeFailureOf(key: RouteKey): RouteWriteFailure | undefined {
     return this.#failures.get(routeKeyString(key))
   }
 
@@ -52,24 +52,24 @@ export class KernelRoutes {
    * True if a route write has failed, or another program has a route that may block ours. The kernel may not notify us
    * when such an obstacle goes away, so other routing changes are taken as a cue to check again.
    */
-  get anyObstacle(): boolean {
+  get hasObstacle(): boolean {
     return this.#failures.size > 0 || !this.#fib.allAliens().next().done
   }
 
-  sent(key: RouteKey): void {
+  markInFlight(key: RouteKey): void {
     this.#inFlight.add(routeKeyString(key))
   }
 
   /** Requests a dump. If a dump is in progress, the next one starts after it. */
-  needDump(): void {
-    if (this.#dump === 'idle') this.#dump = 'wanted'
-    else if (this.#dump === 'under-way') this.#dump = 'outdated'
+  requestDump(): void {
+    if (this.#dumpState === 'idle') this.#dumpState = 'wanted'
+    else if (this.#dumpState === 'under-way') this.#dumpState = 'outdated'
   }
 
   /** Returns true if the caller must now request a dump of the kernel's routes. Marks that dump as under way. */
-  askDump(): boolean {
-    if (this.#dump !== 'wanted') return false
-    this.#dump = 'under-way'
+  startDumpIfWanted(): boolean {
+    if (this.#dumpState !== 'wanted') return false
+    this.#dumpState = 'under-way'
     return true
   }
 
@@ -77,28 +77,30 @@ export class KernelRoutes {
    * Applies a dump. Returns the keys to reconcile: routes that differ from the cached state, and routes whose writes
    * had failed.
    */
-  dumped(routes: readonly KernelRoute[]): { keys: RouteKey[]; hasOtherAliens: boolean } {
+  applyDump(routes: readonly KernelRoute[]): { keys: RouteKey[]; haveAliensChanged: boolean } {
     const before = this.#fib
-    const after = FibView.of(routes)
-    const keys = [...this.#failures.values(), ...this.#blockedTries.values()].map(({ key }) => key)
-    for (const route of before.allOwned()) if (!after.owned(route)) keys.push(route)
+    const after = FibView.fromRoutes(routes)
+    const keys = [...this.#failures.values(), ...this.#blockedAttempts.values()].map(
+      ({ key }) => key,
+    )
+    for (const route of before.allOwned()) if (!after.ownedRoute(route)) keys.push(route)
     for (const route of after.allOwned()) {
-      const known = before.owned(route)
+      const known = before.ownedRoute(route)
       if (!known || !isSameRouteTarget(known.target, route.target)) keys.push(route)
     }
-    this.dumpEnded()
+    this.finishDump()
     this.#fib = after
     this.#failures.clear()
-    return { keys, hasOtherAliens: !isEqual([...before.allAliens()], [...after.allAliens()]) }
+    return { keys, haveAliensChanged: !isEqual([...before.allAliens()], [...after.allAliens()]) }
   }
 
-  dumpEnded(): void {
-    this.#dump = this.#dump === 'outdated' ? 'wanted' : 'idle'
+  finishDump(): void {
+    this.#dumpState = this.#dumpState === 'outdated' ? 'wanted' : 'idle'
   }
 
   /** Forgets how often each route write was blocked by an existing route, so that a resync retries every route. */
-  forgetTries(): void {
-    this.#blockedTries.clear()
+  resetBlockedAttempts(): void {
+    this.#blockedAttempts.clear()
   }
 
   /**
@@ -106,12 +108,12 @@ export class KernelRoutes {
    * as another next hop, does not count.
    */
   isKnownToFail(key: RouteKey, wanted: RouteTarget | undefined): boolean {
-    const failure = this.failure(key)
+    const failure = this.writeFailureOf(key)
     if (!failure) return false
     return !(wanted && failure.target) || isSameRouteTarget(failure.target, wanted)
   }
 
-  retry(key: RouteKey): void {
+  clearFailure(key: RouteKey): void {
     this.#failures.delete(routeKeyString(key))
   }
 
@@ -119,32 +121,32 @@ export class KernelRoutes {
     return [...this.#failures.values()]
   }
 
-  changed(route: KernelRoute, type: 'route-added' | 'route-removed'): void {
+  handleRouteChange(route: KernelRoute, type: 'route-added' | 'route-removed'): void {
     const text = routeKeyString(route)
-    const before = this.#fib.owned(route)
+    const before = this.#fib.ownedRoute(route)
     if (type === 'route-removed') this.#fib.drop(route)
     else {
       // Another program added a route with the same key as ours. It either replaced our route or was appended after it.
       // The notification does not say which, so request a dump.
       if (before && !route.owned && route.otherTable === undefined) {
         this.#fib.drop(before)
-        this.needDump()
+        this.requestDump()
       }
       this.#fib.put(route)
     }
-    if (this.#inFlight.has(text) && route.owned) this.needDump()
-    if (this.#failures.get(text)?.outcome === 'alien' || this.#blockedTries.delete(text)) {
+    if (this.#inFlight.has(text) && route.owned) this.requestDump()
+    if (this.#failures.get(text)?.outcome === 'alien' || this.#blockedAttempts.delete(text)) {
       this.#failures.delete(text)
     }
   }
 
-  applied({ change, outcome, error }: RouteChangeResult): void {
+  handleWriteResult({ change, outcome, error }: RouteChangeResult): void {
     const key = routeKeyString(change.key)
     const target = change.type === 'add' ? change.target : undefined
     this.#inFlight.delete(key)
     switch (outcome) {
       case 'done':
-        this.#blockedTries.delete(key)
+        this.#blockedAttempts.delete(key)
         if (change.type === 'add') this.#fib.putOwned(change.key, change.target)
         else this.#fib.dropOwned(change.key)
         return
@@ -155,11 +157,11 @@ export class KernelRoutes {
         // A route with this prefix and metric already exists. Request a dump to find out whether it is another
         // program's, or our cache was out of date.
         this.#failures.set(key, { key: change.key, outcome: 'alien', error, target })
-        this.#blockedTries.set(key, {
+        this.#blockedAttempts.set(key, {
           key: change.key,
-          tries: (this.#blockedTries.get(key)?.tries ?? 0) + 1,
+          tries: (this.#blockedAttempts.get(key)?.tries ?? 0) + 1,
         })
-        this.needDump()
+        this.requestDump()
         return
       default:
         this.#failures.set(key, {
@@ -175,11 +177,11 @@ export class KernelRoutes {
    * Marks a route write as failed if the kernel keeps rejecting it with EEXIST although we can see no conflicting
    * route.
    */
-  giveUpBlocked(isWanted: (key: RouteKey) => boolean): void {
-    for (const [text, { key, tries }] of this.#blockedTries) {
-      if (!isWanted(key) || this.#fib.alien(key) || this.#fib.owned(key))
-        this.#blockedTries.delete(text)
-      else if (tries >= blockedTriesMax)
+  failBlockedWrites(isWanted: (key: RouteKey) => boolean): void {
+    for (const [text, { key, tries }] of this.#blockedAttempts) {
+      if (!isWanted(key) || this.#fib.findAlienRoute(key) || this.#fib.ownedRoute(key))
+        this.#blockedAttempts.delete(text)
+      else if (tries >= blockedAttemptsMax)
         this.#failures.set(text, { key, outcome: 'failed', error: 'EEXIST', target: undefined })
     }
   }
@@ -197,7 +199,7 @@ export class FibView {
   /** Other programs' routes, by prefix. One prefix may have routes in several tables or with several metrics. */
   readonly #aliens = new PrefixTrie<Map<string, KernelRoute>>()
 
-  static of(routes: Iterable<KernelRoute>): FibView {
+  static fromRoutes(routes: Iterable<KernelRoute>): FibView {
     const view = new FibView()
     for (const route of routes) view.put(route)
     return view
@@ -209,7 +211,7 @@ export class FibView {
       return
     }
     const aliens = this.#aliens.get(route.prefix) ?? new Map<string, KernelRoute>()
-    aliens.set(alienText(route), route)
+    aliens.set(alienRouteKey(route), route)
     this.#aliens.set(route.prefix, aliens)
   }
 
@@ -220,7 +222,7 @@ export class FibView {
   drop(route: RouteKey & Pick<KernelRoute, 'owned' | 'otherTable'>): void {
     if (route.owned) return this.dropOwned(route)
     const aliens = this.#aliens.get(route.prefix)
-    aliens?.delete(alienText(route))
+    aliens?.delete(alienRouteKey(route))
     if (aliens?.size === 0) this.#aliens.delete(route.prefix)
   }
 
@@ -228,7 +230,7 @@ export class FibView {
     this.#owned.delete(routeKeyString(key))
   }
 
-  owned(key: RouteKey): KernelRoute | undefined {
+  ownedRoute(key: RouteKey): KernelRoute | undefined {
     return this.#owned.get(routeKeyString(key))
   }
 
@@ -240,8 +242,8 @@ export class FibView {
    * Looks for a route that another program installed with exactly this prefix and metric. Searches only the routing
    * table that the agent writes to.
    */
-  alien({ prefix, metric }: RouteKey): KernelRoute | undefined {
-    return this.#aliens.get(prefix)?.get(alienText({ metric }))
+  findAlienRoute({ prefix, metric }: RouteKey): KernelRoute | undefined {
+    return this.#aliens.get(prefix)?.get(alienRouteKey({ metric }))
   }
 
   *allAliens(): Generator<KernelRoute> {
@@ -260,8 +262,10 @@ export class FibView {
 export const routeKeyString = ({ prefix, metric }: RouteKey): string =>
   metric === (prefix.family === 4 ? 0 : 1_024) ? prefix.text : `${prefix.text}#${metric}`
 
-const alienText = ({ otherTable, metric }: Pick<KernelRoute, 'otherTable' | 'metric'>): string =>
-  `${otherTable ?? ''}#${metric}`
+const alienRouteKey = ({
+  otherTable,
+  metric,
+}: Pick<KernelRoute, 'otherTable' | 'metric'>): string => `${otherTable ?? ''}#${metric}`
 
 export interface WantedRoute extends RouteKey {
   readonly target: RouteTarget
@@ -279,16 +283,16 @@ export function reconcileRoute(
   fib: FibView,
   options: ReconcileOptions,
 ): RouteChange[] {
-  const owned = fib.owned(key)
+  const owned = fib.ownedRoute(key)
   const changes: RouteChange[] = []
   if (owned && !(wanted && isSameRouteTarget(owned.target, wanted.target))) {
     if (options.removals === 'held') return []
     // Remove the old route first, because the kernel refuses a second route with the same prefix and metric.
-    changes.push(...removals(owned))
+    changes.push(...changesToRemoveRoute(owned))
   } else if (owned) {
     return []
   }
-  if (wanted && !fib.alien(key)) {
+  if (wanted && !fib.findAlienRoute(key)) {
     changes.push({
       type: 'add',
       key: { prefix: key.prefix, metric: key.metric },
@@ -304,21 +308,21 @@ export function reconcileRoute(
  */
 export function makeBeforeBreak(
   changes: RouteChange[],
-  before: RouteTarget | undefined,
+  oldTarget: RouteTarget | undefined,
 ): RouteChange[] {
   const add = changes.at(-1)
-  if (add?.type !== 'add' || !before) return changes
-  const targets = [before, add.target]
+  if (add?.type !== 'add' || !oldTarget) return changes
+  const targets = [oldTarget, add.target]
   // Guess whether the old route still carries traffic. If it does, we add a temporary backup route while replacing it.
   // Assume that it does if the old or new route uses a tunnel or sets an MTU. If both are plain `via` routes, the next
   // hop must have moved, so the old route is already dead.
-  const isLive =
+  const carriesTraffic =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
   // Always add a temporary backup route while switching to or from an encrypted route. Without it, packets would
   // briefly take the default route in plaintext.
-  const isSecret = targets.some(({ type }) => type === 'encrypted')
-  if (!(isLive || isSecret) || add.key.metric === 0xffff_ffff) return changes
+  const involvesEncryption = targets.some(({ type }) => type === 'encrypted')
+  if (!(carriesTraffic || involvesEncryption) || add.key.metric === 0xffff_ffff) return changes
   const key = { ...add.key, metric: add.key.metric + 1 }
   return [{ ...add, key }, ...changes, { type: 'remove', key }]
 }
@@ -327,7 +331,7 @@ export function makeBeforeBreak(
  * Returns the changes that remove one of our routes. For IPv6 they name the next hop, because the kernel may have
  * merged our route with another program's, whose next hops must stay.
  */
-function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
+function changesToRemoveRoute({ prefix, metric, target }: KernelRoute): RouteChange[] {
   const key = { prefix, metric }
   const hops =
     target.type === 'via' ? [target.nextHop] : target.type === 'other' ? target.nextHops : []

@@ -26,17 +26,17 @@ import { formatIpRoute } from './route-text.ts'
 
 export class HostInterfaces {
   readonly #links = new Map<number, Link>()
-  readonly #byName = new Map<string, Link>()
+  readonly #linksByName = new Map<string, Link>()
   /** Indexed by address and then by interface, since several interfaces may have the same address. */
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
   /** The host's addresses, indexed by interface and then by address. */
-  readonly #byLink = new Map<number, Map<string, HostAddress>>()
+  readonly #addressesByLink = new Map<number, Map<string, HostAddress>>()
   /**
    * Caches the result of `addresses()`, because every route is checked against that list. Reset to undefined after a
    * change.
    */
-  #listed: readonly HostAddress[] | undefined
-  #routable: readonly HostAddress[] | undefined
+  #cachedAddresses: readonly HostAddress[] | undefined
+  #cachedRoutableAddresses: readonly HostAddress[] | undefined
 
   link(ifindex: number): Link | undefined {
     return this.#links.get(ifindex)
@@ -47,93 +47,98 @@ export class HostInterfaces {
   }
 
   linkNamed(name: string): Link | undefined {
-    return this.#byName.get(name)
+    return this.#linksByName.get(name)
   }
 
   /**
    * Compares a fresh kernel dump with the cached links and addresses. Returns the changes that bring the cache up to
    * date.
    */
-  changesTo({ links, addresses }: KernelDump): KernelChange[] {
-    const placeOf = ({ ifindex, address }: HostAddress) => `${address.text}%${ifindex}`
+  diffAgainstDump({ links, addresses }: KernelDump): KernelChange[] {
+    const addressKey = ({ ifindex, address }: HostAddress) => `${address.text}%${ifindex}`
     const indexes = new Set(links.map(({ ifindex }) => ifindex))
-    const held = new Map(addresses.map((address) => [placeOf(address), address]))
+    const dumpedAddresses = new Map(addresses.map((address) => [addressKey(address), address]))
     const changes: KernelChange[] = []
     for (const link of links)
       if (!isEqual(link, this.link(link.ifindex))) changes.push({ type: 'link-changed', link })
     for (const { ifindex, name } of this.links())
       if (!indexes.has(ifindex)) changes.push({ type: 'link-removed', ifindex, name })
-    for (const address of held.values()) {
+    for (const address of dumpedAddresses.values()) {
       const known = this.#addresses.get(singleAddressPrefix(address.address))?.get(address.ifindex)
       if (!isEqual(address, known)) changes.push({ type: 'address-added', address })
     }
     for (const address of this.addresses())
-      if (!held.has(placeOf(address))) changes.push({ type: 'address-removed', address })
+      if (!dumpedAddresses.has(addressKey(address)))
+        changes.push({ type: 'address-removed', address })
     return changes
   }
 
   replace(dump: KernelDump): void {
-    for (const held of this.addresses()) this.dropAddress(held)
+    for (const hostAddress of this.addresses()) this.removeAddress(hostAddress)
     for (const link of [...this.links()]) this.dropLink(link.ifindex)
     for (const link of dump.links) this.putLink(link)
-    for (const held of dump.addresses) this.putAddress(held)
+    for (const hostAddress of dump.addresses) this.addAddress(hostAddress)
   }
 
   putLink(link: Link): void {
     const isRenamed = this.#links.get(link.ifindex)?.name !== link.name
     if (isRenamed && (isTunnelDevice(link.name) || isTunnelDevice(this.nameOf(link.ifindex))))
-      this.#routable = undefined
-    this.#forgetName(link.ifindex)
+      this.#cachedRoutableAddresses = undefined
+    this.#removeFromNameIndex(link.ifindex)
     this.#links.set(link.ifindex, link)
-    this.#byName.set(link.name, link)
-    this.#listed = undefined
+    this.#linksByName.set(link.name, link)
+    this.#cachedAddresses = undefined
   }
 
   dropLink(ifindex: number): void {
-    this.#forgetName(ifindex)
+    this.#removeFromNameIndex(ifindex)
     this.#links.delete(ifindex)
-    this.#listed = undefined
-    for (const held of [...(this.#byLink.get(ifindex)?.values() ?? [])]) this.dropAddress(held)
+    this.#cachedAddresses = undefined
+    for (const hostAddress of [...(this.#addressesByLink.get(ifindex)?.values() ?? [])])
+      this.removeAddress(hostAddress)
   }
 
-  putAddress(held: HostAddress): void {
-    const key = singleAddressPrefix(held.address)
+  addAddress(hostAddress: HostAddress): void {
+    const key = singleAddressPrefix(hostAddress.address)
     const holders = this.#addresses.get(key) ?? new Map<number, HostAddress>()
-    holders.set(held.ifindex, held)
+    holders.set(hostAddress.ifindex, hostAddress)
     this.#addresses.set(key, holders)
-    const ofLink = this.#byLink.get(held.ifindex) ?? new Map<string, HostAddress>()
-    this.#byLink.set(held.ifindex, ofLink.set(held.address.text, held))
-    if (isRoutable(held)) this.#routable = undefined
-    this.#listed = undefined
+    const ofLink = this.#addressesByLink.get(hostAddress.ifindex) ?? new Map<string, HostAddress>()
+    this.#addressesByLink.set(
+      hostAddress.ifindex,
+      ofLink.set(hostAddress.address.text, hostAddress),
+    )
+    if (isRoutable(hostAddress)) this.#cachedRoutableAddresses = undefined
+    this.#cachedAddresses = undefined
   }
 
-  dropAddress(held: HostAddress): void {
-    const { address, ifindex } = held
-    if (isRoutable(held)) this.#routable = undefined
+  removeAddress(hostAddress: HostAddress): void {
+    const { address, ifindex } = hostAddress
+    if (isRoutable(hostAddress)) this.#cachedRoutableAddresses = undefined
     const key = singleAddressPrefix(address)
     const holders = this.#addresses.get(key)
     holders?.delete(ifindex)
     if (holders?.size === 0) this.#addresses.delete(key)
-    const ofLink = this.#byLink.get(ifindex)
+    const ofLink = this.#addressesByLink.get(ifindex)
     ofLink?.delete(address.text)
-    if (ofLink?.size === 0) this.#byLink.delete(ifindex)
-    this.#listed = undefined
+    if (ofLink?.size === 0) this.#addressesByLink.delete(ifindex)
+    this.#cachedAddresses = undefined
   }
 
-  has(address: Address): boolean {
+  hasAddress(address: Address): boolean {
     return this.#addresses.get(singleAddressPrefix(address)) !== undefined
   }
 
-  hasOn({ ifindex }: Link, address: Address): boolean {
+  hasAddressOnLink({ ifindex }: Link, address: Address): boolean {
     return this.#addresses.get(singleAddressPrefix(address))?.has(ifindex) === true
   }
 
   /** Returns the host's addresses, except those of tunnel devices, which duplicate the bridge's addresses. */
   addresses(): readonly HostAddress[] {
-    this.#listed ??= [...this.#addresses.values()]
+    this.#cachedAddresses ??= [...this.#addresses.values()]
       .flatMap((holders) => [...holders.values()])
       .filter(({ ifindex }) => !isTunnelDevice(this.nameOf(ifindex)))
-    return this.#listed
+    return this.#cachedAddresses
   }
 
   /**
@@ -141,16 +146,16 @@ export class HostInterfaces {
    * keeps the result stable.
    */
   routableAddresses(): readonly HostAddress[] {
-    this.#routable ??= this.addresses().filter(isRoutable)
-    return this.#routable
+    this.#cachedRoutableAddresses ??= this.addresses().filter(isRoutable)
+    return this.#cachedRoutableAddresses
   }
 
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
 
   /** Removes the link from the name index, unless another link has already taken its name. */
-  #forgetName(ifindex: number): void {
+  #removeFromNameIndex(ifindex: number): void {
     const name = this.nameOf(ifindex)
-    if (this.#byName.get(name)?.ifindex === ifindex) this.#byName.delete(name)
+    if (this.#linksByName.get(name)?.ifindex === ifindex) this.#linksByName.delete(name)
   }
 }
 
@@ -169,7 +174,7 @@ export class LocalNetworks {
   }
 
   /** Container subnets for which the bridge is the gateway. */
-  get subnets(): Prefix[] {
+  get bridgeSubnets(): Prefix[] {
     const bridge = this.#bridge()
     return this.#host.routableAddresses().flatMap(({ ifindex, address, length }) => {
       const network = networkOf(address, length)
@@ -178,19 +183,19 @@ export class LocalNetworks {
     })
   }
 
-  /** The bridge's subnets (`subnets`) while a container is attached to it. Empty if no container is attached. */
-  get served(): Prefix[] {
-    return this.#bridge()?.carrier ? this.subnets : []
+  /** The bridge's subnets (`bridgeSubnets`) while a container is attached to it. Empty if no container is attached. */
+  get subnetsWithContainers(): Prefix[] {
+    return this.#bridge()?.carrier ? this.bridgeSubnets : []
   }
 
   /**
    * Returns the prefixes that this host already uses for other purposes: other programs' routes that overlap the pool,
    * and the host's own addresses. Anything on the container bridge is left out.
    */
-  inside(pool: Prefix): Prefix[] {
+  prefixesUsedByHost(pool: Prefix): Prefix[] {
     const locals: Prefix[] = []
     for (const { prefix, target } of this.#fib().aliensOverlapping(pool)) {
-      if (!this.#isOverBridge(target)) locals.push(prefix)
+      if (!this.#isViaBridge(target)) locals.push(prefix)
     }
     const bridge = this.#bridge()?.ifindex
     for (const { address, ifindex } of this.#host.routableAddresses()) {
@@ -203,10 +208,10 @@ export class LocalNetworks {
    * True if another program has a route inside one of our address pools, and `inner` is a smaller part of that route's
    * prefix. Installing our own route to `inner` would steal some of that program's traffic.
    */
-  surrounds(inner: Prefix): boolean {
+  isInsideAlienRoute(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {
       if (alien.prefix.length >= inner.length || !this.isInPools(alien.prefix)) continue
-      if (!this.#isOverBridge(alien.target)) return true
+      if (!this.#isViaBridge(alien.target)) return true
     }
     return false
   }
@@ -227,10 +232,10 @@ export class LocalNetworks {
   }
 
   /** Finds another program's route inside the pools that overlaps `candidate`, and formats it as `ip route` does. */
-  overlapping(candidate: Prefix): string | undefined {
+  describeOverlappingRoute(candidate: Prefix): string | undefined {
     const found = [...this.#fib().aliensOverlapping(candidate)].find(
       ({ prefix, target, otherTable }) =>
-        !otherTable && this.isInPools(prefix) && !this.#isOverBridge(target),
+        !otherTable && this.isInPools(prefix) && !this.#isViaBridge(target),
     )
     return found && formatIpRoute(found, this.#host.nameOf)
   }
@@ -239,7 +244,7 @@ export class LocalNetworks {
    * True if `candidate` is the subnet of an address that this agent added to the bridge. Such a subnet does not block
    * a route to another node: the agent removes the address once that node takes the subnet over.
    */
-  isLeaving(candidate: Prefix): boolean {
+  isOwnedBridgeSubnet(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length, owned } of this.#host.addresses()) {
       if (!owned || ifindex !== bridge || length !== candidate.length) continue
@@ -249,15 +254,15 @@ export class LocalNetworks {
   }
 
   /** True if the address is in a network of this host's interfaces other than the container bridge. */
-  isOnNetwork(address: Address): boolean {
-    return this.isInNetwork(singleAddressPrefix(address))
+  isOnConnectedNetwork(address: Address): boolean {
+    return this.isInsideConnectedNetwork(singleAddressPrefix(address))
   }
 
   /**
    * True if `inner` lies strictly inside a directly connected network, not counting the bridge's. False if `inner`
    * equals the network's prefix: that case is handled separately, as a route conflict.
    */
-  isInNetwork(inner: Prefix): boolean {
+  isInsideConnectedNetwork(inner: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length } of this.#host.addresses()) {
       if (ifindex === bridge || address.family !== inner.family || length >= inner.length) continue
@@ -267,7 +272,7 @@ export class LocalNetworks {
   }
 
   /** Returns the interfaces that are attached to a network that contains all of `inner`. */
-  linksOf(inner: Prefix): Link[] {
+  linksAttachedTo(inner: Prefix): Link[] {
     return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
       const mayHold = address.family === inner.family && length <= inner.length
       return (
@@ -280,7 +285,7 @@ export class LocalNetworks {
    * Finds other programs' routes to smaller prefixes inside `outer`, and returns their outgoing interfaces. Considers
    * only main-table routes inside the container address pools.
    */
-  linksWithin(outer: Prefix): Link[] {
+  linksOfAlienRoutesIn(outer: Prefix): Link[] {
     return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {
       const isPart =
         prefix.length > outer.length && (otherTable ?? mainRoutingTableId) === mainRoutingTableId
@@ -289,7 +294,7 @@ export class LocalNetworks {
   }
 
   /** The networks of all interfaces. */
-  get all(): Prefix[] {
+  get allNetworks(): Prefix[] {
     return this.#host
       .addresses()
       .filter(({ address }) => !isLinkLocal(address))
@@ -297,7 +302,7 @@ export class LocalNetworks {
   }
 
   /** True if `candidate` overlaps a network of this host's interfaces other than the container bridge. */
-  touches(candidate: Prefix): boolean {
+  overlapsHostNetwork(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length } of this.#host.addresses()) {
       if (ifindex !== bridge && overlaps(networkOf(address, length), candidate)) return true
@@ -315,7 +320,7 @@ export class LocalNetworks {
     )
   }
 
-  #isOverBridge(target: RouteTarget): boolean {
+  #isViaBridge(target: RouteTarget): boolean {
     const bridge = this.#bridge()
     return bridge !== undefined && 'ifindex' in target && target.ifindex === bridge.ifindex
   }

@@ -24,19 +24,21 @@ export type ResourceName = keyof DesiredResources
  */
 export type ResourceReconcileRequest<Names extends ResourceName = ResourceName> =
   | {
-      [Name in Names]: Request<Name, DesiredResources[Name]> & { readonly table?: undefined }
+      [Name in Names]: ResourceRequest<Name, DesiredResources[Name]> & {
+        readonly table?: undefined
+      }
     }[Names]
   | TableRequest
 
 export type FirewallRequest = ResourceReconcileRequest<'opening' | 'survey' | 'transit'>
 
-interface TableRequest extends Request<string, unknown> {
+interface TableRequest extends ResourceRequest<string, unknown> {
   readonly table: NftTableDefinition
   /** Makes the adapter rewrite the whole nftables table, even if it considers the table up to date. */
   readonly isResync?: true
 }
 
-interface Request<Name, State> {
+interface ResourceRequest<Name, State> {
   readonly resource: Name
   readonly desired: State
 }

@@ -5,31 +5,36 @@ import { type KernelRoute, type RouteTarget, tunnelTtl } from './route.ts'
 
 export function formatIpRoute(
   { prefix, target, metric, otherTable }: KernelRoute,
-  nameOf: (ifindex: number) => string,
+  interfaceNameOf: (ifindex: number) => string,
 ): string {
-  const to = targetText(target, nameOf)
-  const words = rejecting.has(to) ? [to, prefix.text] : [prefix.text, to]
+  const to = formatRouteTarget(target, interfaceNameOf)
+  const words = rejectingRouteTypes.has(to) ? [to, prefix.text] : [prefix.text, to]
   if (otherTable !== undefined) words.push(`table ${otherTable}`)
   if (metric !== 0) words.push(`metric ${metric}`)
   if ('mtu' in target) words.push(`mtu lock ${target.mtu}`)
   return words.filter((word) => word !== '').join(' ')
 }
 
-const rejecting: ReadonlySet<string> = new Set(['blackhole', 'unreachable', 'prohibit', 'throw'])
+const rejectingRouteTypes: ReadonlySet<string> = new Set([
+  'blackhole',
+  'unreachable',
+  'prohibit',
+  'throw',
+])
 
-function tunnelText(
+function formatTunnelTarget(
   { id, near, far, source }: Extract<RouteTarget, { type: 'tunnel' }>,
   link: string,
 ): string {
   const ends = `id ${id} src ${near.text} dst ${far.text}`
-  const wrapped =
+  const encapsulation =
     far.family === 4
       ? `encap ip ${ends} ttl ${tunnelTtl}`
       : `encap ip6 ${ends} hoplimit ${tunnelTtl} csum`
-  return `${wrapped} dev ${link}${source ? ` src ${source.text}` : ''}`
+  return `${encapsulation} dev ${link}${source ? ` src ${source.text}` : ''}`
 }
 
-function targetText(target: RouteTarget, nameOf: (ifindex: number) => string): string {
+function formatRouteTarget(target: RouteTarget, nameOf: (ifindex: number) => string): string {
   switch (target.type) {
     case 'via':
       return `via ${target.nextHop.text} dev ${nameOf(target.ifindex)}`
@@ -40,7 +45,7 @@ function targetText(target: RouteTarget, nameOf: (ifindex: number) => string): s
     case 'encrypted':
       return `dev ${nameOf(target.ifindex)}${target.source ? ` src ${target.source.text}` : ''}`
     case 'tunnel':
-      return tunnelText(target, nameOf(target.ifindex))
+      return formatTunnelTarget(target, nameOf(target.ifindex))
     case 'other':
       return target.ifindex === undefined
         ? target.text

@@ -10,92 +10,93 @@ import type { Timer } from '../step/timer.ts'
  * Delay before this node's own lists are stored. A crash loses nothing, because the node's record is stored immediately
  * and includes the last two seconds of list changes.
  */
-const ownDelayMs = 1_000
+const ownListsWriteDelayMs = 1_000
 /**
  * The delay between disk writes of other nodes' container lists. The delay is long, because those lists change
  * constantly in a large cluster.
  */
-const othersDelayMs = 60_000
+const otherListsWriteDelayMs = 60_000
 /** Limits how fast container lists are written to disk. Each file counts as at least `charactersMin` characters. */
-const pace = { charactersPerMs: 256, charactersMin: 8_192 }
+const diskWriteRate = { charactersPerMs: 256, charactersMin: 8_192 }
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
  */
-const retryMs = 5_000
+const writeRetryDelayMs = 5_000
 
 export class ContainerListDiskCache {
   readonly #context: AgentContext
-  readonly #read: (node: NodeId) => StoredContainerLists['lists']
+  readonly #readLists: (node: NodeId) => StoredContainerLists['lists']
   readonly #timer: Timer
-  readonly #dueAt = new Map<NodeId, Millis>()
+  readonly #writeDueAt = new Map<NodeId, Millis>()
   /** The nodes whose container lists are cached in a file on disk. */
-  readonly #stored: Set<NodeId>
-  #writing: StoredContainerLists | undefined
-  #restsUntil: Millis = 0
+  readonly #nodesOnDisk: Set<NodeId>
+  #writeInProgress: StoredContainerLists | undefined
+  #rateLimitedUntil: Millis = 0
 
   constructor(
     context: AgentContext,
     stored: readonly StoredContainerLists[],
-    read: (node: NodeId) => StoredContainerLists['lists'],
+    readLists: (node: NodeId) => StoredContainerLists['lists'],
   ) {
     this.#context = context
-    this.#read = read
-    this.#stored = new Set(stored.map(({ node }) => node))
-    this.#timer = context.timer('store-lists', () => this.#writeNext())
+    this.#readLists = readLists
+    this.#nodesOnDisk = new Set(stored.map(({ node }) => node))
+    this.#timer = context.createTimer('store-lists', () => this.#writeNext())
   }
 
   get nodes(): Iterable<NodeId> {
-    return this.#stored
+    return this.#nodesOnDisk
   }
 
-  changed(node: NodeId): void {
+  scheduleWrite(node: NodeId): void {
     const { config, now } = this.#context
-    const isEmpty = this.#read(node).length === 0
-    const hasFile = this.#stored.has(node) || this.#writing?.node === node
-    if (isEmpty && !hasFile) return void this.#dueAt.delete(node)
-    const usualMs = hasFile && !isEmpty ? othersDelayMs : config.timing.rememberMs
-    const dueAt = now + (node === config.self ? ownDelayMs : usualMs)
-    this.#dueAt.set(node, Math.min(dueAt, this.#dueAt.get(node) ?? dueAt))
+    const isEmpty = this.#readLists(node).length === 0
+    const hasFile = this.#nodesOnDisk.has(node) || this.#writeInProgress?.node === node
+    if (isEmpty && !hasFile) return void this.#writeDueAt.delete(node)
+    const usualMs = hasFile && !isEmpty ? otherListsWriteDelayMs : config.timing.rememberMs
+    const dueAt = now + (node === config.self ? ownListsWriteDelayMs : usualMs)
+    this.#writeDueAt.set(node, Math.min(dueAt, this.#writeDueAt.get(node) ?? dueAt))
     this.#timer.dueBy(dueAt)
   }
 
   /** Called when a write of container lists to disk has finished. `error` is set if it failed. */
-  persisted(error: string | undefined): void {
-    const written = this.#writing
+  handleWriteFinished(error: string | undefined): void {
+    const written = this.#writeInProgress
     if (!written) return
     const { now } = this.#context
-    this.#writing = undefined
+    this.#writeInProgress = undefined
     this.#timer.dueBy(now)
-    this.#context.report(
+    this.#context.reportProblems(
       'store-lists',
       error !== undefined && { code: 'store-unwritable', subject: 'lists', reason: error },
     )
     if (error !== undefined) {
-      this.#restsUntil = now + retryMs
-      this.#dueAt.set(written.node, now + retryMs)
-    } else if (written.lists.length > 0) this.#stored.add(written.node)
-    else this.#stored.delete(written.node)
+      this.#rateLimitedUntil = now + writeRetryDelayMs
+      this.#writeDueAt.set(written.node, now + writeRetryDelayMs)
+    } else if (written.lists.length > 0) this.#nodesOnDisk.add(written.node)
+    else this.#nodesOnDisk.delete(written.node)
   }
 
   #writeNext(): void {
     const { config, now } = this.#context
-    if (this.#writing) return
+    if (this.#writeInProgress) return
     let next: { node: NodeId; at: Millis } | undefined
-    for (const [node, dueAt] of this.#dueAt) {
+    for (const [node, dueAt] of this.#writeDueAt) {
       // Exempt this node's own container lists from the rate limit on disk writes. They may describe services that no
       // other node knows, so they could not be recovered from a peer.
-      const at = node === config.self ? dueAt : Math.max(dueAt, this.#restsUntil)
+      const at = node === config.self ? dueAt : Math.max(dueAt, this.#rateLimitedUntil)
       if (!next || at < next.at) next = { node, at }
     }
     if (!next) return
     if (next.at > now) return this.#timer.dueBy(next.at)
     const { node } = next
-    const lists = this.#read(node)
+    const lists = this.#readLists(node)
     const size = lists.reduce((sum, [, list]) => sum + list.size, 0)
     if (node !== config.self)
-      this.#restsUntil = now + Math.max(size, pace.charactersMin) / pace.charactersPerMs
-    this.#dueAt.delete(node)
-    this.#writing = { node, lists }
-    this.#context.emit({ type: 'persist-lists', ...this.#writing })
+      this.#rateLimitedUntil =
+        now + Math.max(size, diskWriteRate.charactersMin) / diskWriteRate.charactersPerMs
+    this.#writeDueAt.delete(node)
+    this.#writeInProgress = { node, lists }
+    this.#context.emit({ type: 'persist-lists', ...this.#writeInProgress })
   }
 }

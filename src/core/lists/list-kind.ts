@@ -20,17 +20,17 @@ export interface ReplicatedListDefinition extends LegacyListField {
    * Encodes the list as the single string that older agents read. `lines` must be in their original order, as set by
    * the feature that publishes the list.
    */
-  toText(lines: readonly string[]): ListAsSingleString
-  fromText(text: string): readonly string[]
+  toLegacyString(lines: readonly string[]): ListAsSingleString
+  fromLegacyString(text: string): readonly string[]
 }
 
 export interface ListAsSingleString {
   readonly text: string
   /**
-   * The number of list items that did not fit into `text`. The list's `toText` decides what counts as one item, for
+   * The number of list items that did not fit into `text`. The list's `toLegacyString` decides what counts as one item, for
    * example a line.
    */
-  readonly leftOut: number
+  readonly omittedCount: number
 }
 
 /**
@@ -39,11 +39,11 @@ export interface ListAsSingleString {
  */
 export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefinition => ({
   ...field,
-  toText(lines) {
+  toLegacyString(lines) {
     const fitting = truncateLinesToLimit(lines, field.bytesMax)
-    return { text: fitting.join('\n'), leftOut: lines.length - fitting.length }
+    return { text: fitting.join('\n'), omittedCount: lines.length - fitting.length }
   },
-  fromText: splitPageIntoLines,
+  fromLegacyString: splitPageIntoLines,
 })
 
 /**
@@ -54,8 +54,8 @@ export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyLis
   record?.lists?.some(({ name }) => name === list.name) ||
   readListFromLegacyField(record, list) !== undefined
 
-export const withoutInlineDiff = (head: ListVersionHeader): ListVersionHeader => ({
-  ...head,
+export const withoutInlineDiff = (header: ListVersionHeader): ListVersionHeader => ({
+  ...header,
   added: '',
   removed: '',
 })

@@ -45,58 +45,60 @@ export interface ContainerListReplicatorDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   /** True while some routes still have to be installed in the kernel. */
-  isRouting(): boolean
+  hasPendingRoutes(): boolean
   isAlive(node: NodeId): boolean
 }
 
-interface Follower {
+interface ListSubscriber {
   readonly name: string
   readonly listener: (change: ReplicatedListChange) => void
   /** For each node, the version of its container list that was last passed to `listener`. */
-  readonly shown: Map<NodeId, PagedList>
-  readonly stale: Set<NodeId>
+  readonly lastDelivered: Map<NodeId, PagedList>
+  readonly nodesToDeliver: Set<NodeId>
 }
 
 /**
  * Changed container lists are passed to their listeners in batches of this many characters. A listener needs a few
  * milliseconds to process one batch.
  */
-const batchSize = 131_072
+const charactersPerBatch = 131_072
 /**
  * After startup, other nodes' container lists are fetched only once the routes are installed. The wait is limited, in
  * case a route cannot be written.
  */
-const routesFirst = { withinMs: 3_000, everyMs: 10 }
+const waitForRoutes = { withinMs: 3_000, everyMs: 10 }
 /**
  * How long to wait for a node's container list to be fetched. The wait is limited, because the node may have died
  * before any peer received the list.
  */
-const awaitedMs = 5_000
+const fetchTimeoutMs = 5_000
 /**
  * If a node's container list cannot be fetched within this time, fall back to the copy in the node's record. That copy
  * is meant for older agents, and may be truncated.
  */
-const textAfterMs = 1_000
-const reportedAfterMs = 30_000
+const legacyFallbackDelayMs = 1_000
+const reportMissingAfterMs = 30_000
 
 export class ContainerListReplicator {
   readonly #context: AgentContext
   readonly #deps: ContainerListReplicatorDeps
   readonly #kinds = new Map<string, ReplicatedListDefinition>()
-  readonly #pacing: RateLimiterForPublishingLists
-  readonly #own: ContainerListPublisher
+  readonly #rateLimiter: RateLimiterForPublishingLists
+  readonly #publisher: ContainerListPublisher
   readonly #replicas: ReplicasOfLists
   readonly #exchange: ListPageExchange
   readonly #cache: ContainerListDiskCache
-  readonly #followers: Follower[] = []
+  readonly #subscribers: ListSubscriber[] = []
   readonly #timer: Timer
   /** When this node began to fetch other nodes' container lists. */
-  #startedAt: Millis | undefined
+  #fetchStartedAt: Millis | undefined
   /**
    * Tracks the download of other nodes' container lists while this node joins the cluster. `awaited` holds the lists
    * that we still lacked after the initial exchange of node records.
    */
-  #joining: { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] } | undefined
+  #initialDownload:
+    | { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] }
+    | undefined
   #isInSync = false
 
   constructor(context: AgentContext, restored: StoredState, deps: ContainerListReplicatorDeps) {
@@ -105,19 +107,19 @@ export class ContainerListReplicator {
     const { lists: stored = [] } = restored
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('lists', () => context.wake('lists'))
-    this.#pacing = new RateLimiterForPublishingLists(context.rng)
-    const published = () => this.#cache.changed(self)
-    this.#own = new ContainerListPublisher(context, restored, {
+    this.#timer = context.createTimer('lists', () => context.wake('lists'))
+    this.#rateLimiter = new RateLimiterForPublishingLists(context.rng)
+    const onPublished = () => this.#cache.scheduleWrite(self)
+    this.#publisher = new ContainerListPublisher(context, restored, {
       records,
-      pacing: this.#pacing,
-      published,
+      rateLimiter: this.#rateLimiter,
+      onPublished,
     })
     let isRestored = false
-    const changed = (node: NodeId, name: string) => {
-      if (isRestored) this.#replicaChanged(node, name)
+    const onReplicaChanged = (node: NodeId, name: string) => {
+      if (isRestored) this.#handleReplicaChange(node, name)
     }
-    const replicas = new ReplicasOfLists(context, { records, kinds: this.#kinds, changed })
+    const replicas = new ReplicasOfLists(context, { records, kinds: this.#kinds, onReplicaChanged })
     const others = stored.filter(({ node }) => node !== self)
     // Ignore the container lists cached on disk if the last run used an older agent, because older agents do not keep
     // them up to date. We can tell from our stored record: an older agent writes no `lists` field.
@@ -126,10 +128,12 @@ export class ContainerListReplicator {
       for (const [name, list] of lists) replicas.restore(node, name, list)
     isRestored = true
     this.#replicas = replicas
-    const whole = (node: NodeId, name: string) =>
-      node === self ? new Map(this.#own.published).get(name) : replicas.whole(node, name)
-    this.#exchange = new ListPageExchange(context, { records, peers, replicas, whole })
-    this.#cache = new ContainerListDiskCache(context, stored, (node) => this.#toStore(node))
+    const upToDateList = (node: NodeId, name: string) =>
+      node === self
+        ? new Map(this.#publisher.published).get(name)
+        : replicas.upToDateList(node, name)
+    this.#exchange = new ListPageExchange(context, { records, peers, replicas, upToDateList })
+    this.#cache = new ContainerListDiskCache(context, stored, (node) => this.#listsToStore(node))
   }
 
   // The members below are the interface through which features, such as DNS and network policy, use container lists.
@@ -146,7 +150,7 @@ export class ContainerListReplicator {
    * The longest time for which rate limiting can delay telling other nodes that a local container has stopped. This
    * bound holds however busy the cluster is.
    */
-  get stopDelayMsMax(): Millis {
+  get stopAnnouncementDelayMsMax(): Millis {
     return longestPublishIntervalMs(this.#deps.records.size)
   }
 
@@ -154,19 +158,24 @@ export class ContainerListReplicator {
    * Returns this node's list of the given kind. Each feature must first call this method during the agent's
    * construction.
    */
-  own(kind: ReplicatedListDefinition): PublishedContainerList {
+  openOwnList(kind: ReplicatedListDefinition): PublishedContainerList {
     this.#kinds.set(kind.name, kind)
-    return this.#own.open(kind)
+    return this.#publisher.open(kind)
   }
 
   /**
    * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
    * as empty.
    */
-  follow({ name }: ReplicatedListDefinition, listener: Follower['listener']): void {
-    const follower = { name, listener, shown: new Map(), stale: new Set(this.#replicas.nodes) }
-    this.#followers.push(follower)
-    if (this.#isInSync) this.#show(follower, Number.POSITIVE_INFINITY)
+  subscribe({ name }: ReplicatedListDefinition, listener: ListSubscriber['listener']): void {
+    const follower = {
+      name,
+      listener,
+      lastDelivered: new Map(),
+      nodesToDeliver: new Set(this.#replicas.nodes),
+    }
+    this.#subscribers.push(follower)
+    if (this.#isInSync) this.#deliverChanges(follower, Number.POSITIVE_INFINITY)
     else this.#context.wake('lists')
   }
 
@@ -174,10 +183,14 @@ export class ContainerListReplicator {
    * True if the features have been given the current version of a node's container list. False if the node does not
    * publish `list`, or if we have yet to fetch it or pass it on.
    */
-  has(record: NodeRecord, list: LegacyListField): boolean {
-    const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
+  hasDeliveredList(record: NodeRecord, list: LegacyListField): boolean {
+    const isShown = this.#subscribers.every(
+      ({ nodesToDeliver }) => !nodesToDeliver.has(record.origin),
+    )
     return (
-      hasPublishedList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
+      hasPublishedList(record, list) &&
+      isShown &&
+      !this.#replicas.isListMissing(record.origin, list.name)
     )
   }
 
@@ -189,16 +202,18 @@ export class ContainerListReplicator {
    */
   get isPending(): boolean {
     const isAwaited = (missing: UnfetchedList) =>
-      missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)
-    return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
+      missing.since + fetchTimeoutMs > this.#context.now &&
+      !this.#replicas.isUsingFallbackCopy(missing)
+    return !this.#isInSync || this.#hasBacklog || [...this.#replicas.unfetchedLists].some(isAwaited)
   }
 
   /** True if the node changes its container lists faster than a well-behaved agent would. */
   isFlooding(node: NodeId): boolean {
-    return this.#pacing.isExcessive(node)
+    return this.#rateLimiter.isOverRateLimit(node)
   }
 
-  readonly seal: ContainerListPublisher['seal'] = (record) => this.#own.seal(record)
+  readonly signWithLists: ContainerListPublisher['signWithLists'] = (record) =>
+    this.#publisher.signWithLists(record)
 
   /**
    * Cleans up the container lists on disk. A list is dropped if it is outdated, or if its node's record was not
@@ -206,35 +221,35 @@ export class ContainerListReplicator {
    */
   start(): void {
     for (const node of [...this.#replicas.nodes])
-      if (!this.#deps.records.record(node)) this.#replicas.review(node)
+      if (!this.#deps.records.record(node)) this.#replicas.syncWithRecord(node)
     for (const node of this.#cache.nodes)
-      if (this.#toStore(node).length === 0) this.#cache.changed(node)
-    this.#cache.changed(this.#context.config.self)
+      if (this.#listsToStore(node).length === 0) this.#cache.scheduleWrite(node)
+    this.#cache.scheduleWrite(this.#context.config.self)
   }
 
-  changed(change: RecordChange): void {
+  handleRecordChange(change: RecordChange): void {
     const { node, before, after } = change
-    const { config, from, now } = this.#context
-    this.#own.recordChanged(change)
+    const { config, currentSender, now } = this.#context
+    this.#publisher.trackOlderAgents(change)
     if (node === config.self) return
     if (after && haveOnlyContainerListsChanged(change))
-      this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
-    if (!recordUnlessTombstone(after)) this.#pacing.forget(node)
-    // Fetch the node's container lists from the peer that sent its record (`from`). While this node is joining, one
+      this.#rateLimiter.recordReceivedChange(node, rateLimitCostOf(after.envelope), now)
+    if (!recordUnlessTombstone(after)) this.#rateLimiter.forget(node)
+    // Fetch the node's container lists from the peer that sent its record (`currentSender`). While this node is joining, one
     // peer sends all the records, so pass undefined to spread the fetches over all peers.
-    this.#replicas.review(node, this.#context.isInSync ? from : undefined)
+    this.#replicas.syncWithRecord(node, this.#context.isInSync ? currentSender : undefined)
     const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
     this.#context.wake('lists')
   }
 
-  connected(): void {
+  handlePeerConnected(): void {
     this.#exchange.retryAll()
     this.#context.wake('lists')
   }
 
-  disconnected(peer: NodeId): void {
-    this.#exchange.disconnected(peer)
+  handlePeerDisconnected(peer: NodeId): void {
+    this.#exchange.handlePeerDisconnected(peer)
     this.#context.wake('lists')
   }
 
@@ -243,18 +258,18 @@ export class ContainerListReplicator {
     this.#context.wake('lists')
   }
 
-  persisted(error: string | undefined): void {
-    this.#cache.persisted(error)
+  handleWriteFinished(error: string | undefined): void {
+    this.#cache.handleWriteFinished(error)
   }
 
   flush(): void {
     if (this.#mayFetch()) {
-      this.#exchange.ask()
-      this.#fallBackOnTexts()
+      this.#exchange.requestMissingPages()
+      this.#fallBackToLegacyCopies()
     }
-    for (const follower of this.#followers) this.#show(follower, batchSize)
+    for (const follower of this.#subscribers) this.#deliverChanges(follower, charactersPerBatch)
     if (this.#hasBacklog) this.#timer.dueIn(1)
-    else if (!this.#isInSync) this.#reviewSync()
+    else if (!this.#isInSync) this.#checkInitialSync()
   }
 
   /**
@@ -263,15 +278,16 @@ export class ContainerListReplicator {
    */
   problems(): Problem[] {
     const { records, isAlive } = this.#deps
-    const late = [...this.#replicas.missing].filter(
+    const late = [...this.#replicas.unfetchedLists].filter(
       (missing) =>
         this.#kinds.has(missing.name) &&
-        Math.max(missing.since, this.#startedAt ?? Number.POSITIVE_INFINITY) + reportedAfterMs <
+        Math.max(missing.since, this.#fetchStartedAt ?? Number.POSITIVE_INFINITY) +
+          reportMissingAfterMs <
           this.#context.now &&
         isAlive(missing.node) &&
-        !this.#replicas.isStandingIn(missing),
+        !this.#replicas.isUsingFallbackCopy(missing),
     )
-    const byCause = Map.groupBy(late, ({ isRefused }) => (isRefused ? 'no-room' : 'not-sent'))
+    const byCause = Map.groupBy(late, ({ isTooLarge }) => (isTooLarge ? 'no-room' : 'not-sent'))
     return [...byCause].map(([why, all]) => ({
       code: 'lists-missing',
       nodes: [...new Set(all.map(({ node }) => records.nameOf(node)))].sort(),
@@ -280,35 +296,40 @@ export class ContainerListReplicator {
   }
 
   get #hasBacklog(): boolean {
-    return this.#followers.some(({ stale }) => stale.size > 0)
+    return this.#subscribers.some(({ nodesToDeliver }) => nodesToDeliver.size > 0)
   }
 
-  #replicaChanged(node: NodeId, name: string): void {
-    for (const follower of this.#followers) if (follower.name === name) follower.stale.add(node)
-    this.#cache.changed(node)
+  #handleReplicaChange(node: NodeId, name: string): void {
+    for (const follower of this.#subscribers)
+      if (follower.name === name) follower.nodesToDeliver.add(node)
+    this.#cache.scheduleWrite(node)
   }
 
   /**
    * Returns the node's container lists to write to disk. Skips lists from older agents, because those are embedded in
    * the node's record and are stored with it.
    */
-  #toStore(node: NodeId): StoredContainerLists['lists'] {
-    const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>
-      text === undefined ? [[name, list] as const] : [],
+  #listsToStore(node: NodeId): StoredContainerLists['lists'] {
+    const fetched = [...this.#replicas.replicasOf(node)].flatMap(
+      ([name, { list, legacyString }]) =>
+        legacyString === undefined ? [[name, list] as const] : [],
     )
-    const all = node === this.#context.config.self ? this.#own.published : fetched
+    const all = node === this.#context.config.self ? this.#publisher.published : fetched
     return all.filter(([, list]) => list.size > 0)
   }
 
-  #show({ name, listener, shown, stale }: Follower, sizeMax: number): void {
+  #deliverChanges(
+    { name, listener, lastDelivered, nodesToDeliver }: ListSubscriber,
+    sizeMax: number,
+  ): void {
     let size = 0
-    for (const node of stale) {
+    for (const node of nodesToDeliver) {
       if (size >= sizeMax) return
-      stale.delete(node)
-      const before = shown.get(node) ?? emptyList
-      const after = this.#replicas.of(node).get(name)?.list ?? emptyList
-      if (after.size > 0) shown.set(node, after)
-      else shown.delete(node)
+      nodesToDeliver.delete(node)
+      const before = lastDelivered.get(node) ?? emptyList
+      const after = this.#replicas.replicasOf(node).get(name)?.list ?? emptyList
+      if (after.size > 0) lastDelivered.set(node, after)
+      else lastDelivered.delete(node)
       if (after.root === before.root) continue
       size += sizeOfChangedPages(before, after)
       listener({ node, before, after })
@@ -317,49 +338,54 @@ export class ContainerListReplicator {
 
   #mayFetch(): boolean {
     const { now, isInSync } = this.#context
-    if (this.#startedAt !== undefined) return true
+    if (this.#fetchStartedAt !== undefined) return true
     if (!isInSync) return false
-    const isFirst = !this.#joining
-    this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
+    const isFirst = !this.#initialDownload
+    this.#initialDownload ??= {
+      at: now,
+      progressAt: now,
+      awaited: [...this.#replicas.unfetchedLists],
+    }
     // Postpone fetching container lists while routes are being installed. Always postpone on the first call: the
     // nodes' records have only just arrived, so `isRouting()` does not reflect their routes yet.
-    const isRouting = isFirst || this.#deps.isRouting()
+    const isRouting = isFirst || this.#deps.hasPendingRoutes()
     if (
-      this.#replicas.missing.size > 0 &&
+      this.#replicas.unfetchedLists.size > 0 &&
       isRouting &&
-      now < this.#joining.at + routesFirst.withinMs
+      now < this.#initialDownload.at + waitForRoutes.withinMs
     ) {
-      this.#timer.dueIn(routesFirst.everyMs)
+      this.#timer.dueIn(waitForRoutes.everyMs)
       return false
     }
-    this.#startedAt = now
-    this.#joining.progressAt = now
+    this.#fetchStartedAt = now
+    this.#initialDownload.progressAt = now
     return true
   }
 
-  #fallBackOnTexts(): void {
-    if (this.#replicas.missing.size === 0) return
-    const waitMs = this.#exchange.sources.length > 0 ? textAfterMs : 0
-    for (const missing of this.#replicas.missing) {
-      const dueAt = Math.max(missing.since, this.#startedAt ?? 0) + waitMs
+  #fallBackToLegacyCopies(): void {
+    if (this.#replicas.unfetchedLists.size === 0) return
+    const waitMs = this.#exchange.sourcePeers.length > 0 ? legacyFallbackDelayMs : 0
+    for (const missing of this.#replicas.unfetchedLists) {
+      const dueAt = Math.max(missing.since, this.#fetchStartedAt ?? 0) + waitMs
       if (dueAt <= this.#context.now) this.#replicas.useLegacyText(missing)
       else this.#timer.dueBy(dueAt)
     }
   }
 
-  #reviewSync(): void {
-    const joining = this.#joining
-    if (!joining || this.#startedAt === undefined) return
+  #checkInitialSync(): void {
+    const joining = this.#initialDownload
+    if (!joining || this.#fetchStartedAt === undefined) return
     const { now } = this.#context
     const replicas = this.#replicas
     const awaited = joining.awaited.filter(
-      (missing) => replicas.missing.has(missing) && !replicas.isStandingIn(missing),
+      (missing) => replicas.unfetchedLists.has(missing) && !replicas.isUsingFallbackCopy(missing),
     )
     if (awaited.length < joining.awaited.length) joining.progressAt = now
     joining.awaited = awaited
-    const isHopeless = this.#deps.peers.size === 0 || now >= joining.progressAt + awaitedMs
-    if (awaited.length > 0 && !isHopeless) return this.#timer.dueBy(joining.progressAt + awaitedMs)
-    this.#joining = undefined
+    const shouldGiveUp = this.#deps.peers.size === 0 || now >= joining.progressAt + fetchTimeoutMs
+    if (awaited.length > 0 && !shouldGiveUp)
+      return this.#timer.dueBy(joining.progressAt + fetchTimeoutMs)
+    this.#initialDownload = undefined
     this.#isInSync = true
     this.#context.wake('leases', 'features', 'host')
   }

@@ -32,11 +32,11 @@ import {
  * For this long after a list changes, this node repeats the change in the records that it publishes. A peer that
  * missed one record can then catch up from the next, without fetching the list's pages.
  */
-const repeatedMs = 2_000
+const repeatChangesForMs = 2_000
 const repeatedBytesMax = 1_024
 
 /** A recent change to one line of the list. `line` is the new text, or undefined if the line was removed. */
-interface Recent {
+interface RecentLineChange {
   readonly line: string | undefined
   readonly at: Millis
 }
@@ -44,35 +44,38 @@ interface Recent {
 export class PublishedContainerList {
   readonly kind: ReplicatedListDefinition
   readonly #hash: StringHasher
-  readonly #changed: (urgency: UrgencyOfListChange) => void
+  readonly #onChange: (urgency: UrgencyOfListChange) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
   /** The number of lines that were dropped because their page of the list was full. */
-  #overflow = 0
-  #text: ListAsSingleString | undefined
+  #droppedLineCount = 0
+  #cachedLegacyString: ListAsSingleString | undefined
   /** The list's recently changed lines, by line key, oldest first. */
-  readonly #recent = new Map<string, Recent>()
+  readonly #recentChanges = new Map<string, RecentLineChange>()
   /**
    * How many of this list's items are withheld from older agents. Those agents read the list as a single string, which
    * has a lower size limit. 0 if the cluster has no older agents.
    */
-  leftOutOfText = 0
+  legacyOmittedCount = 0
   /**
    * If true, the list appears in this node's record even when it is empty. A feature sets this if other nodes must tell
    * an empty list from a missing one.
    */
-  isShownEmpty = false
+  isPublishedWhenEmpty = false
 
   /** `stored` is the list as saved by the agent's previous run. It is used until the first call to `set`. */
   constructor(
     kind: ReplicatedListDefinition,
     stored: PagedList,
-    { hash, changed }: { hash: StringHasher; changed: (urgency: UrgencyOfListChange) => void },
+    {
+      hash,
+      changed: onChange,
+    }: { hash: StringHasher; changed: (urgency: UrgencyOfListChange) => void },
   ) {
     this.kind = kind
     this.#hash = hash
-    this.#changed = changed
+    this.#onChange = onChange
     this.#current = stored
     this.#published = stored
     this.#lines = allLinesOfList(stored)
@@ -86,20 +89,20 @@ export class PublishedContainerList {
     return this.#published
   }
 
-  get isPending(): boolean {
+  get hasUnpublishedChanges(): boolean {
     return this.#current.root !== this.#published.root
   }
 
-  get isShown(): boolean {
-    return this.isShownEmpty || this.#current.size > 0
+  get appearsInRecord(): boolean {
+    return this.isPublishedWhenEmpty || this.#current.size > 0
   }
 
   /**
    * How many items are left out of the published list because of size limits. The list has two formats, pages and a
    * single string for older agents, so this is the larger of the two counts.
    */
-  get leftOut(): number {
-    return Math.max(this.#overflow, this.leftOutOfText)
+  get omittedCount(): number {
+    return Math.max(this.#droppedLineCount, this.legacyOmittedCount)
   }
 
   /**
@@ -114,71 +117,71 @@ export class PublishedContainerList {
     const change = diffByIdentity(this.#lines, lines)
     this.#lines = lines
     if (change.added.length + change.removed.length === 0) return change
-    this.#text = undefined
+    this.#cachedLegacyString = undefined
     const after =
-      this.#overflow > 0
+      this.#droppedLineCount > 0
         ? replaceAllLinesOfList(before, lines, this.#hash)
         : applyLineDiff(before, change, this.#hash)
-    const growth = countChange(before, after)
-    this.#overflow += change.added.length - change.removed.length - growth
+    const growth = lineCountDelta(before, after)
+    this.#droppedLineCount += change.added.length - change.removed.length - growth
     this.#current = after
     return change
   }
 
   /** If the list has unpublished changes, schedules the publication of a new version of this node's record. */
   publish(urgency: UrgencyOfListChange): void {
-    if (this.isPending) this.#changed(urgency)
+    if (this.hasUnpublishedChanges) this.#onChange(urgency)
   }
 
   /**
    * Returns the list's root hash and recent changes, to be included in this node's next record. Marks the list's
    * current lines as published.
    */
-  takeHead(now: Millis): ListVersionHeader {
+  takeVersionHeader(now: Millis): ListVersionHeader {
     const { added, removed } = diffListLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
       ...removed.map((line) => [keyOfListLine(line), undefined] as const),
       ...added.map((line) => [keyOfListLine(line), line] as const),
     ])
     this.#published = this.#current
-    for (const [key, { at }] of this.#recent)
-      if (at + repeatedMs < now || newest.has(key)) this.#recent.delete(key)
-    const earlier = [...this.#recent].reverse()
+    for (const [key, { at }] of this.#recentChanges)
+      if (at + repeatChangesForMs < now || newest.has(key)) this.#recentChanges.delete(key)
+    const earlier = [...this.#recentChanges].reverse()
     const texts = earlier.map(([key, { line }]) => line ?? key)
     const repeated = earlier.slice(0, truncateLinesToLimit(texts, repeatedBytesMax).length)
-    for (const [key] of earlier.slice(repeated.length)) this.#recent.delete(key)
-    for (const [key, line] of newest) this.#recent.set(key, { line, at: now })
+    for (const [key] of earlier.slice(repeated.length)) this.#recentChanges.delete(key)
+    for (const [key, line] of newest) this.#recentChanges.set(key, { line, at: now })
     const head = {
       name: this.kind.name,
       root: this.#current.root,
-      added: [...this.#recent.values()].flatMap(({ line }) => line ?? []).join('\n'),
-      removed: [...this.#recent].flatMap(([key, { line }]) => (line ? [] : key)).join('\n'),
+      added: [...this.#recentChanges.values()].flatMap(({ line }) => line ?? []).join('\n'),
+      removed: [...this.#recentChanges].flatMap(([key, { line }]) => (line ? [] : key)).join('\n'),
     }
     if (
       utf8LengthUpperBound(head.added) + utf8LengthUpperBound(head.removed) <=
       replicatedListLimits.changeBytes
     )
       return head
-    this.#recent.clear()
+    this.#recentChanges.clear()
     return withoutInlineDiff(head)
   }
 
-  get text(): ListAsSingleString {
-    this.#text ??= this.kind.toText(this.#lines)
-    return this.#text
+  get legacyString(): ListAsSingleString {
+    this.#cachedLegacyString ??= this.kind.toLegacyString(this.#lines)
+    return this.#cachedLegacyString
   }
 
   get extension(): NamedListText {
-    return [this.kind.name, this.text.text]
+    return [this.kind.name, this.legacyString.text]
   }
 
   /** The number of lines in the list. */
-  get items(): number {
+  get lineCount(): number {
     return this.#lines.length
   }
 }
 
-function countChange(before: PagedList, after: PagedList): number {
+function lineCountDelta(before: PagedList, after: PagedList): number {
   const count = ({ pages }: PagedList, index: number) =>
     splitPageIntoLines(pages[index] ?? '').length
   return changedPageIndexes(before, after).reduce(

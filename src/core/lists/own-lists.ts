@@ -32,13 +32,13 @@ import { findListVersionHeader } from './replicas.ts'
  * How long to collect changes to this node's container lists before publishing them. One container often causes
  * several changes in a row.
  */
-const gatherMs = 10
+const collectChangesMs = 10
 
 export interface ContainerListPublisherDeps {
   readonly records: RecordMap
-  readonly pacing: RateLimiterForPublishingLists
+  readonly rateLimiter: RateLimiterForPublishingLists
   /** Called when this node has signed a new record that includes changes to its container lists. */
-  published(): void
+  onPublished(): void
 }
 
 export class ContainerListPublisher {
@@ -51,9 +51,9 @@ export class ContainerListPublisher {
    * The nodes that run an older agent. Older agents cannot fetch container lists, so they need a copy embedded in this
    * node's record.
    */
-  readonly #older = new Set<NodeId>()
-  readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
-  #hasTexts = false
+  readonly #nodesWithOlderAgent = new Set<NodeId>()
+  readonly #previousRun: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
+  #embedsLegacyCopies = false
 
   constructor(
     context: AgentContext,
@@ -62,9 +62,9 @@ export class ContainerListPublisher {
   ) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('own-lists', () => this.#requestRecord())
+    this.#timer = context.createTimer('own-lists', () => this.#requestRecord())
     const stored = lists.find(({ node }) => node === context.config.self)
-    this.#former = { record: recordUnlessTombstone(own.entry), lists: new Map(stored?.lists) }
+    this.#previousRun = { record: recordUnlessTombstone(own.entry), lists: new Map(stored?.lists) }
   }
 
   get published(): [name: string, list: PagedList][] {
@@ -74,9 +74,9 @@ export class ContainerListPublisher {
   open(kind: ReplicatedListDefinition): PublishedContainerList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
-    const list = new PublishedContainerList(kind, this.#restored(kind), {
+    const list = new PublishedContainerList(kind, this.#restoreList(kind), {
       hash: this.#context.config.hash,
-      changed: (urgency) => this.#changed(urgency),
+      changed: (urgency) => this.#schedulePublication(urgency),
     })
     this.#lists.push(list)
     return list
@@ -87,13 +87,15 @@ export class ContainerListPublisher {
    * embedded in the node record. This node embeds its lists as soon as an older agent appears. Once all older agents
    * are gone, its next record omits the copies.
    */
-  recordChanged({ node, after }: RecordChange): void {
+  trackOlderAgents({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return
     const record = recordUnlessTombstone(after)
-    if (record && !record.lists) this.#older.add(node)
-    else if (this.#older.delete(node) && this.#older.size === 0) this.#reportTexts([])
-    const lacksTexts = this.#older.size > 0 && !this.#hasTexts
-    if (lacksTexts && this.#lists.some(({ isShown }) => isShown)) this.#context.wake('record')
+    if (record && !record.lists) this.#nodesWithOlderAgent.add(node)
+    else if (this.#nodesWithOlderAgent.delete(node) && this.#nodesWithOlderAgent.size === 0)
+      this.#updateLegacyOmittedCounts([])
+    const lacksTexts = this.#nodesWithOlderAgent.size > 0 && !this.#embedsLegacyCopies
+    if (lacksTexts && this.#lists.some(({ appearsInRecord }) => appearsInRecord))
+      this.#context.wake('record')
   }
 
   /**
@@ -102,16 +104,18 @@ export class ContainerListPublisher {
    * 1. The lists' recent changes.
    * 2. The copies of the lists that are embedded for older agents, least important first.
    */
-  seal(record: NodeRecord): SignedEntry {
+  signWithLists(record: NodeRecord): SignedEntry {
     const { config, now } = this.#context
-    const isChanged = this.#lists.some(({ isPending }) => isPending)
-    const heads = this.#lists.map((list) => list.takeHead(now))
-    const lists = heads.filter((_, at) => this.#lists[at]?.isShown)
-    this.#hasTexts = this.#older.size > 0
-    let withText = this.#hasTexts ? this.#lists.filter(({ isShown }) => isShown) : []
+    const isChanged = this.#lists.some(({ hasUnpublishedChanges }) => hasUnpublishedChanges)
+    const heads = this.#lists.map((list) => list.takeVersionHeader(now))
+    const lists = heads.filter((_, at) => this.#lists[at]?.appearsInRecord)
+    this.#embedsLegacyCopies = this.#nodesWithOlderAgent.size > 0
+    let withText = this.#embedsLegacyCopies
+      ? this.#lists.filter(({ appearsInRecord }) => appearsInRecord)
+      : []
     const sealed = (more: Pick<NodeRecord, 'lists'>): SignedEntry => {
       const extensions = withText.map(({ extension }) => extension)
-      return config.seal({ ...record, ...more, ...(extensions.length > 0 && { extensions }) })
+      return config.signEntry({ ...record, ...more, ...(extensions.length > 0 && { extensions }) })
     }
     const fits = ({ envelope }: SignedEntry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
@@ -120,42 +124,49 @@ export class ContainerListPublisher {
       withText = withText.slice(0, -1)
       entry = sealed({ lists: lists.map(withoutInlineDiff) })
     }
-    this.#reportTexts(withText)
+    this.#updateLegacyOmittedCounts(withText)
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
     if (!isChanged) return entry
-    const { pacing, records, published } = this.#deps
-    pacing.published({ cost: rateLimitCostOf(entry.envelope), nodes: records.size }, now)
-    published()
+    const { rateLimiter, records, onPublished } = this.#deps
+    rateLimiter.recordPublication(
+      { cost: rateLimitCostOf(entry.envelope), nodes: records.size },
+      now,
+    )
+    onPublished()
     return entry
   }
 
-  #reportTexts(withText: readonly PublishedContainerList[]): void {
+  #updateLegacyOmittedCounts(withText: readonly PublishedContainerList[]): void {
     for (const list of this.#lists) {
-      const before = list.leftOutOfText
-      if (withText.includes(list)) list.leftOutOfText = list.text.leftOut
-      else list.leftOutOfText = this.#older.size > 0 ? list.items : 0
-      if (list.leftOutOfText !== before) this.#context.wake('leases')
+      const before = list.legacyOmittedCount
+      if (withText.includes(list)) list.legacyOmittedCount = list.legacyString.omittedCount
+      else list.legacyOmittedCount = this.#nodesWithOlderAgent.size > 0 ? list.lineCount : 0
+      if (list.legacyOmittedCount !== before) this.#context.wake('leases')
     }
   }
 
-  #changed(urgency: UrgencyOfListChange): void {
+  #schedulePublication(urgency: UrgencyOfListChange): void {
     const { now, isReady } = this.#context
     // Schedule publication of the changed list. A node that is not ready yet can skip this, because the first record
     // that it publishes will include the change.
-    if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))
+    if (isReady)
+      this.#timer.dueBy(
+        Math.max(now + collectChangesMs, this.#deps.rateLimiter.earliestPublishAt(urgency)),
+      )
   }
 
   #requestRecord(): void {
-    if (this.#lists.some(({ isPending }) => isPending)) this.#context.wake('record')
+    if (this.#lists.some(({ hasUnpublishedChanges }) => hasUnpublishedChanges))
+      this.#context.wake('record')
   }
 
   /**
    * Restores one of this node's container lists as the agent's previous run left it. The list and the node's record
    * are saved separately. If the record is newer, it is used to bring the list up to date.
    */
-  #restored(kind: ReplicatedListDefinition): PagedList {
+  #restoreList(kind: ReplicatedListDefinition): PagedList {
     const { hash } = this.#context.config
-    const { record, lists } = this.#former
+    const { record, lists } = this.#previousRun
     const head = findListVersionHeader(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
@@ -166,6 +177,8 @@ export class ContainerListPublisher {
     const changed = change ? applyLineDiff(stored, change, hash) : emptyList
     const text = readListFromLegacyField(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
-    return isTextBetter ? replaceAllLinesOfList(emptyList, kind.fromText(text), hash) : changed
+    return isTextBetter
+      ? replaceAllLinesOfList(emptyList, kind.fromLegacyString(text), hash)
+      : changed
   }
 }

@@ -19,35 +19,39 @@ import type { Millis, Rng } from '../step/rng.ts'
 export type UrgencyOfListChange = 'stop' | 'start' | 'cleanup'
 
 /** How many changes to its container lists a node may publish in a row without delay, for each level of urgency. */
-const bursts: Readonly<Record<UrgencyOfListChange, number>> = { stop: 8, start: 5, cleanup: 2 }
-const spacingMsMin = 200
+const burstSizeByUrgency: Readonly<Record<UrgencyOfListChange, number>> = {
+  stop: 8,
+  start: 5,
+  cleanup: 2,
+}
+const publishIntervalMsMin = 200
 /**
- * Thresholds for the cluster-wide rate of changes to container lists, in records per second. Above `calm`, nodes
- * publish their changes less often, and they are slowest at `most`. The gossip rate limit is somewhat higher.
+ * Thresholds for the cluster-wide rate of changes to container lists, in records per second. Above `low`, nodes
+ * publish their changes less often, and they are slowest at `max`. The gossip rate limit is somewhat higher.
  */
-const load = { calm: 25, most: 50 }
+const loadThresholds = { low: 25, max: 50 }
 /** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */
-const averageMs = 2_000
+const loadTimeConstantMs = 2_000
 /**
  * A gossiped node record of up to this many bytes costs one token in the rate limits on list changes. Larger records
  * cost proportionally more.
  */
-const bytesPerRecord = 6_000
+const bytesPerToken = 6_000
 /**
  * Rate limit on the container list changes received from any one node. Excess changes are not forwarded, and do not
  * count towards the cluster's load. Well-behaved agents stay below the limit.
  */
-const allowance = { burst: 48, perMinute: 16 * 60 }
+const perNodeRateLimit = { burst: 48, perMinute: 16 * 60 }
 
 export const rateLimitCostOf = (envelope: Uint8Array): number =>
-  Math.max(1, envelope.length / bytesPerRecord)
+  Math.max(1, envelope.length / bytesPerToken)
 
 /**
  * Returns how long each node waits between list updates when the cluster is at its busiest. The interval grows with
- * the number of nodes, so that together they publish slightly fewer than `load.most` updates per second.
+ * the number of nodes, so that together they publish slightly fewer than `load.max` updates per second.
  */
-export const longestPublishIntervalMs = (nodes: number): Millis =>
-  Math.max(spacingMsMin, (1_250 * nodes) / load.most)
+export const longestPublishIntervalMs = (nodeCount: number): Millis =>
+  Math.max(publishIntervalMsMin, (1_250 * nodeCount) / loadThresholds.max)
 
 export class RateLimiterForPublishingLists {
   readonly #rng: Rng
@@ -57,13 +61,17 @@ export class RateLimiterForPublishingLists {
    * The state of the rate limiter's token bucket when this node last published its container lists. The bucket gains
    * one token every `spacingMs`.
    */
-  #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
+  #bucketAtLastPublish = {
+    at: Number.NEGATIVE_INFINITY,
+    tokens: burstSizeByUrgency.stop,
+    spacingMs: publishIntervalMsMin,
+  }
   /**
    * The longest delay before this node tells other hosts that a container has stopped. The delay must be bounded,
    * because a new container may reuse the address. Network policy blocks a reused address only for a fixed time, and
    * other hosts must know by then that the old container is gone.
    */
-  #stopWaitMsMax: Millis = spacingMsMin
+  #stopAnnouncementDelayMsMax: Millis = publishIntervalMsMin
 
   constructor(rng: Rng) {
     this.#rng = rng
@@ -73,18 +81,18 @@ export class RateLimiterForPublishingLists {
    * Records that another node has published a change to its container lists. The change counts towards that node's
    * rate limit, and towards the cluster's total load.
    */
-  received(node: NodeId, cost: number, now: Millis): void {
+  recordReceivedChange(node: NodeId, cost: number, now: Millis): void {
     const origin = this.#origins.get(node) ?? {
-      bucket: new TokenBucket(allowance),
+      bucket: new TokenBucket(perNodeRateLimit),
       isExcessive: false,
     }
     this.#origins.set(node, origin)
-    origin.isExcessive = !origin.bucket.use(cost, now)
+    origin.isExcessive = !origin.bucket.tryTake(cost, now)
     if (!origin.isExcessive) this.#addLoad(cost, now)
   }
 
   /** True if the node's last list change exceeded the per-node rate limit. */
-  isExcessive(node: NodeId): boolean {
+  isOverRateLimit(node: NodeId): boolean {
     return this.#origins.get(node)?.isExcessive ?? false
   }
 
@@ -92,34 +100,37 @@ export class RateLimiterForPublishingLists {
     this.#origins.delete(node)
   }
 
-  dueAt(urgency: UrgencyOfListChange): Millis {
-    const { at, tokens, spacingMs } = this.#last
-    const lacking = bursts.stop - bursts[urgency] + 1 - tokens
+  earliestPublishAt(urgency: UrgencyOfListChange): Millis {
+    const { at, tokens, spacingMs } = this.#bucketAtLastPublish
+    const lacking = burstSizeByUrgency.stop - burstSizeByUrgency[urgency] + 1 - tokens
     // Delay publishing by no more than the time needed to refill two tokens. Updates about stopped containers have
     // priority and can keep the token bucket empty. Without this cap, they would delay all other updates indefinitely.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
-    return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
+    return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopAnnouncementDelayMsMax) : waitMs)
   }
 
-  published({ cost, nodes }: { cost: number; nodes: number }, now: Millis): void {
-    const { at, tokens, spacingMs } = this.#last
-    const available = Math.min(bursts.stop, tokens + (now - at) / spacingMs)
+  recordPublication({ cost, nodes }: { cost: number; nodes: number }, now: Millis): void {
+    const { at, tokens, spacingMs } = this.#bucketAtLastPublish
+    const available = Math.min(burstSizeByUrgency.stop, tokens + (now - at) / spacingMs)
     const perSecond = this.#addLoad(cost, now)
-    const pressure = Math.min(1, Math.max(0, (perSecond - load.calm) / (load.most - load.calm)))
-    const calmMs = spacingMsMin * Math.max(1, cost / 2)
+    const pressure = Math.min(
+      1,
+      Math.max(0, (perSecond - loadThresholds.low) / (loadThresholds.max - loadThresholds.low)),
+    )
+    const calmMs = publishIntervalMsMin * Math.max(1, cost / 2)
     const shareMs = longestPublishIntervalMs(nodes) * cost
     // Add jitter, so that nodes that were throttled at the same time do not all publish again at once.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
     // Clamp the token count at zero. Stopped containers may be announced even when no tokens are left, and a negative
     // count would delay later announcements.
     const left = Math.max(0, available - 1)
-    this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
-    this.#stopWaitMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))
+    this.#bucketAtLastPublish = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
+    this.#stopAnnouncementDelayMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))
   }
 
   #addLoad(cost: number, now: Millis): number {
-    const left = this.#load.perSecond * Math.exp((this.#load.at - now) / averageMs)
-    this.#load = { perSecond: left + (1_000 * cost) / averageMs, at: now }
+    const left = this.#load.perSecond * Math.exp((this.#load.at - now) / loadTimeConstantMs)
+    this.#load = { perSecond: left + (1_000 * cost) / loadTimeConstantMs, at: now }
     return this.#load.perSecond
   }
 }

@@ -23,38 +23,38 @@ import {
 } from './pages.ts'
 import type { ReplicasOfLists, UnfetchedList } from './replicas.ts'
 
-type Request = Extract<ListSyncMessage, { type: 'want-pages' }>
-type Answer = Extract<ListSyncMessage, { type: 'pages' }>
+type PageRequest = Extract<ListSyncMessage, { type: 'want-pages' }>
+type PageReply = Extract<ListSyncMessage, { type: 'pages' }>
 
-const requestsMax = 8
+const concurrentRequestsMax = 8
 /**
  * The range of the timeout for requesting list pages from a peer. The timeout grows while the peer does not answer, so
  * that even an overloaded peer can reply in time.
  */
-const timeouts = { minMs: 1_000, maxMs: 8_000 }
+const requestTimeoutRange = { minMs: 1_000, maxMs: 8_000 }
 /**
  * Backoff between requests for a list's pages. The first retries are quick, because a peer that lacks the pages is
  * usually fetching them itself and will soon have them.
  */
-const retries = { minMs: 25, maxMs: 30_000 }
+const retryBackoff = { minMs: 25, maxMs: 30_000 }
 /**
  * Per-peer rate limits, in bytes, on fetching and serving list pages. Both are below the connection's read limit, so
  * that page transfers never delay heartbeats.
  */
-const rates = {
-  asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
-  answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
+const perPeerRateLimits = {
+  fetching: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
+  serving: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
 }
 /** The bytes that encoding adds to a message for each container list, and for each page (chunk) of a list. */
 const overheadBytes = { list: 128, page: 8 }
 
-interface Partner {
-  readonly asking: TokenBucket
-  readonly answering: TokenBucket
+interface PeerExchangeState {
+  readonly fetchBucket: TokenBucket
+  readonly serveBucket: TokenBucket
   /** The earliest time at which we may ask this peer for more pages of container lists. */
-  restsUntil: Millis
+  rateLimitedUntil: Millis
   /** The number of consecutive requests to this peer that timed out. */
-  timeouts: number
+  consecutiveTimeouts: number
   request?:
     | { readonly id: number; readonly wants: UnfetchedList[]; readonly until: Millis }
     | undefined
@@ -68,26 +68,26 @@ export interface ListPageExchangeDeps {
    * Returns our copy of the list `name` that `node` publishes; `node` may be this node. Returns undefined unless the
    * copy is up to date, meaning that its root hash matches the one in the node's record.
    */
-  whole(node: NodeId, name: string): PagedList | undefined
+  upToDateList(node: NodeId, name: string): PagedList | undefined
 }
 
 export class ListPageExchange {
   readonly #context: AgentContext
   readonly #deps: ListPageExchangeDeps
   readonly #timer: Timer
-  readonly #partners = new Map<NodeId, Partner>()
+  readonly #peerStates = new Map<NodeId, PeerExchangeState>()
   #lastId = 0
 
   constructor(context: AgentContext, deps: ListPageExchangeDeps) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('pages', () => context.wake('lists'))
+    this.#timer = context.createTimer('pages', () => context.wake('lists'))
   }
 
   /**
    * The peers from which list pages can be fetched: those that are responsive and whose version supports paged lists.
    */
-  get sources(): NodeId[] {
+  get sourcePeers(): NodeId[] {
     const { peers, records } = this.#deps
     return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
   }
@@ -97,38 +97,39 @@ export class ListPageExchange {
    * because it may have data that the other peers lack.
    */
   retryAll(): void {
-    for (const missing of this.#deps.replicas.missing) {
-      if (!Number.isFinite(missing.dueAt) || missing.isRefused) continue
+    for (const missing of this.#deps.replicas.unfetchedLists) {
+      if (!Number.isFinite(missing.dueAt) || missing.isTooLarge) continue
       missing.failures = 0
       missing.dueAt = this.#context.now
     }
   }
 
-  disconnected(peer: NodeId): void {
-    for (const missing of this.#partners.get(peer)?.request?.wants ?? []) this.#failed(missing)
-    this.#partners.delete(peer)
+  handlePeerDisconnected(peer: NodeId): void {
+    for (const missing of this.#peerStates.get(peer)?.request?.wants ?? [])
+      this.#scheduleRetry(missing)
+    this.#peerStates.delete(peer)
   }
 
   /** Asks peers for the missing pages (chunks) of the container lists that are due to be fetched. */
-  ask(): void {
+  requestMissingPages(): void {
     const { now, rng } = this.#context
     const { replicas } = this.#deps
     const awaited = this.#expireRequests()
-    if (replicas.missing.size === 0) return
-    const sources = this.sources
+    if (replicas.unfetchedLists.size === 0) return
+    const sources = this.sourcePeers
     const start = Math.floor(rng() * sources.length)
     const idle = [...sources.slice(start), ...sources.slice(0, start)].filter((peer) => {
-      const { request, restsUntil } = this.#partnerOf(peer)
-      if (restsUntil > now) this.#timer.dueBy(restsUntil)
-      return !request && restsUntil <= now
+      const { request, rateLimitedUntil } = this.#peerStateOf(peer)
+      if (rateLimitedUntil > now) this.#timer.dueBy(rateLimitedUntil)
+      return !request && rateLimitedUntil <= now
     })
     const batches = new Map<NodeId, UnfetchedList[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
-        ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.wants
-        : awaited + batches.size < requestsMax
-    for (const missing of replicas.missing) {
-      const dueAt = Math.max(missing.dueAt, replicas.restsUntil(missing.node))
+        ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.listsPerRequest
+        : awaited + batches.size < concurrentRequestsMax
+    for (const missing of replicas.unfetchedLists) {
+      const dueAt = Math.max(missing.dueAt, replicas.rateLimitedUntil(missing.node))
       if (dueAt > now) {
         this.#timer.dueBy(dueAt)
         continue
@@ -142,8 +143,8 @@ export class ListPageExchange {
 
   handle(peer: NodeId, message: ListSyncMessage): void {
     if (!this.#deps.peers.has(peer)) return
-    if (message.type === 'want-pages') this.#answer(peer, message)
-    else this.#answered(peer, message)
+    if (message.type === 'want-pages') this.#handleRequest(peer, message)
+    else this.#handleReply(peer, message)
   }
 
   /**
@@ -152,82 +153,86 @@ export class ListPageExchange {
    */
   #expireRequests(): number {
     let awaited = 0
-    for (const partner of this.#partners.values()) {
+    for (const partner of this.#peerStates.values()) {
       if (!partner.request) continue
       if (partner.request.until > this.#context.now) {
         awaited += 1
         this.#timer.dueBy(partner.request.until)
         continue
       }
-      for (const missing of partner.request.wants) this.#failed(missing)
+      for (const missing of partner.request.wants) this.#scheduleRetry(missing)
       partner.request = undefined
-      partner.timeouts += 1
+      partner.consecutiveTimeouts += 1
     }
     return awaited
   }
 
   #request(peer: NodeId, wants: UnfetchedList[]): void {
-    const until = this.#context.now + backoffMs(timeouts, this.#partnerOf(peer).timeouts + 1)
+    const until =
+      this.#context.now +
+      backoffMs(requestTimeoutRange, this.#peerStateOf(peer).consecutiveTimeouts + 1)
     this.#lastId += 1
-    this.#partnerOf(peer).request = { id: this.#lastId, wants, until }
+    this.#peerStateOf(peer).request = { id: this.#lastId, wants, until }
     this.#timer.dueBy(until)
     for (const missing of wants) missing.dueAt = Number.POSITIVE_INFINITY
     this.#context.send(peer, {
       type: 'want-pages',
       id: this.#lastId,
       lists: wants.map((missing) => {
-        const { size, hashes } = this.#deps.replicas.draftOf(missing)
+        const { size, hashes } = this.#deps.replicas.pagesAlreadyHeld(missing)
         return { node: missing.node, name: missing.name, hashes: size > 0 ? hashes : [] }
       }),
     })
   }
 
-  #answer(peer: NodeId, request: Request): void {
+  #handleRequest(peer: NodeId, request: PageRequest): void {
     const { now } = this.#context
-    const { answering } = this.#partnerOf(peer)
-    if (answering.owe(0, now) > 0) return
-    const answer = answerRequestForPages(request, this.#deps.whole)
-    answering.owe(bytesIn(answer), now)
+    const { serveBucket } = this.#peerStateOf(peer)
+    if (serveBucket.charge(0, now) > 0) return
+    const answer = answerRequestForPages(request, this.#deps.upToDateList)
+    serveBucket.charge(bytesIn(answer), now)
     this.#context.send(peer, answer)
   }
 
-  #answered(peer: NodeId, answer: Answer): void {
+  #handleReply(peer: NodeId, answer: PageReply): void {
     const { id, lists, isCut } = answer
     const { now } = this.#context
-    const partner = this.#partnerOf(peer)
+    const partner = this.#peerStateOf(peer)
     const { request } = partner
     if (request?.id !== id) return
     partner.request = undefined
-    partner.timeouts = 0
+    partner.consecutiveTimeouts = 0
     const bytes = bytesIn(answer)
-    partner.restsUntil = now + partner.asking.owe(bytes, now)
+    partner.rateLimitedUntil = now + partner.fetchBucket.charge(bytes, now)
     for (const [at, missing] of request.wants.entries()) {
       this.#deps.replicas.addPages(missing, lists[at] ?? [])
-      const isUnfinished = isCut && at >= lists.length - 1 && !missing.isRefused
-      if (isUnfinished) missing.cuts += 1
+      const isUnfinished = isCut && at >= lists.length - 1 && !missing.isTooLarge
+      if (isUnfinished) missing.truncatedReplies += 1
       // If the reply was truncated, request the rest immediately. After too many truncated replies, count a failure, so
       // that another peer is tried.
-      if (isUnfinished && missing.cuts % replicatedListLimits.pages > 0) missing.dueAt = now
-      else this.#failed(missing)
+      if (isUnfinished && missing.truncatedReplies % replicatedListLimits.pages > 0)
+        missing.dueAt = now
+      else this.#scheduleRetry(missing)
     }
   }
 
   /** Schedules another attempt to fetch a list, after a backoff. Safe to call even if the list has since arrived. */
-  #failed(missing: UnfetchedList): void {
+  #scheduleRetry(missing: UnfetchedList): void {
     const { now, rng } = this.#context
     missing.failures += 1
     missing.dueAt =
-      now + (missing.isRefused ? retries.maxMs : backoffMs(retries, missing.failures, rng))
+      now +
+      (missing.isTooLarge ? retryBackoff.maxMs : backoffMs(retryBackoff, missing.failures, rng))
   }
 
-  #partnerOf(peer: NodeId): Partner {
-    const partner = this.#partners.get(peer) ?? {
-      asking: new TokenBucket(rates.asking),
-      answering: new TokenBucket(rates.answering),
-      restsUntil: 0,
-      timeouts: 0,
+  #peerStateOf(peer: NodeId): PeerExchangeState {
+    const partner = this.#peerStates.get(peer) ?? {
+      fetchBucket: new TokenBucket(perPeerRateLimits.fetching),
+      serveBucket: new TokenBucket(perPeerRateLimits.serving),
+      rateLimitedUntil: 0,
+      consecutiveTimeouts: 0,
     }
-    this.#partners.set(peer, partner)
+    this.#peerStates.set(peer, partner)
     return partner
   }
 }
@@ -237,13 +242,13 @@ export class ListPageExchange {
  * fit into one message.
  */
 export function answerRequestForPages(
-  { id, lists: wanted }: Request,
-  whole: ListPageExchangeDeps['whole'],
-): Answer {
+  { id, lists: wanted }: PageRequest,
+  upToDateList: ListPageExchangeDeps['upToDateList'],
+): PageReply {
   const lists: ListPage[][] = []
   let bytes = 0
   for (const { node, name, hashes } of wanted) {
-    const list = whole(node, name)
+    const list = upToDateList(node, name)
     const pages: ListPage[] = []
     lists.push(pages)
     bytes += overheadBytes.list
@@ -257,7 +262,7 @@ export function answerRequestForPages(
   return { type: 'pages', id, lists, isCut: false }
 }
 
-const bytesIn = ({ lists }: Answer): number =>
+const bytesIn = ({ lists }: PageReply): number =>
   lists
     .flat()
     .reduce(
@@ -270,9 +275,9 @@ const bytesIn = ({ lists }: Answer): number =>
  * second attempt, so that the caller tries other peers too.
  */
 function likelySource(
-  { node, source, failures }: UnfetchedList,
+  { node, likelyPeer, failures }: UnfetchedList,
   sources: readonly NodeId[],
 ): NodeId | undefined {
   if (failures % 2 === 1) return undefined
-  return [node, source].find((peer) => peer !== undefined && sources.includes(peer))
+  return [node, likelyPeer].find((peer) => peer !== undefined && sources.includes(peer))
 }

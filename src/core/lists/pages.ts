@@ -22,7 +22,7 @@ export const replicatedListLimits = {
    * How many container lists a node may ask a peer for in one request. The limit ensures that the request fits in one
    * message, even if it includes the hash of every page (chunk) of every list.
    */
-  wants: 24,
+  listsPerRequest: 24,
 } as const
 
 export interface PagedList {
@@ -45,9 +45,9 @@ export interface LineDiff {
   readonly removed: readonly string[]
 }
 
-const blank: readonly string[] = Array.from({ length: replicatedListLimits.pages }, () => '')
+const emptyPages: readonly string[] = Array.from({ length: replicatedListLimits.pages }, () => '')
 
-export const emptyList: PagedList = { root: '', pages: blank, hashes: blank, size: 0 }
+export const emptyList: PagedList = { root: '', pages: emptyPages, hashes: emptyPages, size: 0 }
 
 export function keyOfListLine(line: string): string {
   const end = line.indexOf(' ')
@@ -87,8 +87,8 @@ export function replacePages(
 export function applyLineDiff(list: PagedList, change: LineDiff, hash: StringHasher): PagedList {
   const touched = new Map<number, Map<string, string>>()
   const pageFor = (key: string): Map<string, string> => {
-    const index = pageOf(key)
-    const lines = touched.get(index) ?? byKey(splitPageIntoLines(list.pages[index] ?? ''))
+    const index = pageIndexOf(key)
+    const lines = touched.get(index) ?? indexLinesByKey(splitPageIntoLines(list.pages[index] ?? ''))
     touched.set(index, lines)
     return lines
   }
@@ -104,8 +104,8 @@ export function replaceAllLinesOfList(
   lines: readonly string[],
   hash: StringHasher,
 ): PagedList {
-  const byPage = Map.groupBy(byKey(lines), ([key]) => pageOf(key))
-  const pages = blank.map(
+  const byPage = Map.groupBy(indexLinesByKey(lines), ([key]) => pageIndexOf(key))
+  const pages = emptyPages.map(
     (_, index): ListPage => [index, pageText(byPage.get(index)?.map(([, line]) => line) ?? [])],
   )
   return replacePages(list, pages, hash)
@@ -162,9 +162,9 @@ export function truncateLinesToLimit(
 export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
-const pageOf = (key: string): number => fnv1aWithFinalizer(key) % replicatedListLimits.pages
+const pageIndexOf = (key: string): number => fnv1aWithFinalizer(key) % replicatedListLimits.pages
 
-const byKey = (lines: readonly string[]): Map<string, string> =>
+const indexLinesByKey = (lines: readonly string[]): Map<string, string> =>
   new Map(lines.map((line) => [keyOfListLine(line), line]))
 
 function pageText(lines: Iterable<string>): string {

@@ -33,22 +33,22 @@ import {
  * The combined size of all nodes' container lists is limited. A node is exempt from that limit if its own lists total
  * at most this many characters, so that large lists cannot crowd out small ones.
  */
-const smallSize = 36_864
+const exemptListSizeMax = 36_864
 /**
  * Limits how many characters of container lists this node fetches. The limit applies separately to each node that
  * publishes lists.
  */
-const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
+const fetchRateLimit = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
  * Limits how many characters of container list changes we process for any one node. A change counts as the full size
  * of the page (chunk of the list) that contains it, because features reread the whole page.
  */
-const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
+const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
  * Each change to a container list is charged to the rate limit for at least this fraction of the list's size. Even a
  * change with no effect has a cost, because it may require reading the whole list.
  */
-const touchedShare = 1 / 16
+const chargedFractionMin = 1 / 16
 const draftsMax = 32
 
 export interface ReplicaOfList {
@@ -57,7 +57,7 @@ export interface ReplicaOfList {
    * The string that `list` was parsed from, if it arrived in the legacy format. That format embeds the whole list in
    * the node's record, for older agents.
    */
-  readonly text?: string
+  readonly legacyString?: string
 }
 
 export interface UnfetchedList {
@@ -65,40 +65,40 @@ export interface UnfetchedList {
   readonly name: string
   readonly since: Millis
   /** The peer that is most likely to have a copy of this list, if we cannot fetch it from `node` itself. */
-  source: NodeId | undefined
+  likelyPeer: NodeId | undefined
   /** When to request the list's pages from a peer next. Infinite while a request is in progress. */
   dueAt: Millis
   failures: number
   /** How many times a request for this container list's pages got a truncated reply. */
-  cuts: number
+  truncatedReplies: number
   /** True if we fetched the whole container list, but rejected it for exceeding the size limit. */
-  isRefused: boolean
+  isTooLarge: boolean
 }
 
 interface NodeLists {
   readonly replicas: Map<string, ReplicaOfList>
   readonly missing: Map<string, UnfetchedList>
-  readonly fetched: TokenBucket
-  readonly applied: TokenBucket
+  readonly fetchBucket: TokenBucket
+  readonly changeBucket: TokenBucket
   /** The earliest time at which the rate limit allows us to fetch more of the node's container lists. */
-  restsUntil: Millis
+  rateLimitedUntil: Millis
 }
 
 export interface ReplicasOfListsDeps {
   readonly records: RecordMap
   readonly kinds: ReadonlyMap<string, ReplicatedListDefinition>
   /** Called after our copy of `node`'s container list `name` was added, replaced or removed. */
-  changed(node: NodeId, name: string): void
+  onReplicaChanged(node: NodeId, name: string): void
 }
 
 export class ReplicasOfLists {
   /** Other nodes' container lists that we still have to fetch, oldest first. */
-  readonly missing = new Set<UnfetchedList>()
+  readonly unfetchedLists = new Set<UnfetchedList>()
   readonly #context: AgentContext
   readonly #deps: ReplicasOfListsDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** Other nodes' container lists that we have only partly fetched, least recently used first. */
-  readonly #drafts = new Map<UnfetchedList, PagedList>()
+  readonly #partlyFetchedLists = new Map<UnfetchedList, PagedList>()
   #size = 0
 
   constructor(context: AgentContext, deps: ReplicasOfListsDeps) {
@@ -110,32 +110,35 @@ export class ReplicasOfLists {
     return this.#byNode.keys()
   }
 
-  of(node: NodeId): ReadonlyMap<string, ReplicaOfList> {
-    return this.#byNode.get(node)?.replicas ?? none
+  replicasOf(node: NodeId): ReadonlyMap<string, ReplicaOfList> {
+    return this.#byNode.get(node)?.replicas ?? noReplicas
   }
 
   /**
    * Returns our copy of a node's container list, or undefined if the copy is missing or outdated. A copy is current if
    * its root hash matches the one in the node's record.
    */
-  whole(node: NodeId, name: string): PagedList | undefined {
-    const list = this.of(node).get(name)?.list
+  upToDateList(node: NodeId, name: string): PagedList | undefined {
+    const list = this.replicasOf(node).get(name)?.list
     return list && list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
       ? list
       : undefined
   }
 
-  lacks(node: NodeId, name: string): boolean {
+  isListMissing(node: NodeId, name: string): boolean {
     const missing = this.#byNode.get(node)?.missing.get(name)
-    return missing !== undefined && !this.isStandingIn(missing)
+    return missing !== undefined && !this.isUsingFallbackCopy(missing)
   }
 
   /**
    * True if we are using a fallback copy of the node's container list while we fetch the real list. The copy comes
    * from the node's record, which embeds the list as a string for older agents.
    */
-  isStandingIn({ node, name }: UnfetchedList): boolean {
-    return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
+  isUsingFallbackCopy({ node, name }: UnfetchedList): boolean {
+    return (
+      this.replicasOf(node).get(name)?.legacyString !== undefined &&
+      this.#legacyStringOf(node, name) !== undefined
+    )
   }
 
   restore(node: NodeId, name: string, list: PagedList): void {
@@ -143,7 +146,7 @@ export class ReplicasOfLists {
   }
 
   /** Updates our copies of `node`'s lists to match its current record. Removes the copies if `node` has no record. */
-  review(node: NodeId, source?: NodeId): void {
+  syncWithRecord(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
       (kind) => readListFromLegacyField(record, kind) !== undefined,
@@ -152,10 +155,10 @@ export class ReplicasOfLists {
     const known = this.#byNode.get(node)
     for (const name of [...(known?.replicas.keys() ?? []), ...(known?.missing.keys() ?? [])]) {
       if (names.has(name)) continue
-      this.#found(node, name)
+      this.#clearMissing(node, name)
       this.#replace(node, name, undefined)
     }
-    for (const name of names) this.#reviewList(node, name, source)
+    for (const name of names) this.#syncListWithRecord(node, name, source)
     if (!record) this.#byNode.delete(node)
   }
 
@@ -163,21 +166,25 @@ export class ReplicasOfLists {
    * Returns the pages that we already have of a list that is being fetched. We send their hashes with each request, so
    * that the peer returns only the pages that differ.
    */
-  draftOf(missing: UnfetchedList): PagedList {
-    return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList
+  pagesAlreadyHeld(missing: UnfetchedList): PagedList {
+    return (
+      this.#partlyFetchedLists.get(missing) ??
+      this.replicasOf(missing.node).get(missing.name)?.list ??
+      emptyList
+    )
   }
 
-  restsUntil(node: NodeId): Millis {
-    return this.#byNode.get(node)?.restsUntil ?? 0
+  rateLimitedUntil(node: NodeId): Millis {
+    return this.#byNode.get(node)?.rateLimitedUntil ?? 0
   }
 
   addPages(missing: UnfetchedList, pages: readonly ListPage[]): void {
-    if (!this.missing.has(missing) || pages.length === 0) return
-    const draft = replacePages(this.draftOf(missing), pages, this.#context.config.hash)
-    this.#drafts.delete(missing)
-    this.#drafts.set(missing, draft)
-    const [oldest] = this.#drafts.keys()
-    if (oldest && this.#drafts.size > draftsMax) this.#drafts.delete(oldest)
+    if (!this.unfetchedLists.has(missing) || pages.length === 0) return
+    const draft = replacePages(this.pagesAlreadyHeld(missing), pages, this.#context.config.hash)
+    this.#partlyFetchedLists.delete(missing)
+    this.#partlyFetchedLists.set(missing, draft)
+    const [oldest] = this.#partlyFetchedLists.keys()
+    if (oldest && this.#partlyFetchedLists.size > draftsMax) this.#partlyFetchedLists.delete(oldest)
     const head = findListVersionHeader(this.#deps.records.record(missing.node), missing.name)
     if (head) this.#completeDraft(missing, head)
   }
@@ -187,46 +194,46 @@ export class ReplicasOfLists {
    * older agents. The embedded version is newer than our copy, but may be truncated.
    */
   useLegacyText({ node, name }: Pick<UnfetchedList, 'node' | 'name'>): void {
-    const text = this.#textOf(node, name)
+    const legacyString = this.#legacyStringOf(node, name)
     const kind = this.#deps.kinds.get(name)
-    const replica = this.of(node).get(name)
-    if (!kind || text === undefined || text === replica?.text) return
-    const lines = kind.fromText(text)
+    const replica = this.replicasOf(node).get(name)
+    if (!kind || legacyString === undefined || legacyString === replica?.legacyString) return
+    const lines = kind.fromLegacyString(legacyString)
     const list = replaceAllLinesOfList(replica?.list ?? emptyList, lines, this.#context.config.hash)
     const isWhole = list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
-    if (isWhole) this.#take(node, name, list)
-    else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
+    if (isWhole) this.#storeVerifiedList(node, name, list)
+    else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, legacyString })
   }
 
-  #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
+  #syncListWithRecord(node: NodeId, name: string, likelyPeer: NodeId | undefined): void {
     const head = findListVersionHeader(this.#deps.records.record(node), name)
     if (!head) {
-      this.#found(node, name)
+      this.#clearMissing(node, name)
       return this.useLegacyText({ node, name })
     }
-    const replica = this.of(node).get(name)
-    const { missing: byName, applied } = this.#listsOf(node)
+    const replica = this.replicasOf(node).get(name)
+    const { missing: byName, changeBucket } = this.#listsOf(node)
     const { now } = this.#context
     // A node's record carries the latest changes to its lists. Ignore those changes if the node exceeds its rate
     // limit. Our copy of the list catches up later, by fetching the pages that differ.
-    const usable = applied.owe(0, now) > 0 ? withoutInlineDiff(head) : head
+    const usable = changeBucket.charge(0, now) > 0 ? withoutInlineDiff(head) : head
     const before = replica?.list ?? emptyList
-    const list = this.#completed(before, usable)
+    const list = this.#catchUpToHeader(before, usable)
     const known = byName.get(name)
     if (usable === head && list !== before) {
-      const touched = touchedShare * (known ? this.draftOf(known) : before).size
-      applied.owe(Math.max(touched, sizeOfChangedPages(before, list ?? before)), now)
+      const touched = chargedFractionMin * (known ? this.pagesAlreadyHeld(known) : before).size
+      changeBucket.charge(Math.max(touched, sizeOfChangedPages(before, list ?? before)), now)
     }
-    if (list && this.#take(node, name, list)) return
+    if (list && this.#storeVerifiedList(node, name, list)) return
     if (known && this.#completeDraft(known, usable)) return
-    const missing = known ?? this.#miss(node, name)
-    missing.source = source
-    missing.isRefused ||= list !== undefined
-    if (!replica || replica.text !== undefined) this.useLegacyText(missing)
+    const missing = known ?? this.#markMissing(node, name)
+    missing.likelyPeer = likelyPeer
+    missing.isTooLarge ||= list !== undefined
+    if (!replica || replica.legacyString !== undefined) this.useLegacyText(missing)
     // A new record from the node resets the backoff for fetching its container list, except in two cases:
     // - We have fallen back to the legacy copy of the list, which the record embeds for older agents.
     // - We refused the list as too large.
-    if (this.isStandingIn(missing) || missing.isRefused) return
+    if (this.isUsingFallbackCopy(missing) || missing.isTooLarge) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)
   }
@@ -236,7 +243,7 @@ export class ReplicasOfLists {
    * slightly behind, so the recent changes in `head` are applied if needed. Returns undefined if the result does not
    * match the hash `head.root`.
    */
-  #completed(list: PagedList, head: ListVersionHeader): PagedList | undefined {
+  #catchUpToHeader(list: PagedList, head: ListVersionHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
     const change = {
@@ -248,64 +255,66 @@ export class ReplicasOfLists {
   }
 
   #completeDraft(missing: UnfetchedList, head: ListVersionHeader): boolean {
-    const draft = this.#drafts.get(missing)
-    const list = draft && this.#completed(draft, head)
+    const draft = this.#partlyFetchedLists.get(missing)
+    const list = draft && this.#catchUpToHeader(draft, head)
     if (!list) return false
     const { node, name } = missing
     const lists = this.#listsOf(node)
     const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
     // Count the fetched bytes against the rate limit for fetching `node`'s lists. Do so only now that the pages are
     // verified. Otherwise any peer could use up that limit by sending forged pages.
-    lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
-    this.#drafts.delete(missing)
-    missing.isRefused = !this.#take(node, name, list)
-    return !missing.isRefused
+    lists.rateLimitedUntil =
+      this.#context.now + lists.fetchBucket.charge(fetched, this.#context.now)
+    this.#partlyFetchedLists.delete(missing)
+    missing.isTooLarge = !this.#storeVerifiedList(node, name, list)
+    return !missing.isTooLarge
   }
 
   /**
    * Stores `list` as our copy of the node's container list. The caller must have verified it. Returns false, and
    * stores nothing, if it would exceed the size limit.
    */
-  #take(node: NodeId, name: string, list: PagedList): boolean {
+  #storeVerifiedList(node: NodeId, name: string, list: PagedList): boolean {
     if (!this.#hasRoom(node, name, list)) return false
-    const replica = this.of(node).get(name)
-    this.#found(node, name)
-    if (replica?.list !== list || replica.text !== undefined) this.#replace(node, name, { list })
+    const replica = this.replicasOf(node).get(name)
+    this.#clearMissing(node, name)
+    if (replica?.list !== list || replica.legacyString !== undefined)
+      this.#replace(node, name, { list })
     return true
   }
 
   #hasRoom(node: NodeId, name: string, list: PagedList): boolean {
-    const replicas = this.of(node)
+    const replicas = this.replicasOf(node)
     const growth = list.size - (replicas.get(name)?.list.size ?? 0)
     const ofNode = [...replicas.values()].reduce((sum, each) => sum + each.list.size, growth)
     const isWithinLimit = this.#size + growth <= this.#context.config.limits.listsSize
-    return growth <= 0 || ofNode <= smallSize || isWithinLimit
+    return growth <= 0 || ofNode <= exemptListSizeMax || isWithinLimit
   }
 
-  #miss(node: NodeId, name: string): UnfetchedList {
+  #markMissing(node: NodeId, name: string): UnfetchedList {
     const { now } = this.#context
     const missing = {
       node,
       name,
       since: now,
-      source: undefined,
+      likelyPeer: undefined,
       dueAt: now,
       failures: 0,
-      cuts: 0,
-      isRefused: false,
+      truncatedReplies: 0,
+      isTooLarge: false,
     }
     this.#listsOf(node).missing.set(name, missing)
-    this.missing.add(missing)
+    this.unfetchedLists.add(missing)
     return missing
   }
 
-  #found(node: NodeId, name: string): void {
+  #clearMissing(node: NodeId, name: string): void {
     const lists = this.#byNode.get(node)
     const missing = lists?.missing.get(name)
     if (!missing) return
     lists?.missing.delete(name)
-    this.missing.delete(missing)
-    this.#drafts.delete(missing)
+    this.unfetchedLists.delete(missing)
+    this.#partlyFetchedLists.delete(missing)
   }
 
   #replace(node: NodeId, name: string, after: ReplicaOfList | undefined): void {
@@ -313,28 +322,28 @@ export class ReplicasOfLists {
     this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
     if (after) replicas.set(name, after)
     else replicas.delete(name)
-    this.#deps.changed(node, name)
+    this.#deps.onReplicaChanged(node, name)
   }
 
   #listsOf(node: NodeId): NodeLists {
     const lists = this.#byNode.get(node) ?? {
       replicas: new Map(),
       missing: new Map(),
-      fetched: new TokenBucket(fetchedRate),
-      applied: new TokenBucket(appliedRate),
-      restsUntil: 0,
+      fetchBucket: new TokenBucket(fetchRateLimit),
+      changeBucket: new TokenBucket(changeRateLimit),
+      rateLimitedUntil: 0,
     }
     this.#byNode.set(node, lists)
     return lists
   }
 
-  #textOf(node: NodeId, name: string): string | undefined {
+  #legacyStringOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
     return kind && readListFromLegacyField(this.#deps.records.record(node), kind)
   }
 }
 
-const none: ReadonlyMap<string, ReplicaOfList> = new Map()
+const noReplicas: ReadonlyMap<string, ReplicaOfList> = new Map()
 
 export const findListVersionHeader = (
   record: NodeRecord | undefined,

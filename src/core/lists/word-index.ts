@@ -56,12 +56,12 @@ export class ListPageSearchIndex {
     if (after.size > 0) this.#slots.set(node, slot)
     else if (this.#slots.delete(node)) this.#freeSlots.push(slot)
     return changedPageIndexes(before, after).map((index) => {
-      const place = slot * replicatedListLimits.pages + index
+      const pageId = slot * replicatedListLimits.pages + index
       const old = this.#hashesIn(before.pages[index] ?? '')
       for (const hash of this.#hashesIn(after.pages[index] ?? ''))
-        if (!old.delete(hash)) this.#add(hash, place)
-      for (const hash of old) this.#remove(hash, place)
-      return place
+        if (!old.delete(hash)) this.#add(hash, pageId)
+      for (const hash of old) this.#remove(hash, pageId)
+      return pageId
     })
   }
 
@@ -69,23 +69,23 @@ export class ListPageSearchIndex {
    * Returns the ids of all pages (chunks of the nodes' container lists) that contain `word`. Hash collisions cause
    * rare false positives.
    */
-  placesOf(word: string): readonly ListPageId[] {
+  pagesContaining(word: string): readonly ListPageId[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []
     return typeof found === 'number' ? [found] : found
   }
 
-  placesOfNode(node: NodeId): ListPageId[] {
+  pageIdsOfNode(node: NodeId): ListPageId[] {
     const first = (this.#slots.get(node) ?? 0) * replicatedListLimits.pages
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  at(place: ListPageId): PublishedListPage | undefined {
-    const found = this.#lists[Math.floor(place / replicatedListLimits.pages)]
+  pageById(pageId: ListPageId): PublishedListPage | undefined {
+    const found = this.#lists[Math.floor(pageId / replicatedListLimits.pages)]
     return (
       found && {
         node: found.node,
-        text: found.list.pages[place % replicatedListLimits.pages] ?? '',
+        text: found.list.pages[pageId % replicatedListLimits.pages] ?? '',
       }
     )
   }
@@ -100,17 +100,17 @@ export class ListPageSearchIndex {
     return shard
   }
 
-  #add(hash: number, place: ListPageId): void {
+  #add(hash: number, pageId: ListPageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
-    if (typeof found === 'object') found.push(place)
-    else shard.set(hash, found === undefined ? place : [found, place])
+    if (typeof found === 'object') found.push(pageId)
+    else shard.set(hash, found === undefined ? pageId : [found, pageId])
   }
 
-  #remove(hash: number, place: ListPageId): void {
+  #remove(hash: number, pageId: ListPageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
-    if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(place), 1)
+    if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(pageId), 1)
     else shard.delete(hash)
   }
 }

@@ -36,19 +36,19 @@ import type { LivenessTracker, NodeOutage } from './liveness.ts'
  * How long to postpone evicting a node that has not been reported as down yet. A short wait is enough: if the node
  * really is down, failure reports arrive within seconds.
  */
-const postponeMs = 5_000
+const postponeEvictionMs = 5_000
 /**
  * How long to wait before evicting a node whose host appears to have been reinstalled. The wait guards against false
  * reports that the node is down.
  */
-const replacedMs = 5_000
+const reinstalledHostWaitMs = 5_000
 /**
  * A node can cancel its eviction by showing that it is alive. This is the minimum time that it gets to do so, as a
  * fraction of `config.timing.tenureMs`.
  */
-const refutationShareMin = 1 / 6
+const refutationFractionMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
-const retryMs = 10_000
+const blockedEvictionRetryMs = 10_000
 
 export interface EvictionTrackerDeps {
   readonly records: RecordMap
@@ -69,7 +69,7 @@ interface PendingEviction {
 export class EvictionTracker {
   readonly #context: AgentContext
   readonly #deps: EvictionTrackerDeps
-  readonly #reclaimTimer: Timer
+  readonly #autoEvictionTimer: Timer
   readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
   /** Nodes that will be evicted unless they show in time that they are alive. */
@@ -78,12 +78,12 @@ export class EvictionTracker {
   constructor(context: AgentContext, deps: EvictionTrackerDeps) {
     this.#context = context
     this.#deps = deps
-    this.#reclaimTimer = context.timer('reclaim', () => this.#reclaim())
-    this.#evictionTimer = context.timer('eviction', () => this.#applyDueEvictions())
+    this.#autoEvictionTimer = context.createTimer('reclaim', () => this.#evictOverdueNodes())
+    this.#evictionTimer = context.createTimer('eviction', () => this.#applyDueEvictions())
   }
 
-  reclaimSoon(): void {
-    this.#reclaimTimer.dueIn(0)
+  scheduleAutoEviction(): void {
+    this.#autoEvictionTimer.dueIn(0)
   }
 
   /**
@@ -91,37 +91,39 @@ export class EvictionTracker {
    * `tenureMs` after contact was lost. Returns 0 while the local agent is joining, so that it accepts the cluster's
    * evictions immediately.
    */
-  delayFor(node: NodeId): Millis {
+  timeLeftToRefuteMs(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
     const { config, now, isInSync } = this.#context
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
-    const answerMs = tenureMs * refutationShareMin
+    const answerMs = tenureMs * refutationFractionMin
     // If the host was reinstalled with a new node identity, delay the old node's eviction only by the minimum. The old
     // node cannot return to contest it.
-    if (this.#isReplaced(node)) return answerMs
-    const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
+    if (this.#wasReinstalled(node)) return answerMs
+    const missedAt = isNodeDown(liveness.stateOf(node))
+      ? liveness.outages.get(node)?.since
+      : undefined
     // Find out when contact with the node was lost. In a full mesh, use the time its connection closed. In a larger
     // cluster, use the time it was marked as down, because connections to healthy nodes get closed too.
-    const lostAt = records.size <= fullMeshNodeLimit ? peers.lostAt(node) : missedAt
+    const lostAt = records.size <= fullMeshNodeLimit ? peers.disconnectedAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
 
   /**
    * True if the entry is an eviction that must be held back, because the evicted node may still return and refute it.
    */
-  mustWait({ body }: SignedEntry): boolean {
+  mustDelayEviction({ body }: SignedEntry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
     const known = this.#deps.records.record(body.origin)
     if (!known || compareVersions(body.version, known.version) < 0) return false
-    return this.delayFor(body.origin) > 0
+    return this.timeLeftToRefuteMs(body.origin) > 0
   }
 
   /**
    * Delays an eviction, so that the evicted node has time to show that it is alive. Returns true if the eviction is
    * new and must be forwarded to peers.
    */
-  wait(carried: SignedEntryWithTtl, from: NodeId | undefined): boolean {
+  delayEviction(carried: SignedEntryWithTtl, from: NodeId | undefined): boolean {
     const { records, peers } = this.#deps
     const { now } = this.#context
     const { body, hash } = carried.entry
@@ -131,8 +133,8 @@ export class EvictionTracker {
       return false
     }
     const { origin: node, author } = body
-    const inMs = this.delayFor(node)
-    this.#set(node, { carried, from, dueAt: before?.dueAt ?? now + inMs })
+    const inMs = this.timeLeftToRefuteMs(node)
+    this.#setPending(node, { carried, from, dueAt: before?.dueAt ?? now + inMs })
     this.#context.wake('liveness')
     const name = records.nameOf(node)
     const via = from ? peers.addressOf(from) : ''
@@ -149,14 +151,15 @@ export class EvictionTracker {
       ...own,
     } as const
     // Do not show the eviction as a problem if the host was reinstalled or deleted, because it is then expected.
-    const isExpected = this.#isReplaced(node) || this.#deps.inventory.deletedAt(node) !== undefined
-    this.#context.report(`evicting/${node}`, !isExpected && problem)
+    const isExpected =
+      this.#wasReinstalled(node) || this.#deps.inventory.deletedAt(node) !== undefined
+    this.#context.reportProblems(`evicting/${node}`, !isExpected && problem)
     return true
   }
 
   /** Cancels a pending eviction, because the node has refuted it or has already been removed. */
-  answered(node: NodeId): void {
-    this.#settle(node)
+  cancelEviction(node: NodeId): void {
+    this.#removePending(node)
   }
 
   /** Applies the evictions that were not refuted in time. */
@@ -164,19 +167,19 @@ export class EvictionTracker {
     const { records, peers, trust } = this.#deps
     const { now, wallMs } = this.#context
     for (const [node, pending] of this.#pending) {
-      const { carried, from, dueAt } = pending
+      const { carried, from: currentSender, dueAt } = pending
       if (dueAt > now) continue
-      const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
-      if (from && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
+      const distrust = trust.reasonToRefuseEntry(carried.entry.body, carried.remainMs, wallMs)
+      if (currentSender && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
         // Postpone the eviction, because its target is not reported as down yet. This applies only to evictions
-        // received from another node (`from`), never to those issued on this host.
-        this.#set(node, { ...pending, dueAt: now + postponeMs })
+        // received from another node (`currentSender`), never to those issued on this host.
+        this.#setPending(node, { ...pending, dueAt: now + postponeEvictionMs })
         continue
       }
-      this.#settle(node)
+      this.#removePending(node)
       if (distrust || peers.isResponsive(node)) continue
-      this.#context.from = from
-      this.#sendToHolders(carried)
+      this.#context.currentSender = currentSender
+      this.#sendToCompetingNodes(carried)
       records.merge(carried, now)
     }
     this.#schedule()
@@ -186,7 +189,7 @@ export class EvictionTracker {
    * Sends the eviction directly to the nodes that compete with the evicted node for a subnet. Otherwise they might
    * miss the eviction, and give up their subnet to a node that is gone.
    */
-  #sendToHolders(carried: SignedEntryWithTtl): void {
+  #sendToCompetingNodes(carried: SignedEntryWithTtl): void {
     const { records, peers } = this.#deps
     const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
     for (const { prefix, holder } of records.record(this.#context.config.self)?.witnessed ?? []) {
@@ -197,9 +200,9 @@ export class EvictionTracker {
 
   evict(tombstone: Tombstone): void {
     const { config, now } = this.#context
-    const entry = config.seal(tombstone)
+    const entry = config.signEntry(tombstone)
     const carried = { entry, remainMs: config.timing.tombstoneMs }
-    if (this.delayFor(tombstone.origin) > 0) this.wait(carried, undefined)
+    if (this.timeLeftToRefuteMs(tombstone.origin) > 0) this.delayEviction(carried, undefined)
     else this.#deps.records.merge(carried, now)
     this.#context.emit({ type: 'publish', entry })
     this.#deps.cache.storeSoon(0)
@@ -210,42 +213,46 @@ export class EvictionTracker {
    * on the ring of node ids. An eviction requires that most nodes are alive, unless the orchestrator has deleted the
    * host.
    */
-  #reclaim(): void {
+  #evictOverdueNodes(): void {
     const { peers, records, liveness, trust, inventory } = this.#deps
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
-    const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
+    const isBlind = isCutOff || liveness.ownFailureReports.length >= recordLimits.observed
     // Evict other nodes only while this node is in the `in-sync` phase. That rules out evictions after `starling
     // purge`, when this node is itself about to be removed from the cluster.
     const { deleted = [], overdue = [] } = Object.groupBy(
-      isReady && phase === 'in-sync' ? this.#overdue() : [],
+      isReady && phase === 'in-sync' ? this.#overdueRecords() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
     )
-    const census = overdue.length > 0 ? this.#census() : undefined
+    const census = overdue.length > 0 ? this.#countLiveAndKnownNodes() : undefined
     const isHeld = census && (isBlind || census.living * 2 <= census.known)
     const named = overdue
       .map(({ body: { origin: node } }) => ({ node, name: records.nameOf(node) }))
       .sort((a, b) => (`${a.name} ${a.node}` < `${b.name} ${b.node}` ? -1 : 1))
     const held = { names: named.map(({ name }) => name), nodes: named.map(({ node }) => node) }
-    this.#context.report('reclaim', isHeld && { code: 'reclaim-held', ...held, ...census })
-    const own = overdue.filter(({ body }) => !isHeld && this.#turnAfter(body.origin) === 0)
+    this.#context.reportProblems('reclaim', isHeld && { code: 'reclaim-held', ...held, ...census })
+    const own = overdue.filter(({ body }) => !isHeld && this.#turnsBeforeOurs(body.origin) === 0)
     for (const ended of [...deleted, ...own]) {
       this.evict(
-        createTombstoneFor(ended, { reason: 'evicted', author: config.self, ...trust.shown }),
+        createTombstoneFor(ended, {
+          reason: 'evicted',
+          author: config.self,
+          ...trust.certificateField,
+        }),
       )
     }
     let nextMs = Number.POSITIVE_INFINITY
-    for (const missed of liveness.missed) {
+    for (const missed of liveness.outages) {
       const leftMs = this.#timeUntilEvictionMs(missed)
-      nextMs = Math.min(nextMs, leftMs > 0 ? leftMs : retryMs)
+      nextMs = Math.min(nextMs, leftMs > 0 ? leftMs : blockedEvictionRetryMs)
     }
-    if (Number.isFinite(nextMs)) this.#reclaimTimer.dueIn(nextMs)
+    if (Number.isFinite(nextMs)) this.#autoEvictionTimer.dueIn(nextMs)
   }
 
   /** Returns the records of nodes that have been gone long enough to be evicted. */
-  #overdue(): SignedEntry<NodeRecord>[] {
+  #overdueRecords(): SignedEntry<NodeRecord>[] {
     const { records, peers, liveness } = this.#deps
-    return [...liveness.missed]
+    return [...liveness.outages]
       .filter((missed) => this.#timeUntilEvictionMs(missed) <= 0)
       .filter(([node]) => !peers.has(node) && !this.#pending.has(node))
       .flatMap(([node]) => records.get(node) ?? [])
@@ -262,30 +269,32 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // The live nodes take turns to evict the deleted host, `retryMs` apart and in ring order. If the first node has
+      // The live nodes take turns to evict the deleted host, `blockedEvictionRetryMs` apart and in ring order. If the first node has
       // not heard of the deletion, the next one steps in.
-      return Math.max(since, deletedAt) + this.#turnAfter(node) * retryMs - now
+      return Math.max(since, deletedAt) + this.#turnsBeforeOurs(node) * blockedEvictionRetryMs - now
     }
     if (state === 'displaced') {
       return (
-        since + (this.#isReplaced(node) ? Math.min(replacedMs, displacedMs) : displacedMs) - now
+        since +
+        (this.#wasReinstalled(node) ? Math.min(reinstalledHostWaitMs, displacedMs) : displacedMs) -
+        now
       )
     }
     return state === 'host-down' ? since + reclaimMs - now : Number.POSITIVE_INFINITY
   }
 
   /** True if the host was reinstalled: a different node with the same name answers at its address. */
-  #isReplaced(node: NodeId): boolean {
+  #wasReinstalled(node: NodeId): boolean {
     const { records, liveness } = this.#deps
-    const record = liveness.of(node) === 'displaced' ? records.record(node) : undefined
-    return record !== undefined && records.successorOf(record)?.record.name === record.name
+    const record = liveness.stateOf(node) === 'displaced' ? records.record(node) : undefined
+    return record !== undefined && records.findAddressTakeover(record)?.record.name === record.name
   }
 
   /**
    * Returns how many live nodes get a turn to evict `node` before this node does. Turns go in order of node id,
    * starting after `node` and wrapping around.
    */
-  #turnAfter(node: NodeId): number {
+  #turnsBeforeOurs(node: NodeId): number {
     const { records, liveness } = this.#deps
     const { members } = records
     const place = sortedIndexOf(node, members)
@@ -293,7 +302,7 @@ export class EvictionTracker {
     for (let step = 1; step < members.length; step += 1) {
       const other = members[(place + step) % members.length]
       if (other === this.#context.config.self) break
-      if (other !== undefined && !isNodeDown(liveness.of(other))) turn += 1
+      if (other !== undefined && !isNodeDown(liveness.stateOf(other))) turn += 1
     }
     return turn
   }
@@ -302,15 +311,15 @@ export class EvictionTracker {
    * Counts the live nodes and all known nodes, so that automatic evictions can be held back unless a majority is
    * alive. A node is not counted if another node has taken over its address.
    */
-  #census(): { readonly living: number; readonly known: number } {
+  #countLiveAndKnownNodes(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#deps
-    const states = records.members.map((node) => liveness.of(node))
+    const states = records.members.map((node) => liveness.stateOf(node))
     const { sites } = liveness
-    const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
+    const standing = records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
     // We cannot connect to nodes behind another NAT, so we rely on public nodes (those not behind NAT) to report their
     // failures. If no public node is alive, count only the nodes that we can connect to.
-    const hasNews = standing.some((node) => !sites.isHidden(node))
-    const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
+    const hasLivePublicNode = standing.some((node) => !sites.isBehindNat(node))
+    const living = standing.filter((node) => hasLivePublicNode || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length
     return { living, known: states.length - replaced }
   }
@@ -324,18 +333,18 @@ export class EvictionTracker {
     if (!this.#context.isInSync || !records.record(node)) return true
     // We can neither dial nor monitor `node`, so we cannot check it ourselves. Trust whoever is evicting it, and
     // assume that it is down.
-    if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
-    return isNodeDown(liveness.of(node)) || liveness.misses(node)
+    if (!liveness.sites.canDial(node) && !liveness.monitoredNodes.has(node)) return true
+    return isNodeDown(liveness.stateOf(node)) || liveness.hasDetectedFailure(node)
   }
 
-  #set(node: NodeId, pending: PendingEviction): void {
+  #setPending(node: NodeId, pending: PendingEviction): void {
     this.#pending.set(node, pending)
     this.#schedule()
   }
 
-  #settle(node: NodeId): void {
+  #removePending(node: NodeId): void {
     if (!this.#pending.delete(node)) return
-    this.#context.report(`evicting/${node}`)
+    this.#context.reportProblems(`evicting/${node}`)
     this.#schedule()
   }
 

@@ -32,13 +32,13 @@ export interface FailureReportWithAuthor {
  */
 const quorum = 2
 
-export type NatSitesView = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>
+export type NatSitesView = Pick<NatSites, 'canDial' | 'isBehindNat' | 'publicNodeCount'>
 
 export class FailureReportStore {
   readonly #sites: NatSitesView
   readonly #incarnationOf: (node: NodeId) => number | undefined
-  readonly #about = new Map<NodeId, Map<NodeId, FailureReport>>()
-  readonly #by = new Map<NodeId, readonly FailureReport[]>()
+  readonly #reportsBySubject = new Map<NodeId, Map<NodeId, FailureReport>>()
+  readonly #reportsByAuthor = new Map<NodeId, readonly FailureReport[]>()
 
   constructor(incarnationOf: (node: NodeId) => number | undefined, sites: NatSitesView) {
     this.#sites = sites
@@ -52,43 +52,43 @@ export class FailureReportStore {
    */
   update(author: NodeId, after: readonly FailureReport[]): Set<NodeId> {
     const touched = new Set([author])
-    for (const { node } of this.#by.get(author) ?? []) {
+    for (const { node } of this.#reportsByAuthor.get(author) ?? []) {
       touched.add(node)
-      const words = this.#about.get(node)
-      words?.delete(author)
-      if (words?.size === 0) this.#about.delete(node)
+      const reports = this.#reportsBySubject.get(node)
+      reports?.delete(author)
+      if (reports?.size === 0) this.#reportsBySubject.delete(node)
     }
     for (const observed of after) {
       touched.add(observed.node)
-      const words = this.#about.get(observed.node) ?? new Map<NodeId, FailureReport>()
-      this.#about.set(observed.node, words.set(author, observed))
+      const reports = this.#reportsBySubject.get(observed.node) ?? new Map<NodeId, FailureReport>()
+      this.#reportsBySubject.set(observed.node, reports.set(author, observed))
     }
-    if (after.length > 0) this.#by.set(author, after)
-    else this.#by.delete(author)
+    if (after.length > 0) this.#reportsByAuthor.set(author, after)
+    else this.#reportsByAuthor.delete(author)
     for (const node of [...touched]) {
-      for (const { node: subject } of this.#by.get(node) ?? []) touched.add(subject)
+      for (const { node: subject } of this.#reportsByAuthor.get(node) ?? []) touched.add(subject)
     }
     return touched
   }
 
   /** The nodes that some node has reported as down. */
-  get subjects(): NodeId[] {
-    return [...this.#about.keys()]
+  get reportedNodes(): NodeId[] {
+    return [...this.#reportsBySubject.keys()]
   }
 
   /**
    * Returns the failure reports about the node's current incarnation. Older reports are ignored, because a node
    * refutes them by raising its incarnation number.
    */
-  about(node: NodeId): FailureReportWithAuthor[] {
+  reportsAbout(node: NodeId): FailureReportWithAuthor[] {
     const incarnation = this.#incarnationOf(node)
-    const words: FailureReportWithAuthor[] = []
-    for (const [author, observed] of this.#about.get(node) ?? []) {
+    const reports: FailureReportWithAuthor[] = []
+    for (const [author, observed] of this.#reportsBySubject.get(node) ?? []) {
       // Ignore a report that a host is down if the reporter could not dial it anyway, for example because of NAT.
       const isFounded = observed.state === 'agent-down' || this.#sites.canDial(node, author)
-      if (observed.incarnation === incarnation && isFounded) words.push({ author, observed })
+      if (observed.incarnation === incarnation && isFounded) reports.push({ author, observed })
     }
-    return words
+    return reports
   }
 
   /**
@@ -96,23 +96,24 @@ export class FailureReportStore {
    * - is itself reported as down, because both sides of a partition report each other;
    * - wrote it under an earlier incarnation, because the author may have been cut off at the time.
    */
-  votes(node: NodeId): FailureReportWithAuthor[] {
-    return this.about(node).filter(
+  reportsThatCount(node: NodeId): FailureReportWithAuthor[] {
+    return this.reportsAbout(node).filter(
       ({ author, observed }) =>
-        observed.observer === this.#incarnationOf(author) && !this.#isMissed(author),
+        observed.observer === this.#incarnationOf(author) && !this.#isReportedDown(author),
     )
   }
 
   /**
-   * Returns the liveness of `node`. If the local node has no connections, pass its id as `loner`. The local node's
+   * Returns the liveness of `node`. If the local node has no connections, pass its id as `isolatedSelf`. The local node's
    * failure report then decides the result, without a quorum.
    */
-  state(node: NodeId, loner?: NodeId): Liveness {
-    const own = loner && this.about(node).find(({ author }) => author === loner)
+  livenessOf(node: NodeId, isolatedSelf?: NodeId): Liveness {
+    const own =
+      isolatedSelf && this.reportsAbout(node).find(({ author }) => author === isolatedSelf)
     if (own) return own.observed.state
-    const votes = this.votes(node)
+    const votes = this.reportsThatCount(node)
     if (votes.length === 0) return 'alive'
-    if (!this.#isQuorum(node, votes)) return 'suspect'
+    if (!this.#hasQuorum(node, votes)) return 'suspect'
     // Decide whether the whole host is down, or only its agent. Count only reports from nodes that can dial the host,
     // because other nodes cannot tell the difference.
     const dials = votes.filter(({ author }) => this.#sites.canDial(node, author))
@@ -123,20 +124,20 @@ export class FailureReportStore {
     return share('displaced', 'host-down') > 0.5 ? 'host-down' : 'agent-down'
   }
 
-  #isMissed(node: NodeId): boolean {
-    return this.#isQuorum(node, this.about(node))
+  #isReportedDown(node: NodeId): boolean {
+    return this.#hasQuorum(node, this.reportsAbout(node))
   }
 
   /**
    * True if there are enough reports to consider the node down. One report is enough if the node is behind NAT and the
    * reporter is the cluster's only public node, since no second reporter may exist.
    */
-  #isQuorum(node: NodeId, reports: readonly FailureReportWithAuthor[]): boolean {
+  #hasQuorum(node: NodeId, reports: readonly FailureReportWithAuthor[]): boolean {
     const sites = this.#sites
     if (reports.length >= quorum) return true
     return (
-      sites.openCount === 1 &&
-      reports.some(({ author }) => !sites.isHidden(author) && !sites.canDial(node, author))
+      sites.publicNodeCount === 1 &&
+      reports.some(({ author }) => !sites.isBehindNat(author) && !sites.canDial(node, author))
     )
   }
 }

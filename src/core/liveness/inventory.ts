@@ -17,7 +17,7 @@ export class HostInventory {
   readonly #context: AgentContext
   readonly #records: RecordMap
   /** Called when the orchestrator has deleted hosts. */
-  readonly #deleted: () => void
+  readonly #onHostsDeleted: () => void
   /**
    * The hosts that the orchestrator (such as Kubernetes) lists, keyed and sorted by name. Undefined until its first
    * list arrives.
@@ -31,13 +31,13 @@ export class HostInventory {
    */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 
-  constructor(context: AgentContext, records: RecordMap, deleted: () => void) {
+  constructor(context: AgentContext, records: RecordMap, onHostsDeleted: () => void) {
     this.#context = context
     this.#records = records
-    this.#deleted = deleted
+    this.#onHostsDeleted = onHostsDeleted
   }
 
-  listed(hosts: readonly InventoryHost[]): void {
+  handleHostList(hosts: readonly InventoryHost[]): void {
     const sorted = hosts.toSorted((a, b) => (a.name < b.name ? -1 : 1))
     const byName = new Map(sorted.map((host) => [host.name, host]))
     const deletedAt = new Map<NodeId, Millis>()
@@ -50,11 +50,11 @@ export class HostInventory {
     this.#subnets = new Set(hosts.flatMap(({ subnets }) => subnets.map(({ text }) => text)))
     this.#deletedAt = deletedAt
     this.#context.wake('claims')
-    if (deletedAt.size > 0) this.#deleted()
+    if (deletedAt.size > 0) this.#onHostsDeleted()
   }
 
   /** True while this node is waiting for the orchestrator's first list of hosts. */
-  get isAwaited(): boolean {
+  get isAwaitingFirstList(): boolean {
     return this.#context.config.hasInventory === true && this.#hosts === undefined
   }
 
@@ -71,7 +71,7 @@ export class HostInventory {
   }
 
   /** Returns this host's subnet within `pool`, as assigned by the orchestrator (such as Kubernetes). */
-  assigned(pool: Pool): Prefix | undefined {
+  assignedSubnet(pool: Pool): Prefix | undefined {
     return this.#hosts
       ?.get(this.#context.config.name)
       ?.subnets.find((each) => isSubnetOfPool(pool, each))
@@ -82,27 +82,30 @@ export class HostInventory {
    * they find each other.
    */
   seeds(): DiscoveredHost[] {
-    const serving = this.serving()
+    const serving = this.pickServingHosts()
     if (serving.length > 0) return serving
-    return this.#first([...this.#others('ready'), ...this.#others('unready')])
+    return this.#firstHostsAsSeeds([
+      ...this.#otherHostsInState('ready'),
+      ...this.#otherHostsInState('unready'),
+    ])
   }
 
   /**
    * Returns a few hosts that already serve containers. To spread the load, each node picks the hosts whose names sort
    * just after its own.
    */
-  serving(except: ReadonlySet<string> = new Set()): DiscoveredHost[] {
-    const hosts = this.#others('serving').filter(({ name }) => !except.has(name))
+  pickServingHosts(except: ReadonlySet<string> = new Set()): DiscoveredHost[] {
+    const hosts = this.#otherHostsInState('serving').filter(({ name }) => !except.has(name))
     const before = hosts.filter(({ name }) => name < this.#context.config.name)
-    return this.#first([...hosts.slice(before.length), ...before])
+    return this.#firstHostsAsSeeds([...hosts.slice(before.length), ...before])
   }
 
-  #others(wanted: InventoryHost['state']): InventoryHost[] {
+  #otherHostsInState(wanted: InventoryHost['state']): InventoryHost[] {
     const hosts = [...(this.#hosts?.values() ?? [])]
     return hosts.filter(({ name, state }) => state === wanted && name !== this.#context.config.name)
   }
 
-  #first(hosts: readonly InventoryHost[]): DiscoveredHost[] {
+  #firstHostsAsSeeds(hosts: readonly InventoryHost[]): DiscoveredHost[] {
     const { port } = this.#context.config
     const addresses = hosts.flatMap((host) => host.addresses.slice(0, 1))
     return addresses.slice(0, seedsMax).map((address) => ({ address, port, isListed: true }))

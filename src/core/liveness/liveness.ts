@@ -34,24 +34,24 @@ import { PossiblyStaleFailureReports } from './stale-reports.ts'
 import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
 /** If a timer fires this late, the process is assumed to have been suspended. */
-const pauseMs = 1_000
+const suspensionThresholdMs = 1_000
 /** How long a node must be silent before it can be reported as down, in multiples of `watchMs`. */
 const silenceFactorMin = 2
 /**
  * Delay before records are written to disk after a node's failure or recovery has changed routes. It is short, so that
  * the change survives even if all agents are killed at once.
  */
-const rememberMs = 100
+const storeRecordsDelayMs = 100
 /**
  * How long to wait before withdrawing a report that a node has failed. The withdrawal changes no route, so it is not
  * urgent.
  */
-const retractMs = 4_000
+const withdrawReportDelayMs = 4_000
 /**
  * Delay before recomputing which peers to connect to. It batches changes that come in bursts, as when all hosts behind
  * one NAT update their records, or a whole rack fails.
  */
-const redrawMs = 100
+const recomputePeersDelayMs = 100
 /**
  * When other nodes report this node as down, it announces that it is alive. This is the backoff between those
  * announcements.
@@ -67,20 +67,20 @@ export interface LivenessTrackerDeps {
    * Returns the nodes whose eviction is pending. This node probes them in addition to the neighbours that it normally
    * monitors.
    */
-  ending(): Iterable<NodeId>
+  nodesPendingEviction(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
-  reselect(prefixes: readonly Prefix[]): void
+  reselectRoutes(prefixes: readonly Prefix[]): void
   /** Announces that this node is alive, which cancels the failure reports about it. `by` names the reporters. */
-  refuteAbsence(by: readonly string[]): void
+  refuteFailureReports(by: readonly string[]): void
   /** Called once for a node that other nodes can reach but this node cannot. */
-  unreachable(node: NodeId): void
+  onUnreachableFromHere(node: NodeId): void
   /** Schedules a recomputation of the peers to connect to. */
-  redrawIn(delayMs: Millis): void
+  recomputePeersIn(delayMs: Millis): void
   /**
    * Schedules the publication of this node's record, so that other nodes learn that it has withdrawn failure reports.
    */
-  retractIn(delayMs: Millis): void
-  reclaimSoon(): void
+  publishWithdrawalIn(delayMs: Millis): void
+  scheduleAutoEviction(): void
 }
 
 /** The state of a node that is suspect or down, and when that state began. */
@@ -93,73 +93,75 @@ export class LivenessTracker {
   readonly sites: NatSites
   readonly #context: AgentContext
   readonly #deps: LivenessTrackerDeps
-  readonly #observations: FailureReportStore
-  readonly #watch: RingFailureDetector
+  readonly #failureReports: FailureReportStore
+  readonly #failureDetector: RingFailureDetector
   readonly #watchTimer: Timer
   readonly #suspectTimer: Timer
   readonly #refuteTimer: Timer
-  readonly #missed = new Map<NodeId, NodeOutage>()
+  readonly #outages = new Map<NodeId, NodeOutage>()
   /** Nodes that are reported as down although they recently sent this node a message. */
-  readonly #suspects = new Set<NodeId>()
+  readonly #recentlyHeardSuspects = new Set<NodeId>()
   readonly #staleReports: PossiblyStaleFailureReports
   /**
    * Nodes that are reported as down, but may have recovered since. This node keeps its routes to them while it dials
    * them to check.
    */
-  readonly #doubted = new Set<NodeId>()
+  readonly #possiblyRecovered = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
   /** How often this node has recently denied reports that it is down. Reset after a minute without a denial. */
   #recentRefutations = 0
 
   constructor(context: AgentContext, deps: LivenessTrackerDeps) {
-    const { records, peers, own, ending, unreachable } = deps
+    const { records, peers, own, nodesPendingEviction, onUnreachableFromHere } = deps
     const { self } = context.config
     const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
     this.#context = context
     this.#deps = deps
     this.sites = new NatSites(self, records)
-    this.#observations = new FailureReportStore(incarnationOf, this.sites)
-    this.#watch = new RingFailureDetector(
+    this.#failureReports = new FailureReportStore(incarnationOf, this.sites)
+    this.#failureDetector = new RingFailureDetector(
       {
         self,
         sites: this.sites,
         isResponsive: (node) => peers.isResponsive(node),
-        isLost: (node) => peers.isOverdue(node) || peers.lostAt(node) !== undefined,
+        hasLostContact: (node) =>
+          peers.hasMissedHeartbeat(node) || peers.disconnectedAt(node) !== undefined,
         isDialable: (node) => (records.record(node)?.addresses.length ?? 0) > 0,
         hasNextHop: (node) =>
           records.record(node)?.nextHops.some((hop) => !isLinkLocal(hop)) === true,
-        isOverdue: (node) => peers.isOverdue(node),
+        hasMissedHeartbeat: (node) => peers.hasMissedHeartbeat(node),
         incarnationOf,
-        missedBy: (node) =>
-          this.#observations.votes(node).filter(({ author }) => author !== self).length,
-        ending: () => [...ending(), ...this.#doubted],
-        unreachable,
+        countOtherReporters: (node) =>
+          this.#failureReports.reportsThatCount(node).filter(({ author }) => author !== self)
+            .length,
+        nodesPendingEviction: () => [...nodesPendingEviction(), ...this.#possiblyRecovered],
+        onUnreachableFromHere,
         incarnation: () => own.incarnation,
       },
       context.rng,
     )
     this.#staleReports = new PossiblyStaleFailureReports(context, (node) => this.#evaluate(node))
-    this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
-    this.#suspectTimer = context.timer('suspects', () => this.#reevaluateSuspects())
-    this.#refuteTimer = context.timer('refute', () => this.#refute())
+    this.#watchTimer = context.createTimer('watch', () => context.wake('liveness'))
+    this.#suspectTimer = context.createTimer('suspects', () => this.#reevaluateSuspects())
+    this.#refuteTimer = context.createTimer('refute', () => this.#refuteIfReported())
   }
 
-  of(node: NodeId): Liveness {
-    return this.#missed.get(node)?.state ?? 'alive'
+  stateOf(node: NodeId): Liveness {
+    return this.#outages.get(node)?.state ?? 'alive'
   }
 
   /** All nodes that are suspect or down. */
-  get missed(): ReadonlyMap<NodeId, NodeOutage> {
-    return this.#missed
+  get outages(): ReadonlyMap<NodeId, NodeOutage> {
+    return this.#outages
   }
 
-  get observed(): FailureReport[] {
-    return this.#watch.observed
+  get ownFailureReports(): FailureReport[] {
+    return this.#failureDetector.ownFailureReports
   }
 
-  get watched(): ReadonlySet<NodeId> {
-    return this.#watch.span
+  get monitoredNodes(): ReadonlySet<NodeId> {
+    return this.#failureDetector.monitoredNodes
   }
 
   /**
@@ -167,93 +169,96 @@ export class LivenessTracker {
    * connected, so only missed heartbeats reveal their failure.
    */
   needsHeartbeats(node: NodeId): boolean {
-    return this.#watch.nearest.has(node) || this.#doubted.has(node)
+    return this.#failureDetector.heartbeatNeighbours.has(node) || this.#possiblyRecovered.has(node)
   }
 
-  misses(node: NodeId): boolean {
-    return this.#watch.misses(node)
+  hasDetectedFailure(node: NodeId): boolean {
+    return this.#failureDetector.hasDetectedFailure(node)
   }
 
   /** Returns the sorted names of the nodes that report `node` as down. */
   reportersOf(node: NodeId): string[] {
-    return this.#observations
-      .about(node)
+    return this.#failureReports
+      .reportsAbout(node)
       .map(({ author }) => this.#deps.records.nameOf(author))
       .sort()
   }
 
-  restored(observed: readonly FailureReport[]): void {
-    this.#watch.restored(observed)
+  restoreFailureReports(observed: readonly FailureReport[]): void {
+    this.#failureDetector.restoreFailureReports(observed)
   }
 
   /**
    * Called once this node has synchronized with the cluster. Resets the downtime of every failed node to zero, because
    * the failure reports restored from disk may be long outdated.
    */
-  enteredSync(): void {
+  handleInitialSync(): void {
     const since = this.#context.now
-    for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
+    for (const [node, { state }] of this.#outages) this.#outages.set(node, { state, since })
     this.#context.wake('liveness')
   }
 
   /** Handles a change to a node's record or tombstone, which may bring new failure reports. */
-  changed(change: RecordChange): void {
+  handleRecordChange(change: RecordChange): void {
     const { node, before, after } = change
-    const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
+    const isMoved = hasUnderlayChanged(change) && this.sites.handleLocationChange(node)
     const { observed = [] } = recordUnlessTombstone(after) ?? {}
     const { observed: publishedBefore = [] } = recordUnlessTombstone(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
-    const isSilent = observed.length + publishedBefore.length === 0
-    if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
-    if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
-    this.#staleReports.changed(change)
-    this.#evaluateAll(this.#observations.update(node, observed))
+    const hasNoReports = observed.length + publishedBefore.length === 0
+    if (hasNoReports && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
+    if (isRestarted && this.#outages.has(node))
+      this.#failureDetector.recordRefutation(this.#context.now)
+    this.#staleReports.handleRecordChange(change)
+    this.#evaluateAll(this.#failureReports.update(node, observed))
     if (isMoved) {
-      this.#evaluateAll(this.#observations.subjects)
-      this.#deps.redrawIn(redrawMs)
+      this.#evaluateAll(this.#failureReports.reportedNodes)
+      this.#deps.recomputePeersIn(recomputePeersDelayMs)
     }
     this.#context.wake('liveness')
   }
 
-  connected(peer: NodeId, address: string): void {
+  handlePeerConnected(peer: NodeId, address: string): void {
     const { peers, records } = this.#deps
     const { now } = this.#context
-    if (peers.size === 0) this.#staleReports.returned(records.members)
-    peers.connected(peer, address, now)
-    this.#watch.received()
+    if (peers.size === 0) this.#staleReports.handleReconnect(records.members)
+    peers.markConnected(peer, address, now)
+    this.#failureDetector.recordMessageReceived()
     // If this is our only connection, we were cut off until now, and other nodes have probably reported us as down.
     // Refute those reports without waiting to receive them.
-    if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
-    this.#connectionsChanged()
+    if (peers.size === 1 && this.#failureDetector.ownFailureReports.length > 0)
+      this.#announceAlive()
+    this.#handleConnectionChange()
   }
 
-  disconnected(peer: NodeId): void {
+  handlePeerDisconnected(peer: NodeId): void {
     const { peers, records } = this.#deps
-    if (records.record(peer)) peers.lost(peer, this.#context.now)
-    peers.disconnected(peer)
-    this.#connectionsChanged()
+    if (records.record(peer)) peers.recordLostConnection(peer, this.#context.now)
+    peers.markDisconnected(peer)
+    this.#handleConnectionChange()
   }
 
   /** Records that a message has arrived from the peer. A message of any type shows that the peer is alive. */
-  received(peer: NodeId): void {
+  recordMessageFrom(peer: NodeId): void {
     const { peers } = this.#deps
-    this.#watch.received()
-    if (peers.received(peer, this.#context.now)) this.#context.wake('liveness', 'lists')
+    this.#failureDetector.recordMessageReceived()
+    if (peers.recordMessageFrom(peer, this.#context.now)) this.#context.wake('liveness', 'lists')
   }
 
-  overdue(peer: NodeId): void {
-    this.#deps.peers.overdue(peer)
+  handleMissedHeartbeat(peer: NodeId): void {
+    this.#deps.peers.markHeartbeatMissed(peer)
     this.#context.wake('liveness')
   }
 
-  probed(peer: NodeId, answer: PeerProbeResult): void {
-    this.#watch.answered(
+  handleProbeResult(peer: NodeId, answer: PeerProbeResult): void {
+    this.#failureDetector.handleProbeResult(
       peer,
       this.#isUnrelatedNode(peer, answer) ? { type: 'silent' } : answer,
       this.#context.now,
     )
-    if (answer.type === 'connected') this.received(peer)
-    if (answer.type === 'silent' || answer.type === 'displaced') this.#staleReports.end(peer)
+    if (answer.type === 'connected') this.recordMessageFrom(peer)
+    if (answer.type === 'silent' || answer.type === 'displaced')
+      this.#staleReports.trustReportsAbout(peer)
     this.#context.wake('liveness')
   }
 
@@ -261,16 +266,17 @@ export class LivenessTracker {
    * Detects that this process was suspended, by checking whether the timer due at `dueAt` fired late. If so, discards
    * the evidence that peers have failed, because we were not running to hear from them.
    */
-  noticePause(dueAt: Millis): void {
-    if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
+  detectSuspension(dueAt: Millis): void {
+    if (this.#context.now - dueAt >= suspensionThresholdMs)
+      this.#failureDetector.discardFailureEvidence(this.#context.now)
   }
 
   /**
    * Called when this process is starved of CPU. Discards the evidence that peers have failed, because even a handshake
    * with a healthy peer may have timed out.
    */
-  starved(): void {
-    this.#watch.starved(this.#context.now)
+  handleCpuStarvation(): void {
+    this.#failureDetector.handleCpuStarvation(this.#context.now)
   }
 
   /**
@@ -280,23 +286,25 @@ export class LivenessTracker {
   flush(): void {
     const context = this.#context
     if (!this.#context.isReady) return
-    this.#watch.review(context.now)
-    if (this.#watch.takeSpanChanged()) this.#deps.redrawIn(0)
-    for (const peer of this.#watch.take(context.now)) {
+    this.#failureDetector.updateMonitoredNodes(context.now)
+    if (this.#failureDetector.takeMonitoredSetChanged()) this.#deps.recomputePeersIn(0)
+    for (const peer of this.#failureDetector.takeNodesToProbe(context.now)) {
       const record = this.#deps.records.record(peer)
       context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
     }
-    const news = this.#watch.takeNews()
+    const news = this.#failureDetector.takeReportChange()
     if (news === 'reported') {
       context.wake('record')
-      this.#deps.redrawIn(0)
-    } else if (news === 'retracted') this.#deps.retractIn(retractMs * (1 + context.rng()))
-    this.#watchTimer.dueAt(this.#watch.nextDeadline())
+      this.#deps.recomputePeersIn(0)
+    } else if (news === 'retracted')
+      this.#deps.publishWithdrawalIn(withdrawReportDelayMs * (1 + context.rng()))
+    this.#watchTimer.dueAt(this.#failureDetector.nextDeadline())
   }
 
   /** Refutes any failure reports about this node's current incarnation. */
-  #refute(): void {
-    if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
+  #refuteIfReported(): void {
+    if (this.#failureReports.reportsAbout(this.#context.config.self).length > 0)
+      this.#announceAlive()
   }
 
   /**
@@ -304,14 +312,14 @@ export class LivenessTracker {
    * sent us a message.
    */
   #reevaluateSuspects(): void {
-    const nodes = [...this.#suspects]
-    this.#suspects.clear()
+    const nodes = [...this.#recentlyHeardSuspects]
+    this.#recentlyHeardSuspects.clear()
     this.#evaluateAll(nodes)
   }
 
   #addressesOf(record: NodeRecord): readonly string[] {
-    const listed = this.sites.dialable(record.origin, agentMultiaddrsOf(record))
-    const last = this.#deps.peers.dialledAt(record)
+    const listed = this.sites.dialableAddresses(record.origin, agentMultiaddrsOf(record))
+    const last = this.#deps.peers.unlistedDialledAddress(record)
     return last ? [...new Set([...listed, multiaddrOf(last, agentPortOf(record))])] : listed
   }
 
@@ -319,8 +327,8 @@ export class LivenessTracker {
    * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because the rule
    * changes when we have no connections at all: our own report is then enough to mark a node as down.
    */
-  #connectionsChanged(): void {
-    this.#evaluateAll(this.#watch.observed.map(({ node }) => node))
+  #handleConnectionChange(): void {
+    this.#evaluateAll(this.#failureDetector.ownFailureReports.map(({ node }) => node))
     this.#context.wake('liveness')
   }
 
@@ -335,19 +343,19 @@ export class LivenessTracker {
     return (
       type === 'displaced' &&
       !!record?.nat &&
-      records.successorOf(record)?.record.name !== record.name
+      records.findAddressTakeover(record)?.record.name !== record.name
     )
   }
 
-  #answer(): void {
+  #announceAlive(): void {
     const { now, config } = this.#context
     if (!this.#context.isReady) return
     const isCalm = now - this.#refutedAt > refuteBackoff.maxMs
     this.#recentRefutations = isCalm ? 1 : this.#recentRefutations + 1
     this.#refutedAt = now
-    this.#watch.probeAgain(now)
+    this.#failureDetector.probeAgain(now)
     this.#context.wake('liveness')
-    this.#deps.refuteAbsence(this.reportersOf(config.self))
+    this.#deps.refuteFailureReports(this.reportersOf(config.self))
   }
 
   #evaluateAll(nodes: Iterable<NodeId>): void {
@@ -360,33 +368,34 @@ export class LivenessTracker {
     const { self } = context.config
     if (node === self) return this.#scheduleRefutation()
     const record = records.record(node)
-    const loner = peers.size === 0 ? self : undefined
-    const found = record ? this.#observations.state(node, loner) : 'alive'
-    const was = this.of(node)
+    const isolatedSelf = peers.size === 0 ? self : undefined
+    const found = record ? this.#failureReports.livenessOf(node, isolatedSelf) : 'alive'
+    const was = this.stateOf(node)
     const isDoubted =
-      found === 'host-down' && !isHostGone(was) && !!record && this.#mayBeBack(record)
-    if (!isDoubted) this.#doubted.delete(node)
-    else if (!this.#doubted.has(node)) {
-      this.#doubted.add(node)
-      this.#deps.redrawIn(redrawMs)
+      found === 'host-down' && !isHostGone(was) && !!record && this.#mayHaveRecovered(record)
+    if (!isDoubted) this.#possiblyRecovered.delete(node)
+    else if (!this.#possiblyRecovered.has(node)) {
+      this.#possiblyRecovered.add(node)
+      this.#deps.recomputePeersIn(recomputePeersDelayMs)
       context.wake('liveness')
     }
-    const isSpared = isDoubted || (isHostGone(found) && !isHostGone(was) && this.#isFresh(node))
+    const isSpared =
+      isDoubted || (isHostGone(found) && !isHostGone(was) && this.#wasHeardRecently(node))
     const is = isSpared ? 'suspect' : found
     if (is === was) return
-    if (is === 'alive') this.#missed.delete(node)
-    else this.#missed.set(node, { state: is, since: context.now })
+    if (is === 'alive') this.#outages.delete(node)
+    else this.#outages.set(node, { state: is, since: context.now })
     if (is === 'alive' || was === 'alive') context.wake('features')
-    if (isNodeDown(is) || isNodeDown(was)) this.#deps.reclaimSoon()
-    if (record) this.#report(record, is, was)
-    else context.report(`missed/${node}`)
+    if (isNodeDown(is) || isNodeDown(was)) this.#deps.scheduleAutoEviction()
+    if (record) this.#reportStateChange(record, is, was)
+    else context.reportProblems(`missed/${node}`)
     if (isNodeDown(is) !== isNodeDown(was))
-      this.#deps.redrawIn(records.size <= fullMeshNodeLimit ? 0 : redrawMs)
+      this.#deps.recomputePeersIn(records.size <= fullMeshNodeLimit ? 0 : recomputePeersDelayMs)
     if (record && isHostGone(is) !== isHostGone(was)) {
-      this.#deps.cache.storeSoon(rememberMs)
+      this.#deps.cache.storeSoon(storeRecordsDelayMs)
       const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)
       const claimed = record.claims.map(({ prefix }) => prefix)
-      this.#deps.reselect([...claimed, ...record.extras, ...kept])
+      this.#deps.reselectRoutes([...claimed, ...record.extras, ...kept])
     }
     context.wake('liveness')
   }
@@ -396,17 +405,17 @@ export class LivenessTracker {
    * network partition heals, outdated reports arrive from nodes that were cut off from it. We ignore them for a while,
    * so that the node has time to refute them.
    */
-  #isFresh(node: NodeId): boolean {
+  #wasHeardRecently(node: NodeId): boolean {
     const { peers } = this.#deps
     const { config, now } = this.#context
-    const untilMs = peers.receivedAt(node) + silenceFactorMin * config.timing.watchMs
+    const untilMs = peers.lastMessageAt(node) + silenceFactorMin * config.timing.watchMs
     if (!peers.isResponsive(node) || untilMs <= now) return false
-    this.#suspects.add(node)
+    this.#recentlyHeardSuspects.add(node)
     this.#suspectTimer.dueIn(untilMs - now)
     return true
   }
 
-  #mayBeBack({ origin, version, addresses }: NodeRecord): boolean {
+  #mayHaveRecovered({ origin, version, addresses }: NodeRecord): boolean {
     const canDial = addresses.length > 0 && this.sites.canDial(origin)
     return canDial && this.#staleReports.has(origin, version.incarnation)
   }
@@ -417,23 +426,23 @@ export class LivenessTracker {
    */
   #scheduleRefutation(): void {
     const { config, now } = this.#context
-    const words = this.#observations.about(config.self).length
-    if (words === 0) return
+    const reportCount = this.#failureReports.reportsAbout(config.self).length
+    if (reportCount === 0) return
     // If two or more nodes report us as down, the cluster stops routing to us, so answer with the minimum delay. A
     // single report affects no route, so the answer can back off.
-    const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#recentRefutations)
+    const spacingMs = backoffMs(refuteBackoff, reportCount > 1 ? 1 : this.#recentRefutations)
     this.#refuteTimer.dueIn(Math.max(0, this.#refutedAt + spacingMs - now))
   }
 
-  #report(record: NodeRecord, is: Liveness, was: Liveness): void {
+  #reportStateChange(record: NodeRecord, is: Liveness, was: Liveness): void {
     const { origin: node } = record
     const { records } = this.#deps
     const key = `missed/${node}`
     if (is !== 'alive' && is !== 'suspect') {
       const by = this.reportersOf(node)
-      const successor = is === 'displaced' ? records.successorOf(record) : undefined
+      const successor = is === 'displaced' ? records.findAddressTakeover(record) : undefined
       const name = successor ? record.name : records.nameOf(node)
-      return this.#context.report(key, {
+      return this.#context.reportProblems(key, {
         code: 'node-down',
         node,
         name,
@@ -447,7 +456,7 @@ export class LivenessTracker {
         }),
       })
     }
-    this.#context.report(key)
+    this.#context.reportProblems(key)
     if (isNodeDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
   }
 }

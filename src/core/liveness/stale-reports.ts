@@ -13,7 +13,7 @@ import type { Timer } from '../step/timer.ts'
  * For this long after it reconnects to the cluster, this node treats failure reports as possibly outdated. In a busy
  * cluster, old reports take about a minute to arrive.
  */
-const returnMs = 120_000
+const distrustAfterReconnectMs = 120_000
 
 export class PossiblyStaleFailureReports {
   readonly #context: AgentContext
@@ -23,46 +23,46 @@ export class PossiblyStaleFailureReports {
    * The nodes that this node knew when it reconnected to the cluster after an outage. A report that one of them is
    * down may date from the outage, so it is not trusted yet. A node leaves the set once we have dialled it and failed.
    */
-  #known = new Set<NodeId>()
+  #nodesKnownAtReconnect = new Set<NodeId>()
   /**
    * The failure reports that may be outdated. Maps each reported node to its highest incarnation number in those
    * reports.
    */
-  readonly #reported = new Map<NodeId, number>()
+  readonly #reportedIncarnations = new Map<NodeId, number>()
 
   constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {
     this.#context = context
     this.#reevaluate = reevaluate
-    this.#timer = context.timer('doubts', () => {
-      for (const node of this.#known) this.end(node)
+    this.#timer = context.createTimer('doubts', () => {
+      for (const node of this.#nodesKnownAtReconnect) this.trustReportsAbout(node)
     })
   }
 
-  returned(known: readonly NodeId[]): void {
-    this.#known = new Set([...known, ...this.#reported.keys()])
-    this.#timer.dueAt(this.#context.now + returnMs)
+  handleReconnect(known: readonly NodeId[]): void {
+    this.#nodesKnownAtReconnect = new Set([...known, ...this.#reportedIncarnations.keys()])
+    this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
   }
 
   has(node: NodeId, incarnation: number): boolean {
-    return this.#reported.get(node) === incarnation
+    return this.#reportedIncarnations.get(node) === incarnation
   }
 
-  end(node: NodeId): void {
-    this.#known.delete(node)
-    if (this.#reported.delete(node)) this.#reevaluate(node)
+  trustReportsAbout(node: NodeId): void {
+    this.#nodesKnownAtReconnect.delete(node)
+    if (this.#reportedIncarnations.delete(node)) this.#reevaluate(node)
   }
 
-  changed({ before, after }: RecordChange): void {
+  handleRecordChange({ before, after }: RecordChange): void {
     const old = recordUnlessTombstone(before)
     const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // Mark the record's failure reports as possibly outdated, unless the record is fresh. A record is fresh if it came
     // by gossip, and is exactly one version ahead of our copy.
-    if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
+    if (!record || (this.#context.isFromGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
-      const isNewest = incarnation >= (this.#reported.get(node) ?? 0)
-      if (state === 'host-down' && isNewest && this.#known.has(node))
-        this.#reported.set(node, incarnation)
+      const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)
+      if (state === 'host-down' && isNewest && this.#nodesKnownAtReconnect.has(node))
+        this.#reportedIncarnations.set(node, incarnation)
     }
   }
 }

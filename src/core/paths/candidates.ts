@@ -93,7 +93,7 @@ export function tunnelPathCandidates(
   const fitting = pairs.flatMap(({ own, far }): PathCandidate[] => {
     const mtu = smallestUplinkMtu(here, there) - tunnelOverhead[far.family]
     const near = includesAddress(here.paths?.publicAddresses ?? [], own)
-      ? nextHopFor(own, here)
+      ? addressBehindNat(own, here)
       : own
     const id = [own.text, far.text].sort().join(' ')
     return near && mtu >= minimumMtuByFamily[family] ? [{ kind: 'vxlan', id, near, far, mtu }] : []
@@ -107,7 +107,7 @@ export interface WireguardPathContext {
   readonly isOnLink: boolean
   /** The address at which we reached the peer, if it differs from the address in the peer's record. */
   readonly dialledAt?: Address | undefined
-  placeOf(node: NodeId): UnderlayInfo | undefined
+  underlayOf(node: NodeId): UnderlayInfo | undefined
 }
 
 /**
@@ -127,31 +127,34 @@ export function encryptedPathCandidates(
     minimumMtuByFamily[family],
     smallestUplinkMtu(here, there) - wireguardOverhead,
   )
-  const { ifindex, placeOf } = facts
+  const { ifindex, underlayOf } = facts
   const far = there.nat?.outside ?? tunnelEndpointsOf(there)[0]
-  const through = (relays: readonly NodeId[]): EncryptedPathCandidate[] =>
+  const relayCandidates = (relays: readonly NodeId[]): EncryptedPathCandidate[] =>
     relays.flatMap((relay) =>
       far ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : [],
     )
   if (here.nat && there.nat && areSeparatedByNat(here, there)) {
-    const best = through(commonRelays(here, there).slice(0, 1))
+    const best = relayCandidates(commonRelays(here, there).slice(0, 1))
     return best.length > 0 ? best : 'no-relay'
   }
-  const ends = directEnds({ here, there }, facts)
+  const ends = directWireguardEndpoints({ here, there }, facts)
   const direct = ends && ({ kind: 'wireguard', id: 'wireguard', mtu, ifindex, ...ends } as const)
   if (!here.nat && !there.nat && hasCommonIpFamily(here, there))
     return direct ? [direct] : 'no-address'
   const joinsBoth = (node: NodeId) => {
-    const relay = placeOf(node)
+    const relay = underlayOf(node)
     return (
       relay && [here, there].every((end) => end.origin !== node && hasCommonIpFamily(end, relay))
     )
   }
-  const all = [...(direct ? [direct] : []), ...through(commonRelays(here, there).filter(joinsBoth))]
+  const all = [
+    ...(direct ? [direct] : []),
+    ...relayCandidates(commonRelays(here, there).filter(joinsBoth)),
+  ]
   return all.length > 0 ? all : 'no-address'
 }
 
-function directEnds(
+function directWireguardEndpoints(
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
   { isOnLink, dialledAt }: WireguardPathContext,
 ): { readonly far: Address; readonly endpoints: readonly Address[] } | undefined {
@@ -214,7 +217,7 @@ export function tunnelEndpointsOf({
   paths,
 }: Pick<UnderlayInfo, 'nextHops' | 'paths'>): Address[] {
   const { publicAddresses = [], alternates = [] } = paths ?? {}
-  const mapped = publicAddresses.filter((one) => nextHopFor(one, { nextHops }))
+  const mapped = publicAddresses.filter((one) => addressBehindNat(one, { nextHops }))
   return [...mapped, ...nextHops.toSorted(compareAddresses), ...alternates].filter(
     (one, at, all) => !isLinkLocal(one) && !includesAddress(all.slice(0, at), one),
   )
@@ -247,7 +250,7 @@ export function matchesRouteTarget(
  * Given a host's public address under 1:1 NAT, returns the host's own address behind the NAT. That is the entry of
  * `nextHops` that has the same IP family and is not link-local.
  */
-const nextHopFor = (
+const addressBehindNat = (
   { family }: Address,
   { nextHops }: Pick<UnderlayInfo, 'nextHops'>,
 ): Address | undefined => nextHops.find((hop) => hop.family === family && !isLinkLocal(hop))

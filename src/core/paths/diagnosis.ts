@@ -22,11 +22,18 @@ export function diagnoseOffLinkNextHop(
   path: Path,
   here: UnderlayInfo | undefined,
 ): Omit<OffLinkNextHopDiagnosis, 'nextHop'> | undefined {
-  const { current, lack, state, nat, record } = path
+  const { current, noTunnelReason, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
-  if (here && !current && lack === 'mtu')
-    return { lack, port, mtu: smallestUplinkMtu(here, record) }
-  if (!current) return lack && { lack, port, ...(lack === 'behind-nat' && hiddenOf(here, record)) }
+  if (here && !current && noTunnelReason === 'mtu')
+    return { lack: noTunnelReason, port, mtu: smallestUplinkMtu(here, record) }
+  if (!current)
+    return (
+      noTunnelReason && {
+        lack: noTunnelReason,
+        port,
+        ...(noTunnelReason === 'behind-nat' && natFromRecords(here, record)),
+      }
+    )
   if (state !== 'silent' || isEncrypted(current) || isOnLink(path)) return undefined
   return nat
     ? { lack: 'behind-nat', port, ...nat }
@@ -42,42 +49,43 @@ export function findPathProblem(
   here: UnderlayInfo | undefined,
   records: RecordMap,
 ): Problem | undefined {
-  const { state, silence, nat, lack, record, measuredMtu, mtu } = path
-  if (path.blockedBy) return { code: 'probes-blocked', ...subjectOf(path), error: path.blockedBy }
+  const { state, silence, nat, noTunnelReason, record, measuredMtu, mtu } = path
+  if (path.probeSendError)
+    return { code: 'probes-blocked', ...destinationOf(path), error: path.probeSendError }
   if ((state === 'silent' || path.lacksHandshake) && here && isEncrypted(path.current)) {
     const [ownPort = 0, port = 0] = [here, record].map(({ nat, wireguard }) =>
       nat && areSeparatedByNat(here, record) ? 0 : wireguard?.port,
     )
     return {
       code: 'encrypted-path-silent',
-      ...subjectOf(path),
+      ...destinationOf(path),
       silence: path.lacksHandshake ? 'dropped' : silence,
       port,
       ownPort,
-      relay: relayOf(path, records),
+      relay: relayNameOf(path, records),
       endpoints:
         path.current.kind === 'wireguard' ? path.current.endpoints.map(({ text }) => text) : [],
       ...(nat?.nat === 'here' && here.paths?.publicAddresses.length && { seenAt: nat.seenAt }),
     }
   }
   if (state === 'silent' && isOnLink(path)) {
-    const port = lack ? 0 : (record.tunnel?.port ?? 0)
+    const port = noTunnelReason ? 0 : (record.tunnel?.port ?? 0)
     const why = {
-      ...(lack && { lack }),
-      ...(here && lack === 'mtu' && { mtu: smallestUplinkMtu(here, record) }),
+      ...(noTunnelReason && { lack: noTunnelReason }),
+      ...(here && noTunnelReason === 'mtu' && { mtu: smallestUplinkMtu(here, record) }),
     }
-    return { code: 'path-silent', ...subjectOf(path), silence, port, ...why, ...nat }
+    return { code: 'path-silent', ...destinationOf(path), silence, port, ...why, ...nat }
   }
   if (measuredMtu === undefined || measuredMtu >= mtu) return undefined
   const isSetting = measuredMtu >= minimumMtuByFamily[path.family]
-  return { code: 'path-mtu', ...subjectOf(path), measured: measuredMtu, mtu, isSetting }
+  return { code: 'path-mtu', ...destinationOf(path), measured: measuredMtu, mtu, isSetting }
 }
 
 /**
  * Returns the problem that makes an encrypted path to the node impossible. The same problem covers both IPv4 and IPv6.
  */
 export function findEncryptionProblem(
-  { refusal: why, node, record: { name } }: Path,
+  { encryptionRefusal: why, node, record: { name } }: Path,
   here: UnderlayInfo | undefined,
 ): Problem | undefined {
   if (why !== 'no-relay') return why && { code: 'encryption-refused', node, name, why }
@@ -86,14 +94,14 @@ export function findEncryptionProblem(
 
 export function logNoteForPathChange(path: Path, records: RecordMap): LogNote {
   const { mtu } = path
-  const wrapped = wrappedOf(path)
+  const wrapped = encapsulationReasonOf(path)
   return {
     code: 'path-changed',
-    ...subjectOf(path),
+    ...destinationOf(path),
     endpoint: endpointOf(path)?.text ?? '',
     mtu,
     ...(wrapped && { wrapped }),
-    ...(path.current?.kind === 'relay' && { relay: relayOf(path, records) }),
+    ...(path.current?.kind === 'relay' && { relay: relayNameOf(path, records) }),
   }
 }
 
@@ -134,8 +142,8 @@ export function toPathView(
     mtu,
     rttMs,
     untested,
-    wrapped: wrappedOf(path),
-    ...(current.kind === 'relay' && { relay: relayOf(path, records) }),
+    wrapped: encapsulationReasonOf(path),
+    ...(current.kind === 'relay' && { relay: relayNameOf(path, records) }),
     state: untested ? 'untested' : path.isSilent ? 'silent' : 'works',
     answeredAtMs: answeredAt === undefined ? 0 : Math.round(answeredAt + config.wallOffsetMs),
   }
@@ -152,26 +160,26 @@ function whyUntested(
   return state === 'untested' ? 'not-yet' : undefined
 }
 
-function wrappedOf({ current, wrapReason }: Path): EncapsulationReason | undefined {
+function encapsulationReasonOf({ current, tunnelReason }: Path): EncapsulationReason | undefined {
   if (isEncrypted(current)) return 'encrypted'
-  return current?.kind === 'vxlan' ? wrapReason : undefined
+  return current?.kind === 'vxlan' ? tunnelReason : undefined
 }
 
-const relayOf = ({ current }: Path, records: RecordMap): string =>
+const relayNameOf = ({ current }: Path, records: RecordMap): string =>
   current?.kind === 'relay' ? records.nameOf(current.relay) : ''
 
-const hiddenOf = (here: UnderlayInfo | undefined, there: UnderlayInfo): DetectedNat => ({
+const natFromRecords = (here: UnderlayInfo | undefined, there: UnderlayInfo): DetectedNat => ({
   nat: here?.nat ? 'here' : 'there',
   seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
 })
 
-const isOnLink = ({ current, wrapReason }: Path): boolean =>
-  current?.kind === 'direct' || wrapReason === 'direct-silent'
+const isOnLink = ({ current, tunnelReason }: Path): boolean =>
+  current?.kind === 'direct' || tunnelReason === 'direct-silent'
 
 const endpointOf = ({ current }: Path): Address | undefined =>
   current?.kind === 'direct' ? current.nextHop : current?.far
 
-const subjectOf = ({ node, record, subnet }: Path) => ({
+const destinationOf = ({ node, record, subnet }: Path) => ({
   node,
   name: record.name,
   prefix: subnet?.text ?? '',

@@ -14,43 +14,43 @@ export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'u
 
 /**
  * A next hop as announced by its node. An IPv6 link-local address does not say which interface leads to it. For those
- * addresses, `beside` holds the same node's IPv4 next hop, which is used to find the interface.
+ * addresses, `ipv4NextHop` holds the same node's IPv4 next hop, which is used to find the interface.
  */
 export interface AnnouncedNextHop {
   readonly address: Address
-  readonly beside: Address | undefined
+  readonly ipv4NextHop: Address | undefined
 }
 
 export function announcedNextHops(nextHops: readonly Address[]): AnnouncedNextHop[] {
   const v4 = nextHops.find(({ family }) => family === 4)
   return nextHops.map((address) => ({
     address,
-    beside: address.family === 6 && isLinkLocal(address) ? v4 : undefined,
+    ipv4NextHop: address.family === 6 && isLinkLocal(address) ? v4 : undefined,
   }))
 }
 
-interface Known extends AnnouncedNextHop {
-  users: number
-  reach: NextHopReachability
+interface CachedNextHop extends AnnouncedNextHop {
+  referenceCount: number
+  reachability: NextHopReachability
 }
 
 export class NextHopCache {
-  readonly #hops = new Map<string, Known>()
+  readonly #hops = new Map<string, CachedNextHop>()
   readonly #trie = new PrefixTrie<Set<string>>()
   /**
    * The next hops whose interface must be looked up, because they are new or the kernel's network state has changed.
    */
-  readonly #due = new Set<string>()
+  readonly #pendingLookups = new Set<string>()
   /**
    * Maps a node's IPv4 next hop to the same node's link-local next hops. Their interface is taken from the IPv4 next
    * hop, so they are looked up again when its interface changes.
    */
-  readonly #followers = new Map<string, Set<string>>()
+  readonly #linkLocalHopsByIpv4 = new Map<string, Set<string>>()
   /**
    * Counts the next hops by interface index, with separate keys for off-link and unknown next hops. A key is deleted
    * when its count reaches zero.
    */
-  readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
+  readonly #hopCountsByInterface = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 
   /**
@@ -60,80 +60,86 @@ export class NextHopCache {
   set uplink(ifindex: number) {
     if (ifindex === this.#uplink) return
     this.#uplink = ifindex
-    for (const [text, hop] of this.#hops) if (isScoped(hop)) this.#due.add(text)
+    for (const [text, hop] of this.#hops) if (isIpv6LinkLocal(hop)) this.#pendingLookups.add(text)
   }
 
-  use(hop: AnnouncedNextHop): void {
-    const text = hopText(hop)
+  retain(hop: AnnouncedNextHop): void {
+    const text = nextHopKey(hop)
     const known = this.#hops.get(text)
     if (known) {
-      known.users += 1
+      known.referenceCount += 1
       return
     }
-    this.#hops.set(text, { ...hop, users: 1, reach: 'unknown' })
-    this.#count('unknown', 1)
-    this.#due.add(text)
-    const beside = hop.beside?.text
-    if (beside) this.#followers.set(beside, (this.#followers.get(beside) ?? new Set()).add(text))
+    this.#hops.set(text, { ...hop, referenceCount: 1, reachability: 'unknown' })
+    this.#adjustHopCount('unknown', 1)
+    this.#pendingLookups.add(text)
+    const beside = hop.ipv4NextHop?.text
+    if (beside)
+      this.#linkLocalHopsByIpv4.set(
+        beside,
+        (this.#linkLocalHopsByIpv4.get(beside) ?? new Set()).add(text),
+      )
     const key = singleAddressPrefix(hop.address)
     this.#trie.set(key, (this.#trie.get(key) ?? new Set()).add(text))
   }
 
   release(hop: AnnouncedNextHop): void {
-    const text = hopText(hop)
+    const text = nextHopKey(hop)
     const known = this.#hops.get(text)
     if (!known) return
-    known.users -= 1
-    if (known.users > 0) return
+    known.referenceCount -= 1
+    if (known.referenceCount > 0) return
     this.#hops.delete(text)
-    this.#count(known.reach, -1)
-    this.#due.delete(text)
-    const beside = hop.beside?.text ?? ''
-    this.#followers.get(beside)?.delete(text)
-    if (this.#followers.get(beside)?.size === 0) this.#followers.delete(beside)
+    this.#adjustHopCount(known.reachability, -1)
+    this.#pendingLookups.delete(text)
+    const beside = hop.ipv4NextHop?.text ?? ''
+    this.#linkLocalHopsByIpv4.get(beside)?.delete(text)
+    if (this.#linkLocalHopsByIpv4.get(beside)?.size === 0) this.#linkLocalHopsByIpv4.delete(beside)
     const key = singleAddressPrefix(hop.address)
     const rest = this.#trie.get(key)
     rest?.delete(text)
     if (rest?.size === 0) this.#trie.delete(key)
   }
 
-  reach(hop: AnnouncedNextHop): NextHopReachability {
-    return this.#hops.get(hopText(hop))?.reach ?? 'unknown'
+  reachabilityOf(hop: AnnouncedNextHop): NextHopReachability {
+    return this.#hops.get(nextHopKey(hop))?.reachability ?? 'unknown'
   }
 
   /**
    * True if `prefix` contains a next hop on one of this host's own links. Off-link next hops do not count: a node can
    * announce any address as its next hop, so they cannot be trusted.
    */
-  anyInUse(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
-    for (const texts of this.#trie.covered(prefix)) {
+  hasOnLinkHopIn(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
+    for (const texts of this.#trie.valuesWithin(prefix)) {
       for (const text of texts) {
         const hop = this.#hops.get(text)
-        if (hop && (typeof hop.reach === 'object' || isOnNetwork(hop.address))) return true
+        if (hop && (typeof hop.reachability === 'object' || isOnNetwork(hop.address))) return true
       }
     }
     return false
   }
 
   usesLink(ifindex: number): boolean {
-    return this.#counts.has(ifindex)
+    return this.#hopCountsByInterface.has(ifindex)
   }
 
   links(): number[] {
-    return [...this.#counts.keys()].filter((key) => typeof key === 'number').sort((a, b) => a - b)
+    return [...this.#hopCountsByInterface.keys()]
+      .filter((key) => typeof key === 'number')
+      .sort((a, b) => a - b)
   }
 
-  get areKnown(): boolean {
-    return !this.#counts.has('unknown')
+  get areAllResolved(): boolean {
+    return !this.#hopCountsByInterface.has('unknown')
   }
 
-  anyOffLink(): boolean {
-    return this.#counts.has('off-link')
+  hasOffLinkHop(): boolean {
+    return this.#hopCountsByInterface.has('off-link')
   }
 
   /** Schedules a new lookup of all next hops. The cached results stay in use until then. */
   markStale(): void {
-    for (const text of this.#hops.keys()) this.#due.add(text)
+    for (const text of this.#hops.keys()) this.#pendingLookups.add(text)
   }
 
   /**
@@ -142,73 +148,77 @@ export class NextHopCache {
    * If a node's IPv4 next hop is off-link, its IPv6 link-local next hop must be off-link too. Those link-local
    * addresses need no lookup, and are returned in `lost`.
    */
-  ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
+  takeLookupBatch(): {
+    readonly questions: readonly NextHopQuery[]
+    readonly lost: readonly Address[]
+  } {
     const questions = new Map<string, NextHopQuery>()
     const lost: Address[] = []
-    for (const text of this.#due) {
+    for (const text of this.#pendingLookups) {
       if (questions.size >= kernelRequestBatchSize) break
-      this.#due.delete(text)
+      this.#pendingLookups.delete(text)
       const hop = this.#hops.get(text)
       if (!hop) continue
-      const ifindex = this.#scopeOf(hop)
+      const ifindex = this.#lookupInterfaceOf(hop)
       // Skip this link-local next hop for now, because its interface is unknown until the same node's IPv4 next hop
       // has been looked up. It is queued again when that result arrives.
       if (ifindex === 'unknown') continue
       if (ifindex === 'off-link') {
-        if (this.#settle(hop, undefined)) lost.push(hop.address)
+        if (this.#setInterface(hop, undefined)) lost.push(hop.address)
         continue
       }
       const question = { nextHop: hop.address, ifindex }
-      questions.set(questionText(question), question)
+      questions.set(queryKey(question), question)
     }
     return { questions: [...questions.values()], lost }
   }
 
   /** Stores the result of a kernel lookup. Returns the next hops whose interface has changed. */
-  answer({ question, ifindex }: NextHopAnswer): Address[] {
+  storeLookupResult({ question, ifindex }: NextHopAnswer): Address[] {
     const moved: Address[] = []
     for (const text of this.#trie.get(singleAddressPrefix(question.nextHop)) ?? []) {
       const hop = this.#hops.get(text)
-      if (!hop || this.#scopeOf(hop) !== question.ifindex) continue
-      if (this.#settle(hop, ifindex)) moved.push(hop.address)
+      if (!hop || this.#lookupInterfaceOf(hop) !== question.ifindex) continue
+      if (this.#setInterface(hop, ifindex)) moved.push(hop.address)
     }
     return moved
   }
 
   /** Records the interface that leads to the next hop. Returns true if it has changed. */
-  #settle(hop: Known, ifindex: number | undefined): boolean {
-    if (linkOf(hop.reach) === (ifindex ?? 'off-link')) return false
-    this.#count(hop.reach, -1)
-    hop.reach = ifindex === undefined ? 'off-link' : { ifindex }
-    this.#count(hop.reach, 1)
-    for (const text of this.#followers.get(hop.address.text) ?? []) this.#due.add(text)
+  #setInterface(hop: CachedNextHop, ifindex: number | undefined): boolean {
+    if (linkOf(hop.reachability) === (ifindex ?? 'off-link')) return false
+    this.#adjustHopCount(hop.reachability, -1)
+    hop.reachability = ifindex === undefined ? 'off-link' : { ifindex }
+    this.#adjustHopCount(hop.reachability, 1)
+    for (const text of this.#linkLocalHopsByIpv4.get(hop.address.text) ?? [])
+      this.#pendingLookups.add(text)
     return true
   }
 
-  #count(reach: NextHopReachability, by: 1 | -1): void {
-    const count = (this.#counts.get(linkOf(reach)) ?? 0) + by
-    if (count === 0) this.#counts.delete(linkOf(reach))
-    else this.#counts.set(linkOf(reach), count)
+  #adjustHopCount(reach: NextHopReachability, by: 1 | -1): void {
+    const count = (this.#hopCountsByInterface.get(linkOf(reach)) ?? 0) + by
+    if (count === 0) this.#hopCountsByInterface.delete(linkOf(reach))
+    else this.#hopCountsByInterface.set(linkOf(reach), count)
   }
 
   /**
    * Returns the index of the interface on which to look up the next hop, or 0 if any interface will do. Returns
    * `off-link` if no interface fits, and `unknown` if the interface is not known yet.
    */
-  #scopeOf(hop: Known): number | 'off-link' | 'unknown' {
-    if (!isScoped(hop)) return 0
-    if (!hop.beside) return this.#uplink === 0 ? 'off-link' : this.#uplink
-    return linkOf(this.reach({ address: hop.beside, beside: undefined }))
+  #lookupInterfaceOf(hop: CachedNextHop): number | 'off-link' | 'unknown' {
+    if (!isIpv6LinkLocal(hop)) return 0
+    if (!hop.ipv4NextHop) return this.#uplink === 0 ? 'off-link' : this.#uplink
+    return linkOf(this.reachabilityOf({ address: hop.ipv4NextHop, ipv4NextHop: undefined }))
   }
 }
 
 const linkOf = (reach: NextHopReachability): number | 'off-link' | 'unknown' =>
   typeof reach === 'object' ? reach.ifindex : reach
 
-const isScoped = ({ address }: AnnouncedNextHop): boolean =>
+const isIpv6LinkLocal = ({ address }: AnnouncedNextHop): boolean =>
   address.family === 6 && isLinkLocal(address)
 
-const hopText = ({ address, beside }: AnnouncedNextHop): string =>
-  beside ? `${address.text} beside ${beside.text}` : address.text
+const nextHopKey = ({ address, ipv4NextHop }: AnnouncedNextHop): string =>
+  ipv4NextHop ? `${address.text} beside ${ipv4NextHop.text}` : address.text
 
-const questionText = ({ nextHop, ifindex }: NextHopQuery): string => `${nextHop.text}%${ifindex}`
+const queryKey = ({ nextHop, ifindex }: NextHopQuery): string => `${nextHop.text}%${ifindex}`

@@ -38,20 +38,20 @@ export interface PathFinderDeps {
   readonly store: OwnStateStore
   readonly liveness: LivenessTracker
   readonly host: HostInterfaces
-  routes(): Routes
+  routes(): RouterForPaths
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath
+  readinessToProbe(path: Path, candidate: PathCandidate): ReadinessToProbePath
   isBusy(): boolean
 }
 
 /** The parts of the router that path selection uses. */
-interface Routes {
+interface RouterForPaths {
   readonly locals: LocalNetworks
   readonly announced: { covering(address: Address): readonly Prefix[] }
-  installed(prefix: Prefix): RouteTarget | undefined
-  rerouted(prefix: Prefix): void
+  installedTarget(prefix: Prefix): RouteTarget | undefined
+  handlePathChange(prefix: Prefix): void
   reselect(prefixes: Iterable<Prefix>): void
-  relocate(ifindex: number, here: UnderlayInfo): void
+  setUplink(ifindex: number, here: UnderlayInfo): void
 }
 
 export class PathFinder {
@@ -66,19 +66,19 @@ export class PathFinder {
 
   constructor(context: AgentContext, deps: PathFinderDeps) {
     const { records, peers, store, liveness, host, routes } = deps
-    const isOwnAddress = (address: Address) => host.has(address)
-    const offerChanged = () => this.offerChanged()
+    const isOwnAddress = (address: Address) => host.hasAddress(address)
+    const offerChanged = () => this.handleOwnUnderlayChange()
     const paths = new PathTable(
       context,
       {
         host,
         peers,
         nextHops: this.nextHops,
-        installed: (prefix) => routes().installed(prefix),
-        rerouted: (prefix) => routes().rerouted(prefix),
-        endpointChanged: (far) => routes().reselect(routes().announced.covering(far)),
-        placeOf: (node) => records.record(node),
-        detoursChanged: () => store.changed(),
+        installedTarget: (prefix) => routes().installedTarget(prefix),
+        onRouteChanged: (prefix) => routes().handlePathChange(prefix),
+        onTunnelEndpointChanged: (far) => routes().reselect(routes().announced.covering(far)),
+        underlayOf: (node) => records.record(node),
+        onFallbackRelaysChanged: () => store.markChanged(),
       },
       store.stored.detours ?? [],
     )
@@ -86,12 +86,12 @@ export class PathFinder {
     this.#deps = deps
     this.paths = paths
     this.handshakes = new WireguardHandshakeMonitor(context, paths)
-    this.relays = new RelaySelector(context, { ...deps, paths, changed: offerChanged })
+    this.relays = new RelaySelector(context, { ...deps, paths, onRelaysChanged: offerChanged })
     this.nat = new NatDetector(context, {
       ...deps,
       isOwnAddress,
-      moved: offerChanged,
-      isOnNetwork: (address) => routes().locals.isOnNetwork(address),
+      onNatLocationChanged: offerChanged,
+      isOnConnectedNetwork: (address) => routes().locals.isOnConnectedNetwork(address),
     })
     this.prober = new PathProber(context, {
       paths,
@@ -100,9 +100,9 @@ export class PathFinder {
       isOwnAddress,
       sites: liveness.sites,
       isBusy: deps.isBusy,
-      readiness: (path, candidate) =>
-        isNodeDown(liveness.of(path.node)) ? 'unable' : deps.readiness(path, candidate),
-      hasGateway: (subnet) => host.has(gatewayOf(subnet)),
+      readinessToProbe: (path, candidate) =>
+        isNodeDown(liveness.stateOf(path.node)) ? 'unable' : deps.readinessToProbe(path, candidate),
+      hasGateway: (subnet) => host.hasAddress(gatewayOf(subnet)),
     })
   }
 
@@ -110,17 +110,17 @@ export class PathFinder {
     return this.prober.isSettled && this.handshakes.isSettled
   }
 
-  connected(peer: NodeId): void {
+  handlePeerConnected(peer: NodeId): void {
     const { records, peers } = this.#deps
-    this.nat.met(peer)
+    this.nat.handlePeerUpdate(peer)
     const record = records.record(peer)
-    if (record?.wireguard && peers.dialledAt(record))
-      for (const { prefixes } of this.paths.to(peer)) this.#reselect([...prefixes.values()])
-    this.prober.connected(peer)
+    if (record?.wireguard && peers.unlistedDialledAddress(record))
+      for (const { prefixes } of this.paths.toNode(peer)) this.#reselect([...prefixes.values()])
+    this.prober.handlePeerConnected(peer)
   }
 
   /** Re-evaluates the routes through a relay when the relay's addresses change. */
-  changed({ node, before, after }: RecordChange): void {
+  handleRecordChange({ node, before, after }: RecordChange): void {
     const isRelay = [before, after].some(
       (entry) => recordUnlessTombstone(entry)?.wireguard?.isRelay,
     )
@@ -129,10 +129,10 @@ export class PathFinder {
   }
 
   /** Called when the NAT state or WireGuard settings that this node advertises have changed. */
-  offerChanged(): void {
+  handleOwnUnderlayChange(): void {
     const { own, routes } = this.#deps
-    this.relays.review()
-    if (this.paths.here) routes().relocate(own.uplink.ifindex, own.underlay)
+    this.relays.updateSelection()
+    if (this.paths.ownUnderlay) routes().setUplink(own.uplink.ifindex, own.underlay)
     this.#context.wake('record', 'kernel', 'host', 'paths')
   }
 

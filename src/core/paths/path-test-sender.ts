@@ -25,12 +25,12 @@ export interface PathTestSenderDeps {
 }
 
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
-const dialMs = 120_000
+const routineDialIntervalMs = 120_000
 /**
  * How long a path test waits before it dials the peer. It waits only if the dial may prove unnecessary: either a
  * connection is already being opened, or the reply may arrive through a relay.
  */
-const waitMs = 3_000
+const waitBeforeDialMs = 3_000
 
 export class PathTestSender {
   readonly #context: AgentContext
@@ -46,7 +46,7 @@ export class PathTestSender {
    * Resets the dial rate limit, so that the next path test can connect to a remote agent at once. Called when the path
    * to one host has changed, because the same cause may have affected the paths to other hosts.
    */
-  allowDial(): void {
+  resetDialRateLimit(): void {
     this.#mayDialAt = 0
   }
 
@@ -54,11 +54,14 @@ export class PathTestSender {
    * Asks the agent at the other end of the path to join a round of probes, and dials it if necessary. Returns
    * `declined` if the test is only routine and is not worth the cost.
    */
-  ask(test: PathTest, occasion: PathTestReason | undefined): OutcomeOfRequestingPathTest {
+  requestJointTest(
+    test: PathTest,
+    reason: PathTestReason | undefined,
+  ): OutcomeOfRequestingPathTest {
     const { now } = this.#context
     const { records, sites, peers } = this.#deps
     const { path, candidate, purpose } = test.plan
-    const isRoutine = !test.isJoint && occasion === 'sample'
+    const isRoutine = !test.isJoint && reason === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
     // The path test request may go through a relay node only in these cases:
@@ -66,27 +69,28 @@ export class PathTestSender {
     // - We cannot dial the remote agent.
     //
     // A relay is the last resort, because the remote agent may not be connected to it.
-    const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
+    const mayRelay = isOfRelay || test.dialState === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
     // Do not dial an agent that is already connected, unless traffic on the path gets no replies. In that case the
     // connection may be dead, which would take 25 s to detect without a dial.
-    if (peers.has(path.node) && occasion !== 'unanswered') return 'requested'
-    const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
+    if (peers.has(path.node) && reason !== 'unanswered') return 'requested'
+    const isWorthIt = isRoutine ? now >= this.#mayDialAt : reason !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt
     if (!mayDial) return isAsked ? 'requested' : 'declined'
-    if (isRoutine) this.#mayDialAt = now + dialMs
-    const isEarly = (isAsked || records.size <= fullMeshNodeLimit) && now < test.startedAt + waitMs
-    if (!test.dial && !isEarly) {
-      test.dial = 'pending'
-      const addresses = sites.dialable(path.node, agentMultiaddrsOf(path.record))
+    if (isRoutine) this.#mayDialAt = now + routineDialIntervalMs
+    const isEarly =
+      (isAsked || records.size <= fullMeshNodeLimit) && now < test.startedAt + waitBeforeDialMs
+    if (!test.dialState && !isEarly) {
+      test.dialState = 'pending'
+      const addresses = sites.dialableAddresses(path.node, agentMultiaddrsOf(path.record))
       this.#context.emit({ type: 'probe-peer', peer: path.node, addresses })
     }
     return isAsked ? 'requested' : 'unconnected'
   }
 
-  probe(path: Path, test: number, sizes: readonly number[]): void {
-    const [from, to] = [this.#deps.paths.subnetOf(path.family), path.subnet].map(
+  sendProbes(path: Path, test: number, sizes: readonly number[]): void {
+    const [from, to] = [this.#deps.paths.ownSubnetOf(path.family), path.subnet].map(
       (subnet) => subnet && path.probeAddressIn(subnet),
     )
     const port = path.record.paths?.probePort
@@ -104,14 +108,19 @@ export class PathTestSender {
     const sharesGateway = this.#deps.paths.get(to, message.family)?.sharesGateway === true
     const ends = peer !== to && { relayed: { from: this.#context.config.self, to } }
     if (peer)
-      this.#context.send(peer, { ...message, seenAt: this.seenAt(to), sharesGateway, ...ends })
+      this.#context.send(peer, {
+        ...message,
+        seenAt: this.observedIpv4AddressOf(to),
+        sharesGateway,
+        ...ends,
+      })
   }
 
   /**
    * Returns the author of a message addressed to this node. If this node is only the relay, forwards the message and
    * returns undefined.
    */
-  receive(peer: NodeId, message: PathTestMessage): NodeId | undefined {
+  acceptOrForward(peer: NodeId, message: PathTestMessage): NodeId | undefined {
     if (!message.relayed) return peer
     const { from, to } = message.relayed
     const { self } = this.#context.config
@@ -128,7 +137,7 @@ export class PathTestSender {
    * Returns the remote address of our connection to the peer, if it is IPv4. IPv6 is ignored, because hosts often
    * connect from temporary IPv6 addresses.
    */
-  seenAt(peer: NodeId): Address | undefined {
+  observedIpv4AddressOf(peer: NodeId): Address | undefined {
     const ip = this.#deps.peers.ipOf(peer)
     return ip?.family === 4 ? ip : undefined
   }
@@ -141,8 +150,8 @@ export class PathTestSender {
   #relaysTo(node: NodeId): readonly NodeId[] {
     const { paths } = this.#deps
     const path = paths
-      .to(node)
+      .toNode(node)
       .find(({ candidates }) => candidates.some(({ kind }) => kind === 'relay'))
-    return path && paths.here ? commonRelays(paths.here, path.record) : []
+    return path && paths.ownUnderlay ? commonRelays(paths.ownUnderlay, path.record) : []
   }
 }

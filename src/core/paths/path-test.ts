@@ -26,14 +26,14 @@ export interface PathTestPlan {
    */
   readonly isJoint?: true
   /** The candidate paths to try next if this one fails. */
-  readonly rest?: readonly PathCandidate[]
+  readonly remainingCandidates?: readonly PathCandidate[]
 }
 
 export interface PathTestDeps {
-  readiness(test: PathTest): ReadinessToProbePath
-  probe(test: PathTest, sizes: readonly number[]): void
+  readinessToProbe(test: PathTest): ReadinessToProbePath
+  sendProbes(test: PathTest, sizes: readonly number[]): void
   /** Asks the agent at the other end of the path to take part in the next round of probes. */
-  ask(test: PathTest): OutcomeOfRequestingPathTest
+  requestJointTest(test: PathTest): OutcomeOfRequestingPathTest
 }
 
 /**
@@ -48,55 +48,55 @@ const askAgainMs = 2 * roundMs
  * The longest pause between requests for the other agent to join a test. The pause doubles while that agent is slow,
  * because each request adds to its load.
  */
-const pauseMsMax = 1_600
+const requestPauseMsMax = 1_600
 /** The longest that a healthy agent takes to update its tunnel firewall for a new candidate path. */
-const guardMs = 1_500
+const firewallUpdateMsMax = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000
 /**
  * Limits on unanswered rounds of probes. After `alone` rounds, the other agent is asked to take part. After another
  * `together` rounds, the path has failed.
  */
-const missesMax = { alone: 3, together: 10 }
+const unansweredRoundsMax = { alone: 3, together: 10 }
 /** How many probes must be answered on a candidate path before traffic moves to it. */
-const answersMin = 3
+const answeredProbesMin = 3
 const roundsMax = 100
 
 export class PathTest {
   readonly id: number
   readonly plan: PathTestPlan
-  readonly search: MtuSearch
+  readonly mtuSearch: MtuSearch
   readonly startedAt: Millis
   result: PathTestResult | undefined
   dueAt: Millis
   /** True if the agent at the other end of the path takes part in the test. */
   isJoint: boolean
   /** The state of our attempt to connect to the other agent. `silent` means that the attempt got no answer. */
-  dial: 'pending' | 'silent' | undefined
+  dialState: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
-  readonly #tools: PathTestDeps
+  readonly #deps: PathTestDeps
   /** When the remote agent was asked to join the test. Set only while we wait for its reply. */
   #requestedAt: Millis | undefined
   #progressAt: Millis
-  #isHeld = false
+  #isWaitingForKernel = false
   #rounds = 0
-  #misses = 0
+  #unansweredRounds = 0
   #answers = 0
   /**
    * How long to wait before asking the remote agent again to take part in the test. Reset once both hosts are ready to
    * probe.
    */
-  #pauseMs = roundMs / 2
+  #requestPauseMs = roundMs / 2
   /** The total time that this test has waited for either host to become ready to probe. */
   #waitedMs = 0
 
-  constructor(id: number, plan: PathTestPlan, tools: PathTestDeps, now: Millis) {
+  constructor(id: number, plan: PathTestPlan, deps: PathTestDeps, now: Millis) {
     const { path, candidate, purpose } = plan
     const { mtu } = path
     this.id = id
     this.plan = plan
-    this.#tools = tools
-    this.search = new MtuSearch(
+    this.#deps = deps
+    this.mtuSearch = new MtuSearch(
       purpose === 'widen' ? { ceiling: candidate.mtu, known: mtu } : { ceiling: mtu },
     )
     this.isJoint = plan.isJoint ?? purpose === 'try'
@@ -107,77 +107,83 @@ export class PathTest {
 
   /** Runs the next step of the test. Called at the time `dueAt`, and when the kernel's network state has changed. */
   advance(now: Millis): void {
-    if (this.result || (now < this.dueAt && !this.#isHeld)) return
-    this.result = this.#next(now)
+    if (this.result || (now < this.dueAt && !this.#isWaitingForKernel)) return
+    this.result = this.#runNextStep(now)
   }
 
-  replied(theirs: ReadinessToProbePath | 'differs', now: Millis): void {
+  handlePeerReadiness(theirs: ReadinessToProbePath | 'differs', now: Millis): void {
     if (this.result || this.#requestedAt === undefined) return
-    const isReady = theirs === 'ready' && this.#tools.readiness(this) === 'ready'
-    this.dueAt = Math.max(now, this.#requestedAt + (isReady ? roundMs : this.#pauseMs))
+    const isReady = theirs === 'ready' && this.#deps.readinessToProbe(this) === 'ready'
+    this.dueAt = Math.max(now, this.#requestedAt + (isReady ? roundMs : this.#requestPauseMs))
     this.#requestedAt = undefined
     this.#progressAt = now
-    if (isReady) this.#pauseMs = roundMs / 2
+    if (isReady) this.#requestPauseMs = roundMs / 2
     const { path, purpose } = this.plan
     // If the current path works, testing an alternative is optional, so give up after fewer unanswered probes.
     const isOptional = purpose === 'try' && !path.isSilent
     if (theirs === 'differs' || theirs === 'unable') this.result = theirs
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
-      this.#waitedMs += this.#pauseMs
+      this.#waitedMs += this.#requestPauseMs
       // If the path is losing traffic, shorten the pause before we ask again whether the remote host is ready. The
       // host only has to install its firewall rules for the tunnel, which should not take long.
-      if (path.isSilent && this.#waitedMs < guardMs)
-        this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
+      if (path.isSilent && this.#waitedMs < firewallUpdateMsMax)
+        this.#requestPauseMs = Math.min(this.#requestPauseMs, askAgainMs)
       if (!isLate) return
       this.result = theirs === 'unready' ? 'unrouted' : 'unable'
-    } else if (this.#misses >= missesMax[isOptional ? 'alone' : 'together']) this.result = 'dropped'
-    else this.#probe()
+    } else if (this.#unansweredRounds >= unansweredRoundsMax[isOptional ? 'alone' : 'together'])
+      this.result = 'dropped'
+    else this.#sendProbeRound()
   }
 
-  echoed({ size, rttMs }: ProbeReply): void {
+  handleProbeReply({ size, rttMs }: ProbeReply): void {
     this.rttMs = Math.min(rttMs, this.rttMs ?? rttMs)
-    this.#misses = 0
+    this.#unansweredRounds = 0
     this.#answers += 1
-    this.search.answered(size)
-    const isDone = this.plan.purpose === 'try' ? this.#answers >= answersMin : this.search.isDone
+    this.mtuSearch.recordReply(size)
+    const isDone =
+      this.plan.purpose === 'try' ? this.#answers >= answeredProbesMin : this.mtuSearch.isDone
     if (isDone) this.result ??= 'works'
   }
 
-  #next(now: Millis): PathTestResult | undefined {
-    const readiness = this.#tools.readiness(this)
-    this.#isHeld = !this.isJoint && readiness === 'unready'
+  #runNextStep(now: Millis): PathTestResult | undefined {
+    const readiness = this.#deps.readinessToProbe(this)
+    this.#isWaitingForKernel = !this.isJoint && readiness === 'unready'
     const isLate = now >= this.#progressAt + progressTimeoutMs
-    if (readiness === 'unable' || (isLate && this.#isHeld)) return 'unable'
-    if (isLate || this.#rounds >= roundsMax) return this.dial === 'silent' ? 'unreached' : 'unknown'
+    if (readiness === 'unable' || (isLate && this.#isWaitingForKernel)) return 'unable'
+    if (isLate || this.#rounds >= roundsMax)
+      return this.dialState === 'silent' ? 'unreached' : 'unknown'
     this.dueAt = now + askAgainMs
-    if (this.#isHeld) return undefined
-    if (!this.isJoint && this.#misses < missesMax.alone) {
+    if (this.#isWaitingForKernel) return undefined
+    if (!this.isJoint && this.#unansweredRounds < unansweredRoundsMax.alone) {
       this.#progressAt = now
       this.dueAt = now + roundMs + Math.min(askAgainMs, this.plan.path.rttMs ?? 0)
-      this.#probe()
+      this.#sendProbeRound()
       return undefined
     }
-    const asking = this.#tools.ask(this)
+    const asking = this.#deps.requestJointTest(this)
     if (asking === 'declined') return 'unknown'
-    if (!this.isJoint) this.#misses = 0
+    if (!this.isJoint) this.#unansweredRounds = 0
     this.isJoint = true
     this.#requestedAt = now
-    this.#pauseMs = Math.min(2 * this.#pauseMs, pauseMsMax)
+    this.#requestPauseMs = Math.min(2 * this.#requestPauseMs, requestPauseMsMax)
     this.dueAt = Math.min(
-      now + Math.max(askAgainMs, this.#pauseMs),
+      now + Math.max(askAgainMs, this.#requestPauseMs),
       this.#progressAt + progressTimeoutMs,
     )
     // We cannot ask the peer to join the test until we are connected to it. Keep probing in the meantime, because an
     // answered probe makes the peer's help unnecessary.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
-      this.#tools.probe(this, this.search.takeRound())
+      this.#deps.sendProbes(this, this.mtuSearch.nextProbeSizes())
     return undefined
   }
 
-  #probe(): void {
+  #sendProbeRound(): void {
     this.#rounds += 1
-    this.#misses += 1
-    this.#tools.probe(this, this.plan.purpose === 'try' ? [probeBytesMin] : this.search.takeRound())
+    this.#unansweredRounds += 1
+    this.#deps.sendProbes(
+      this,
+      this.plan.purpose === 'try' ? [probeBytesMin] : this.mtuSearch.nextProbeSizes(),
+    )
   }
 }

@@ -26,9 +26,9 @@ export class Path {
   /** True if a better way to reach the host has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
   /** Why no tunnel to the remote host is possible. Undefined if one is possible. */
-  lack: NoTunnelReason | undefined
+  noTunnelReason: NoTunnelReason | undefined
   /** Why the path cannot be encrypted although encryption is needed. While this is set, the host is unreachable. */
-  refusal: EncryptionRefusalReason | undefined
+  encryptionRefusal: EncryptionRefusalReason | undefined
   /** True if both hosts are behind NAT and appear to be on different LANs (their `nat.site` ids differ). */
   crossesSites = false
   /** How many connectivity tests this path has failed. Counted only for encrypted paths. */
@@ -41,7 +41,7 @@ export class Path {
   /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined
   /** Why this path needs a tunnel, for display to the operator. Relevant only if it uses one. */
-  wrapReason: EncapsulationReason = 'direct-silent'
+  tunnelReason: EncapsulationReason = 'direct-silent'
   /**
    * True while no candidate path can be chosen, because the kernel has not yet reported this host's uplink or the route
    * to the remote host.
@@ -58,12 +58,12 @@ export class Path {
    * The candidate path that was in use before `current`. The tunnel firewall keeps accepting its packets until the
    * other host has switched too.
    */
-  former: PathCandidate | undefined
+  previousCandidate: PathCandidate | undefined
   /**
    * True during a search for a larger MTU. A temporary route to the peer's probe address then lets larger probes
    * through.
    */
-  isWidened = false
+  isProbingLargerMtu = false
   /**
    * True if both hosts' container bridges have the same address, which happens when one host loses its subnet to the
    * other. Probes then cannot travel between the bridge addresses, and use the subnets' network addresses instead.
@@ -80,7 +80,7 @@ export class Path {
   rttMs: Millis | undefined
   answeredAt: Millis | undefined
   /** The error that prevented this host from sending probes when it last tested this path. */
-  blockedBy: string | undefined
+  probeSendError: string | undefined
   nat: DetectedNat | undefined
   readonly #configuredMtu: number | undefined
 
@@ -102,13 +102,13 @@ export class Path {
    * The relay that this path fell back to after probing. Undefined if the path uses no relay. Also undefined if the
    * relay is the path's first choice, which can be recomputed from the nodes' records.
    */
-  get detour(): NodeId | undefined {
+  get fallbackRelay(): NodeId | undefined {
     const { current, candidates } = this
     return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined
   }
 
   /** The ways of reaching the remote host that rank above the one in use. */
-  get better(): readonly PathCandidate[] {
+  get betterCandidates(): readonly PathCandidate[] {
     const rank = this.candidates.findIndex(({ id }) => id === this.current?.id)
     return rank < 0 ? this.candidates : this.candidates.slice(0, rank)
   }
@@ -121,8 +121,8 @@ export class Path {
    * The /32 or /128 prefix that needs a temporary route while this path is tested. Undefined if no route is needed.
    */
   get testRoute(): Prefix | undefined {
-    const { subnet, trial, isWidened } = this
-    if (!subnet || !(trial || isWidened)) return undefined
+    const { subnet, trial, isProbingLargerMtu } = this
+    if (!subnet || !(trial || isProbingLargerMtu)) return undefined
     return singleAddressPrefix(this.probeAddressIn(subnet))
   }
 
@@ -141,7 +141,7 @@ export class Path {
    * Selects the candidate path that carries the traffic. If it differs from the previous one, discards the probe
    * results.
    */
-  choose(candidate: PathCandidate | undefined): void {
+  selectCandidate(candidate: PathCandidate | undefined): void {
     const before = this.current
     this.current = candidate
     if (isEqual(before, candidate)) return
@@ -154,9 +154,9 @@ export class Path {
   /** Moves the traffic to a candidate path that was probed successfully. */
   switchTo(candidate: PathCandidate): void {
     const { current, measuredMtu } = this
-    this.former = current
+    this.previousCandidate = current
     this.trial = undefined
-    this.choose(candidate)
+    this.selectCandidate(candidate)
     this.state = 'works'
     // Carry the measured MTU over to the new candidate path, less any extra encapsulation overhead. Both paths
     // probably cross the same low-MTU link. A later test may raise the MTU.
@@ -165,11 +165,11 @@ export class Path {
   }
 
   /** Records a successful test. `largest` is the size of the largest probe that passed. */
-  answered(largest: number, rttMs: Millis | undefined, now: Millis): void {
+  recordSuccessfulTest(largest: number, rttMs: Millis | undefined, now: Millis): void {
     const ceiling = this.#configuredMtu ? this.mtu : (this.current?.mtu ?? 0)
     this.measuredMtu = largest < ceiling ? largest : undefined
     this.state = 'works'
-    this.blockedBy = undefined
+    this.probeSendError = undefined
     this.rttMs = rttMs
     this.answeredAt = now
   }

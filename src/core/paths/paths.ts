@@ -44,13 +44,13 @@ export interface PathTableDeps {
   readonly nextHops: NextHopCache
   readonly peers: ConnectedPeers
   /** Returns the target of our route to the prefix, as currently installed in the kernel. */
-  installed(prefix: Prefix): RouteTarget | undefined
+  installedTarget(prefix: Prefix): RouteTarget | undefined
   /** Called when the route to this prefix may have changed. */
-  rerouted(prefix: Prefix): void
+  onRouteChanged(prefix: Prefix): void
   /** Called when this address starts or stops being a tunnel endpoint. */
-  endpointChanged(far: Address): void
-  placeOf(node: NodeId): NodeRecord | undefined
-  detoursChanged(): void
+  onTunnelEndpointChanged(far: Address): void
+  underlayOf(node: NodeId): NodeRecord | undefined
+  onFallbackRelaysChanged(): void
 }
 
 /** The live host to which a prefix is routed. */
@@ -65,7 +65,7 @@ export class PathTable {
    * This host's own addresses and tunnel settings. Undefined until the agent has found the interface that leads to
    * other hosts.
    */
-  here: UnderlayInfo | undefined
+  ownUnderlay: UnderlayInfo | undefined
   /** This host's container subnets. A subnet is listed only once its gateway address is assigned to the bridge. */
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
@@ -73,9 +73,9 @@ export class PathTable {
   /**
    * Increases when either of these changes:
    * - `senders`: who may send to this host through the tunnel.
-   * - `wrappedHosts`: the addresses of the hosts that are reached through the tunnel.
+   * - `tunnelPeerAddresses`: the addresses of the hosts that are reached through the tunnel.
    */
-  revision = 0
+  tunnelRevision = 0
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
   readonly encrypted = new Set<Path>()
@@ -83,9 +83,9 @@ export class PathTable {
    * Encrypted paths to public hosts that have no address family in common with this host, for example from an
    * IPv4-only host to an IPv6-only host.
    */
-  readonly indirect = new Set<Path>()
+  readonly crossFamilyPaths = new Set<Path>()
   readonly #context: AgentContext
-  readonly #around: PathTableDeps
+  readonly #deps: PathTableDeps
   readonly #paths = { 4: new Map<NodeId, Path>(), 6: new Map<NodeId, Path>() }
   readonly #byPrefix = new Map<string, Path>()
   /** Paths that need the tunnel device. */
@@ -97,21 +97,23 @@ export class PathTable {
    */
   readonly #testRoutes = new Map<string, Path>()
 
-  readonly #detours: Map<string, StoredRelayChoice>
+  readonly #fallbackRelays: Map<string, StoredRelayChoice>
 
-  /** `detours` lists the relay nodes that paths had fallen back to before the agent restarted. */
+  /** `fallbackRelays` lists the relay nodes that paths had fallen back to before the agent restarted. */
   constructor(
     context: AgentContext,
-    surroundings: PathTableDeps,
-    detours: readonly StoredRelayChoice[],
+    deps: PathTableDeps,
+    fallbackRelays: readonly StoredRelayChoice[],
   ) {
     this.#context = context
-    this.#around = surroundings
-    this.#detours = new Map(detours.map((detour) => [detour.node + detour.family, detour]))
+    this.#deps = deps
+    this.#fallbackRelays = new Map(
+      fallbackRelays.map((detour) => [detour.node + detour.family, detour]),
+    )
   }
 
-  get detours(): StoredRelayChoice[] {
-    return [...this.#detours.values()].filter(({ node }) => this.#around.placeOf(node))
+  get fallbackRelays(): StoredRelayChoice[] {
+    return [...this.#fallbackRelays.values()].filter(({ node }) => this.#deps.underlayOf(node))
   }
 
   /**
@@ -121,7 +123,7 @@ export class PathTable {
   prefixesThrough(relay: NodeId): Prefix[] {
     const lists = (host: UnderlayInfo | undefined) => host?.wireguard?.relays.includes(relay)
     const paths = [...this.#paths[4].values(), ...this.#paths[6].values()].filter(
-      ({ record }) => lists(record) || lists(this.here),
+      ({ record }) => lists(record) || lists(this.ownUnderlay),
     )
     return paths.flatMap(({ prefixes }) => [...prefixes.values()])
   }
@@ -130,11 +132,11 @@ export class PathTable {
     return this.#paths[family].get(node)
   }
 
-  to(node: NodeId): Path[] {
+  toNode(node: NodeId): Path[] {
     return [this.get(node, 4), this.get(node, 6)].filter((path) => path !== undefined)
   }
 
-  of({ text }: Prefix): Path | undefined {
+  forPrefix({ text }: Prefix): Path | undefined {
     return this.#byPrefix.get(text)
   }
 
@@ -151,17 +153,19 @@ export class PathTable {
    * the other. Probes then use the subnets' network addresses instead, which requires a tunnel or WireGuard device.
    */
   chooseProbeAddresses(path: Path): void {
-    const { host, placeOf } = this.#around
-    const own = this.subnetOf(path.family)
+    const { host, underlayOf } = this.#deps
+    const own = this.ownSubnetOf(path.family)
     const theirs = path.subnet
-    const isKeptThere = placeOf(path.node)?.kept.some(({ prefix }) => prefix.first === own?.first)
-    const isShared = isKeptThere || (theirs !== undefined && host.has(gatewayOf(theirs)))
+    const isKeptThere = underlayOf(path.node)?.kept.some(
+      ({ prefix }) => prefix.first === own?.first,
+    )
+    const isShared = isKeptThere || (theirs !== undefined && host.hasAddress(gatewayOf(theirs)))
     const sharesGateway = isShared && path.candidates.some(({ kind }) => kind !== 'direct')
     if (sharesGateway !== path.sharesGateway)
       this.change(path, () => Object.assign(path, { sharesGateway }))
   }
 
-  subnetOf(family: Family): Prefix | undefined {
+  ownSubnetOf(family: Family): Prefix | undefined {
     return this.subnets.find((subnet) => subnet.family === family)
   }
 
@@ -173,12 +177,12 @@ export class PathTable {
     return this.#testRoutes.has(text)
   }
 
-  get device(): Link | undefined {
+  get tunnelDevice(): Link | undefined {
     const { tunnel } = this.#context.config
-    return tunnel && this.#around.host.linkNamed(tunnel.device)
+    return tunnel && this.#deps.host.linkNamed(tunnel.device)
   }
 
-  get needsDevice(): boolean {
+  get needsTunnelDevice(): boolean {
     return this.#tunnelled.size > 0
   }
 
@@ -186,20 +190,20 @@ export class PathTable {
    * The MTU of the tunnel device. It matters only for paths that cannot be probed, because a probed path sets its own
    * MTU on its routes.
    */
-  get deviceMtu(): number {
+  get tunnelDeviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(
       (path) => !this.isTestable(path) && remoteEndpointOf(path)?.family === 6,
     )
-    return (this.here?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
+    return (this.ownUnderlay?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
   }
 
   /**
    * The remote addresses from which this host accepts tunnel packets. Each is paired with the prefixes that its host
    * may use as inner source addresses.
    */
-  get senders(): TunnelGuardConfig['senders'] {
+  get allowedTunnelSenders(): TunnelGuardConfig['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
-      admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
+      acceptedTunnelEndpoints(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )
     return [...Map.groupBy(admitted, ({ far }) => far.text).values()].flatMap((all) =>
       outermostPrefixes(all.flatMap(({ prefixes }) => prefixes)).flatMap((prefix) =>
@@ -209,7 +213,7 @@ export class PathTable {
   }
 
   /** For each host that we reach through the tunnel, every address that can serve as its end of the tunnel. */
-  get wrappedHosts(): Address[] {
+  get tunnelPeerAddresses(): Address[] {
     return [...this.#tunnelled].flatMap((path) =>
       remoteEndpointOf(path) ? tunnelEndpointsOf(path.record) : [],
     )
@@ -218,8 +222,8 @@ export class PathTable {
   /** True if `prefix` contains a tunnel endpoint, so that a route to it would divert the tunnel's own packets. */
   capturesTunnelEndpoint(prefix: Prefix): boolean {
     return (
-      (this.needsDevice || this.encrypted.size > 0) &&
-      !this.#byRemoteEndpoint.covered(prefix).next().done
+      (this.needsTunnelDevice || this.encrypted.size > 0) &&
+      !this.#byRemoteEndpoint.valuesWithin(prefix).next().done
     )
   }
 
@@ -227,8 +231,8 @@ export class PathTable {
    * Sets the host to which `prefix` is routed, and recomputes the possible paths to that host. If `to` is undefined,
    * the prefix is removed.
    */
-  put(prefix: Prefix, to: PathDestination | undefined): void {
-    const before = this.of(prefix)
+  setDestination(prefix: Prefix, to: PathDestination | undefined): void {
+    const before = this.forPrefix(prefix)
     if (before && before.node !== to?.record.origin) this.#remove(prefix, before)
     if (!to) return
     const { record, hop, isSubnet } = to
@@ -250,18 +254,18 @@ export class PathTable {
       path.prefixes.set(prefix.text, prefix)
       if (isSubnet) path.subnet = prefix
       else if (path.subnet?.text === prefix.text) path.subnet = undefined
-      const { host, peers, nextHops, installed, placeOf } = this.#around
+      const { host, peers, nextHops, installedTarget, underlayOf } = this.#deps
       const { config } = this.#context
       updatePathCandidates(path, {
         config,
         host,
         peers,
         hop,
-        here: this.here,
-        reach: nextHops.reach(hop),
-        installed: installed(prefix),
-        detour: this.#detours.get(record.origin + prefix.family)?.relay,
-        placeOf,
+        here: this.ownUnderlay,
+        reachability: nextHops.reachabilityOf(hop),
+        installedTarget: installedTarget(prefix),
+        fallbackRelay: this.#fallbackRelays.get(record.origin + prefix.family)?.relay,
+        underlayOf,
       })
     })
   }
@@ -271,13 +275,13 @@ export class PathTable {
    * use this method.
    */
   change(path: Path, mutate: () => void): void {
-    const before = consequencesOf(path)
+    const before = snapshotOfPath(path)
     mutate()
-    const after = consequencesOf(path)
+    const after = snapshotOfPath(path)
     if (!isEqual(before.admission, after.admission)) {
       if (after.admission) this.#tunnelled.add(path)
       else this.#tunnelled.delete(path)
-      this.revision += 1
+      this.tunnelRevision += 1
       this.#context.wake('host')
     }
     if (!isEqual(before.peering, after.peering)) {
@@ -289,26 +293,27 @@ export class PathTable {
     if (!isEqual(before.routing, after.routing)) {
       this.dirty.add(path)
       this.#context.wake('paths')
-      for (const prefix of path.prefixes.values()) this.#around.rerouted(prefix)
+      for (const prefix of path.prefixes.values()) this.#deps.onRouteChanged(prefix)
     }
-    if (isIndirect(path, this.here)) this.indirect.add(path)
-    else this.indirect.delete(path)
-    this.#noteDetour(path)
+    if (isCrossFamily(path, this.ownUnderlay)) this.crossFamilyPaths.add(path)
+    else this.crossFamilyPaths.delete(path)
+    this.#recordFallbackRelay(path)
     if (before.testRoute) this.#testRoutes.delete(before.testRoute.text)
     if (after.testRoute) this.#testRoutes.set(after.testRoute.text, path)
-    for (const { testRoute } of [before, after]) if (testRoute) this.#around.rerouted(testRoute)
-    if (before.far?.text !== after.far?.text) this.#moveFar(path, before.far, after.far)
+    for (const { testRoute } of [before, after]) if (testRoute) this.#deps.onRouteChanged(testRoute)
+    if (before.far?.text !== after.far?.text)
+      this.#reindexRemoteEndpoint(path, before.far, after.far)
   }
 
   /** Returns the route target for the prefix, or undefined if no path is available. */
-  target(prefix: Prefix): RouteTarget | undefined {
-    const routed = this.of(prefix)
+  routeTargetFor(prefix: Prefix): RouteTarget | undefined {
+    const routed = this.forPrefix(prefix)
     const path = routed ?? this.#testRoutes.get(prefix.text)
     const candidate = routed ? routed.current : (path?.trial ?? path?.current)
     // If the prefix cannot be reached with the required encryption, install an unreachable route. With no route at all,
     // its packets would take the default route in plaintext.
     const isBarred =
-      routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
+      routed?.encryptionRefusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)
       return this.#context.isInSync && !prefixContainsHostAddress(prefix, path.record)
         ? { type: 'unreachable' }
@@ -318,27 +323,27 @@ export class PathTable {
     const mtu = routed ? path.mtu : candidate.mtu
     if (candidate.kind === 'direct') {
       const { nextHop, ifindex } = candidate
-      const isLimited = mtu < (this.#around.host.link(ifindex)?.mtu ?? 0)
+      const isLimited = mtu < (this.#deps.host.link(ifindex)?.mtu ?? 0)
       return { type: 'via', nextHop, ifindex, ...(isLimited && { mtu }) }
     }
     if (containsAddress(prefix, candidate.far)) return undefined
-    const subnet = this.subnetOf(prefix.family)
+    const subnet = this.ownSubnetOf(prefix.family)
     const source = subnet && gatewayOf(subnet)
     if (isEncrypted(candidate))
       return { type: 'encrypted', ifindex: candidate.ifindex, source, mtu }
-    const { device } = this
+    const { tunnelDevice } = this
     const { near, far } = candidate
-    if (!config.tunnel || !device?.up) return undefined
+    if (!config.tunnel || !tunnelDevice?.up) return undefined
     return {
       type: 'tunnel',
       id: config.tunnel.id,
       near,
       far,
-      ifindex: device.ifindex,
+      ifindex: tunnelDevice.ifindex,
       source,
       // Set a fixed MTU on the route. Otherwise the kernel would fragment large probes, and the path would appear to
       // carry larger packets than it does.
-      ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
+      ...((this.isTestable(path) || mtu < tunnelDevice.mtu) && { mtu }),
     }
   }
 
@@ -348,20 +353,20 @@ export class PathTable {
       path.prefixes.delete(prefix.text)
       if (path.subnet?.text === prefix.text) path.subnet = undefined
       if (path.prefixes.size > 0) return
-      path.choose(undefined)
-      path.refusal = undefined
+      path.selectCandidate(undefined)
+      path.encryptionRefusal = undefined
       this.#paths[path.family].delete(path.node)
     })
   }
 
-  #noteDetour({ node, family, detour: relay, isUndecided }: Path): void {
-    if (isUndecided || relay === this.#detours.get(node + family)?.relay) return
-    if (relay) this.#detours.set(node + family, { node, family, relay })
-    else this.#detours.delete(node + family)
-    this.#around.detoursChanged()
+  #recordFallbackRelay({ node, family, fallbackRelay: relay, isUndecided }: Path): void {
+    if (isUndecided || relay === this.#fallbackRelays.get(node + family)?.relay) return
+    if (relay) this.#fallbackRelays.set(node + family, { node, family, relay })
+    else this.#fallbackRelays.delete(node + family)
+    this.#deps.onFallbackRelaysChanged()
   }
 
-  #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
+  #reindexRemoteEndpoint(path: Path, from: Address | undefined, to: Address | undefined): void {
     const fars = [from, to].filter((far) => far !== undefined)
     for (const far of fars) {
       const users = this.#byRemoteEndpoint.get(singleAddressPrefix(far)) ?? new Set()
@@ -370,7 +375,7 @@ export class PathTable {
       if (users.size > 0) this.#byRemoteEndpoint.set(singleAddressPrefix(far), users)
       else this.#byRemoteEndpoint.delete(singleAddressPrefix(far))
     }
-    for (const far of fars) this.#around.endpointChanged(far)
+    for (const far of fars) this.#deps.onTunnelEndpointChanged(far)
   }
 }
 
@@ -378,9 +383,19 @@ export class PathTable {
  * Takes a snapshot of the path's fields that affect routes, firewall rules and indexes. `PathTable.change` compares
  * the snapshots from before and after a change to decide what to update.
  */
-function consequencesOf(path: Path) {
-  const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
-  const admitted = admittedBy(path)
+function snapshotOfPath(path: Path) {
+  const {
+    current,
+    trial,
+    subnet,
+    prefixes,
+    measuredMtu,
+    state,
+    silence,
+    noTunnelReason,
+    isUndecided,
+  } = path
+  const admitted = acceptedTunnelEndpoints(path)
   const far = remoteEndpointOf(path)
   const isTunnelled =
     prefixes.size > 0 &&
@@ -403,18 +418,18 @@ function consequencesOf(path: Path) {
       path.record.paths?.probePort,
     ],
     routing: [
-      path.refusal,
+      path.encryptionRefusal,
       current,
       subnet,
       measuredMtu,
       state,
       silence,
-      lack,
+      noTunnelReason,
       isUndecided,
-      path.blockedBy,
+      path.probeSendError,
       path.lacksHandshake,
       path.crossesSites,
-      path.better.length,
+      path.betterCandidates.length,
       path.candidates.length,
       path.record.paths,
     ],
@@ -423,15 +438,15 @@ function consequencesOf(path: Path) {
   }
 }
 
-const isIndirect = ({ record, prefixes }: Path, here: UnderlayInfo | undefined): boolean =>
+const isCrossFamily = ({ record, prefixes }: Path, here: UnderlayInfo | undefined): boolean =>
   prefixes.size > 0 &&
   !!here?.wireguard &&
   !!record.wireguard &&
   !record.nat &&
   !hasCommonIpFamily(here, record)
 
-const admittedBy = ({ current, trial, former }: Path): Address[] =>
-  [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
+const acceptedTunnelEndpoints = ({ current, trial, previousCandidate }: Path): Address[] =>
+  [current, trial, previousCandidate].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
  * Returns the address of the tunnel's remote end, or undefined if none of the remote host's prefixes is routed through

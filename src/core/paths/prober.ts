@@ -3,7 +3,7 @@
  *
  * Each call of `flush` feeds changed paths into the schedule, starts the tests that are due, advances the running
  * tests, and passes their results to `PathTester`. A path has at most one test at a time, and scheduled tests start
- * only while fewer than `testsMax` are running. While this agent is overloaded, no test starts and running tests are
+ * only while fewer than `concurrentTestsMax` are running. While this agent is overloaded, no test starts and running tests are
  * postponed, so that local delays are not mistaken for packet loss.
  */
 
@@ -23,12 +23,12 @@ import { PathTestResponder } from './responder.ts'
 import { PathTestSchedule, type TrafficDirectionality } from './test-schedule.ts'
 import { PathTester, type PathTesterDeps } from './tester.ts'
 
-const testsMax = 32
+const concurrentTestsMax = 32
 /**
  * Some path tests start after a random delay, so that a new node is not dialled by all others at once. The maximum
  * delay is this value times the number of nodes.
  */
-const spreadMs = 100
+const jitterPerNodeMs = 100
 
 export class PathProber {
   readonly tester: PathTester
@@ -43,64 +43,74 @@ export class PathProber {
   constructor(context: AgentContext, deps: PathTesterDeps) {
     this.#context = context
     this.#deps = deps
-    const outbox = new PathTestSender(context, deps)
+    const sender = new PathTestSender(context, deps)
     const overload = this.#overload
     const schedule = new PathTestSchedule(context, deps.peers, deps.paths)
     this.#schedule = schedule
-    this.tester = new PathTester(context, deps, schedule, outbox)
+    this.tester = new PathTester(context, deps, schedule, sender)
     this.responder = new PathTestResponder(context, {
       ...deps,
       tester: this.tester,
       schedule,
-      outbox,
+      sender,
       overload,
     })
-    this.#timer = context.timer('paths', () => context.wake('paths'))
+    this.#timer = context.createTimer('paths', () => context.wake('paths'))
   }
 
   /** False while a new path awaits its first test, or a failed path is trying other candidates. */
   get isSettled(): boolean {
     const isSearching = [...this.tester.expiries.keys()].some(({ state }) => state === 'searching')
-    return !isSearching && ![...this.tester.awaited].some((path) => this.tester.ownSubnet(path))
+    return (
+      !isSearching &&
+      ![...this.tester.pathsAwaitingResult].some((path) => this.tester.ownSubnet(path))
+    )
   }
 
   flush(): void {
     const { now, phase, config } = this.#context
-    const restsUntil = this.#overload.until
-    this.tester.expire()
-    this.#takeChanges()
+    const restsUntil = this.#overload.resumeAt
+    this.tester.expireTemporaryStates()
+    this.#processChangedPaths()
     this.#schedule.tick()
     const isFree = (path: Path) =>
-      !this.tester.tests.has(path) && !path.trial && this.tester.hasGateway(path)
+      !this.tester.runningTests.has(path) && !path.trial && this.tester.hasGateway(path)
     this.#mayStartAt = Math.max(this.#mayStartAt, restsUntil)
-    while (phase !== 'joining' && now >= this.#mayStartAt && this.tester.tests.size < testsMax) {
-      const [path, occasion] = this.#schedule.take(isFree) ?? []
-      if (!path?.current || !occasion) break
-      this.tester.start({ path, candidate: path.current, purpose: 'check' }, occasion)
+    while (
+      phase !== 'joining' &&
+      now >= this.#mayStartAt &&
+      this.tester.runningTests.size < concurrentTestsMax
+    ) {
+      const [path, reason] = this.#schedule.dequeueNext(isFree) ?? []
+      if (!path?.current || !reason) break
+      this.tester.startTest({ path, candidate: path.current, purpose: 'check' }, reason)
       // Wait a millisecond before starting more tests, so that thousands of short tests cannot block the agent.
-      if (this.tester.tests.size === testsMax) this.#mayStartAt = now + 1
+      if (this.tester.runningTests.size === concurrentTestsMax) this.#mayStartAt = now + 1
     }
-    for (const { test, occasion } of this.tester.tests.values()) {
+    for (const { test, reason } of this.tester.runningTests.values()) {
       if (now < restsUntil && !test.result) {
-        this.tester.putOff(test)
+        this.tester.cancelAndReschedule(test)
         continue
       }
       test.advance(now)
-      if (test.result) this.tester.conclude(test, test.result, occasion)
+      if (test.result) this.tester.handleTestResult(test, test.result, reason)
     }
     let dueAt = now < this.#mayStartAt ? this.#mayStartAt : this.#schedule.dueAt
-    for (const { test } of this.tester.tests.values()) dueAt = Math.min(dueAt, test.dueAt)
+    for (const { test } of this.tester.runningTests.values()) dueAt = Math.min(dueAt, test.dueAt)
     for (const times of this.tester.expiries.values()) dueAt = Math.min(dueAt, ...times.values())
-    const isLasting = now < restsUntil && this.#overload.hasLasted
-    this.#context.report('probes', isLasting && { code: 'probes-overrun', port: config.port })
+    const isLasting = now < restsUntil && this.#overload.isProlonged
+    this.#context.reportProblems(
+      'probes',
+      isLasting && { code: 'probes-overrun', port: config.port },
+    )
     this.#timer.dueAt(dueAt)
   }
 
-  connected(peer: NodeId): void {
-    for (const path of this.#deps.paths.to(peer)) {
-      const test = this.tester.tests.get(path)?.test
+  handlePeerConnected(peer: NodeId): void {
+    for (const path of this.#deps.paths.toNode(peer)) {
+      const test = this.tester.runningTests.get(path)?.test
       if (test) test.dueAt = this.#context.now
-      else if (path.state !== 'works') this.#schedule.add(path, 'news')
+      else if (path.state !== 'works') this.#schedule.queueTest(path, 'news')
       this.#context.wake('paths')
     }
   }
@@ -109,69 +119,77 @@ export class PathProber {
    * Schedules a test of the path if one is due. Called every few seconds for each path on which this host sends
    * packets.
    */
-  carries(path: Path, flow: TrafficDirectionality): void {
-    if (!this.tester.tests.has(path)) this.#schedule.carries(path, flow)
+  handleTraffic(path: Path, flow: TrafficDirectionality): void {
+    if (!this.tester.runningTests.has(path)) this.#schedule.handleTraffic(path, flow)
     this.#context.wake('paths')
   }
 
-  dialled(peer: NodeId, { type }: PeerProbeResult): void {
-    for (const path of this.#deps.paths.to(peer)) {
-      const test = this.tester.tests.get(path)?.test
+  handleDialResult(peer: NodeId, { type }: PeerProbeResult): void {
+    for (const path of this.#deps.paths.toNode(peer)) {
+      const test = this.tester.runningTests.get(path)?.test
       if (!test?.isJoint) continue
-      if (type === 'silent') test.dial = 'silent'
+      if (type === 'silent') test.dialState = 'silent'
       if (type === 'refused') test.result ??= 'unable'
       this.#context.wake('paths')
     }
   }
 
-  echoed(echo: ProbeReply): void {
-    for (const { test } of this.tester.tests.values()) if (test.id === echo.test) test.echoed(echo)
+  handleProbeReply(echo: ProbeReply): void {
+    for (const { test } of this.tester.runningTests.values())
+      if (test.id === echo.test) test.handleProbeReply(echo)
     this.#context.wake('paths')
   }
 
   /** Called when the agent is short of CPU time, or its UDP socket may have dropped probes. */
-  overrun(): void {
-    this.#overload.noticed(this.#context.now)
+  handleOverload(): void {
+    this.#overload.recordOverload(this.#context.now)
     this.#context.wake('paths')
   }
 
-  #takeChanges(): void {
+  #processChangedPaths(): void {
     const { paths, peers, records } = this.#deps
     for (const path of paths.dirty) {
       paths.dirty.delete(path)
       const { node, family, current, candidates } = path
-      this.#context.report(`path/${node}/${family}`, findPathProblem(path, paths.here, records))
-      const [first] = paths.to(node)
-      this.#context.report(`path/${node}`, first && findEncryptionProblem(first, paths.here))
+      this.#context.reportProblems(
+        `path/${node}/${family}`,
+        findPathProblem(path, paths.ownUnderlay, records),
+      )
+      const [first] = paths.toNode(node)
+      this.#context.reportProblems(
+        `path/${node}`,
+        first && findEncryptionProblem(first, paths.ownUnderlay),
+      )
       const isTestable = current !== undefined && paths.isTestable(path)
-      const plan = this.tester.tests.get(path)?.test.plan
+      const plan = this.tester.runningTests.get(path)?.test.plan
       const valid = plan?.purpose === 'try' ? candidates : [current]
       if (!isTestable || (plan && !valid.some((one) => isEqual(one, plan.candidate))))
-        this.tester.end(path)
+        this.tester.endTest(path)
       if (!isTestable) {
         this.#schedule.delete(path, (other) => records.record(other) !== undefined)
-        this.tester.change(path, {
+        this.tester.updatePath(path, {
           state: 'untested',
           measuredMtu: undefined,
-          blockedBy: undefined,
+          probeSendError: undefined,
         })
         continue
       }
-      this.#schedule.put(path)
-      if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
+      this.#schedule.trackPath(path)
+      if (path.hasNewCandidate) this.#schedule.queueTest(path, 'retry')
       path.hasNewCandidate = false
-      const delayMs = () => spreadMs * records.size * this.#context.rng()
+      const delayMs = () => jitterPerNodeMs * records.size * this.#context.rng()
       // This path uses WireGuard without a relay, but the two hosts appear to be behind different NATs. They may be
       // unable to reach each other directly, so schedule a test of the path.
       if (path.crossesSites && current.kind === 'wireguard')
-        this.tester.limit(path, 'split', delayMs())
+        this.tester.scheduleExpiry(path, 'split', delayMs())
       if (path.state !== 'untested') continue
       if (records.size > fullMeshNodeLimit && !peers.has(node)) {
-        if (this.#schedule.isSuspect(path)) this.tester.limit(path, 'doubted', delayMs())
+        if (this.#schedule.mayOverestimateMtu(path))
+          this.tester.scheduleExpiry(path, 'doubted', delayMs())
         continue
       }
-      this.tester.awaited.add(path)
-      if (!this.tester.tests.has(path)) this.#schedule.add(path, 'retry')
+      this.tester.pathsAwaitingResult.add(path)
+      if (!this.tester.runningTests.has(path)) this.#schedule.queueTest(path, 'retry')
     }
   }
 }

@@ -24,30 +24,30 @@ export type TrafficDirectionality = 'one-way' | 'both-ways'
  * How often to test a path that carries traffic. A path is tested even if traffic flows both ways, because it may
  * still drop large packets.
  */
-const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
+const activePathTestIntervalMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /**
  * How long a path is watched closely after an unanswered test. During this time, one-way traffic on the path triggers
  * another test immediately.
  */
-const missedMs = 12_000
-const sampleMs = 4_000
+const watchAfterUnansweredMs = 12_000
+const routineTestIntervalMs = 4_000
 /**
  * When the path to one host changes, similar paths to other hosts are retested. This is the minimum interval between
  * those retests for each connected peer. It limits the work during a burst of changes.
  */
-const restMs = 1_500
+const retestIntervalMsMin = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
-const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
+const failedPathBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
 /**
  * A change in one network path triggers tests of similar paths. This limits how many of those tests may open a new
  * connection.
  */
-const similarMax = 4
+const similarPathDialsMax = 4
 /**
  * A change in the path to one host triggers retests of similar paths to other hosts. Changes within this interval of
  * each other count as one incident, and each similar path is retested only once per incident.
  */
-const incidentMs = 10_000
+const incidentWindowMs = 10_000
 
 export class PathTestSchedule {
   readonly #context: AgentContext
@@ -59,15 +59,15 @@ export class PathTestSchedule {
    * The degraded paths, in the order in which they will be retested. A path is degraded if it fails its probes, uses a
    * fallback candidate, or has a reduced MTU.
    */
-  readonly #degraded = new Set<Path>()
+  readonly #degradedPaths = new Set<Path>()
   /**
    * The nodes whose path was degraded (failing, on a fallback, or with a reduced MTU) when it was removed. If one of
    * them returns, its new path is tested early.
    */
-  readonly #wasDegraded = new Set<NodeId>()
-  readonly #due = new Map<Path, PathTestReason>()
-  #sampleAt: Millis = 0
-  #samples = 0
+  readonly #previouslyDegradedNodes = new Set<NodeId>()
+  readonly #queuedTests = new Map<Path, PathTestReason>()
+  #nextRoutineTestAt: Millis = 0
+  #routineTestCount = 0
   #retryAt: Millis = 0
   #retries = 0
   #incident = { from: 0, until: 0 }
@@ -80,16 +80,19 @@ export class PathTestSchedule {
 
   get dueAt(): Millis {
     if (this.#testedAt.size === 0) return Number.POSITIVE_INFINITY
-    return this.#degraded.size > 0 ? Math.min(this.#sampleAt, this.#retryAt) : this.#sampleAt
+    return this.#degradedPaths.size > 0
+      ? Math.min(this.#nextRoutineTestAt, this.#retryAt)
+      : this.#nextRoutineTestAt
   }
 
   /** Adds a path to the test schedule, or updates its entry after the path has changed. */
-  put(path: Path): void {
+  trackPath(path: Path): void {
     if (!this.#testedAt.has(path)) this.#testedAt.set(path, Number.NEGATIVE_INFINITY)
-    const isDegraded = path.isSilent || path.better.length > 0 || path.measuredMtu !== undefined
-    if (!isDegraded) this.#degraded.delete(path)
-    else if (!this.#degraded.has(path)) {
-      this.#degraded.add(path)
+    const isDegraded =
+      path.isSilent || path.betterCandidates.length > 0 || path.measuredMtu !== undefined
+    if (!isDegraded) this.#degradedPaths.delete(path)
+    else if (!this.#degradedPaths.has(path)) {
+      this.#degradedPaths.add(path)
       this.#retries = 0
       this.#retryAt = this.#context.now + retryBackoff.minMs
     }
@@ -100,18 +103,23 @@ export class PathTestSchedule {
    * - Some path, to any node, is currently degraded (failing, on a fallback, or with a reduced MTU).
    * - An earlier path to the same node was degraded.
    */
-  isSuspect({ node, measuredMtu }: Path): boolean {
-    return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined
+  mayOverestimateMtu({ node, measuredMtu }: Path): boolean {
+    return (
+      (this.#degradedPaths.size > 0 || this.#previouslyDegradedNodes.has(node)) &&
+      measuredMtu === undefined
+    )
   }
 
   delete(path: Path, isKnown: (node: NodeId) => boolean): void {
-    if (this.#degraded.has(path)) this.#wasDegraded.add(path.node)
-    for (const node of this.#wasDegraded) if (!isKnown(node)) this.#wasDegraded.delete(node)
-    for (const all of [this.#testedAt, this.#degraded, this.#due]) all.delete(path)
+    if (this.#degradedPaths.has(path)) this.#previouslyDegradedNodes.add(path.node)
+    for (const node of this.#previouslyDegradedNodes)
+      if (!isKnown(node)) this.#previouslyDegradedNodes.delete(node)
+    for (const all of [this.#testedAt, this.#degradedPaths, this.#queuedTests]) all.delete(path)
   }
 
-  add(path: Path, occasion: PathTestReason): void {
-    if (this.#testedAt.has(path) && this.#due.get(path) !== 'retry') this.#due.set(path, occasion)
+  queueTest(path: Path, reason: PathTestReason): void {
+    if (this.#testedAt.has(path) && this.#queuedTests.get(path) !== 'retry')
+      this.#queuedTests.set(path, reason)
   }
 
   /**
@@ -120,13 +128,14 @@ export class PathTestSchedule {
    * A test scheduled as `traffic` never dials the remote agent, so that hosts do not all dial a restarting agent at
    * once. A test scheduled as `unanswered` may dial it, and is used only after an earlier test has failed.
    */
-  carries(path: Path, flow: TrafficDirectionality): void {
+  handleTraffic(path: Path, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)
-    if (testedAt === undefined || path.isSilent || this.#due.has(path)) return
+    if (testedAt === undefined || path.isSilent || this.#queuedTests.has(path)) return
     const ageMs = this.#context.now - testedAt
     const isMissed = (path.answeredAt ?? Number.NEGATIVE_INFINITY) < testedAt
-    if (flow === 'one-way' && isMissed && ageMs < missedMs) this.add(path, 'unanswered')
-    else if (ageMs >= trafficMs[flow]) this.add(path, 'traffic')
+    if (flow === 'one-way' && isMissed && ageMs < watchAfterUnansweredMs)
+      this.queueTest(path, 'unanswered')
+    else if (ageMs >= activePathTestIntervalMs[flow]) this.queueTest(path, 'traffic')
   }
 
   /**
@@ -135,60 +144,60 @@ export class PathTestSchedule {
    * - The paths to connected peers, unless they were just tested.
    * - A few other paths, to hosts with nearby addresses.
    */
-  takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
+  pickSimilarPaths(to: Path, isAlike: (path: Path) => boolean): Path[] {
     const { now } = this.#context
     const from = now < this.#incident.until ? this.#incident.from : now
-    this.#incident = { from, until: now + incidentMs }
+    this.#incident = { from, until: now + incidentWindowMs }
     const ofPeers: Path[] = []
     const others: Path[] = []
     for (const [path, testedAt] of this.#testedAt) {
-      if (path === to || this.#due.has(path) || !isAlike(path)) continue
+      if (path === to || this.#queuedTests.has(path) || !isAlike(path)) continue
       const isPeer = this.#peers.has(path.node)
-      if (isPeer && (testedAt < from || now - testedAt >= restMs)) ofPeers.push(path)
+      if (isPeer && (testedAt < from || now - testedAt >= retestIntervalMsMin)) ofPeers.push(path)
       else if (testedAt < from) others.push(path)
     }
-    const distance = (path: Path) => placeOf(path) ^ placeOf(to)
+    const distance = (path: Path) => numericHostAddress(path) ^ numericHostAddress(to)
     others.sort((a, b) => (distance(a) < distance(b) ? -1 : 1))
-    return [...ofPeers, ...others.slice(0, similarMax)]
+    return [...ofPeers, ...others.slice(0, similarPathDialsMax)]
   }
 
   /** Queues the periodic path tests that are due. */
   tick(): void {
     const { now, rng } = this.#context
     if (this.dueAt > now) return
-    if (this.#sampleAt <= now) {
-      this.#sampleAt = now + sampleMs
-      const node = this.#sample()?.node
-      for (const path of node ? this.#paths.to(node) : [])
-        if (!this.#due.has(path)) this.add(path, 'sample')
+    if (this.#nextRoutineTestAt <= now) {
+      this.#nextRoutineTestAt = now + routineTestIntervalMs
+      const node = this.#pickForRoutineTest()?.node
+      for (const path of node ? this.#paths.toNode(node) : [])
+        if (!this.#queuedTests.has(path)) this.queueTest(path, 'sample')
     }
-    if (this.#degraded.size === 0 || this.#retryAt > now) return
+    if (this.#degradedPaths.size === 0 || this.#retryAt > now) return
     // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
     // eighth retry, so that the other paths get a turn.
     const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
     // Retry one failed path and one path that is degraded but still works. The two kinds are queued separately, so
     // that failed paths never wait behind working ones.
-    const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)
+    const queues = Map.groupBy(this.#degradedPaths, ({ isSilent }) => isSilent)
     for (const path of [...queues.values()].flatMap(
       (queue) => queue.find(isCheap) ?? queue[0] ?? [],
     )) {
-      this.#degraded.delete(path)
-      this.#degraded.add(path)
-      this.add(path, 'retry')
+      this.#degradedPaths.delete(path)
+      this.#degradedPaths.add(path)
+      this.queueTest(path, 'retry')
     }
     this.#retries += 1
     this.#retryAt =
-      now + backoffMs(queues.has(true) ? silentBackoff : retryBackoff, this.#retries + 1, rng)
+      now + backoffMs(queues.has(true) ? failedPathBackoff : retryBackoff, this.#retries + 1, rng)
   }
 
   /** Dequeues the next path that is due for a test and passes `isFree`, and records it as tested now. */
-  take(isFree: (path: Path) => boolean): readonly [Path, PathTestReason] | undefined {
-    for (const [path, occasion] of this.#due) {
+  dequeueNext(isFree: (path: Path) => boolean): readonly [Path, PathTestReason] | undefined {
+    for (const [path, reason] of this.#queuedTests) {
       if (!isFree(path)) continue
-      this.#due.delete(path)
+      this.#queuedTests.delete(path)
       this.#testedAt.delete(path)
       this.#testedAt.set(path, this.#context.now)
-      return [path, occasion]
+      return [path, reason]
     }
     return undefined
   }
@@ -197,20 +206,20 @@ export class PathTestSchedule {
    * Picks the least recently tested path for a routine check. Every second pick is restricted to connected peers,
    * because their failures can be confirmed without dialling. Paths that are already queued are skipped.
    */
-  #sample(): Path | undefined {
-    const oldest = this.#oldestIdle()
-    this.#samples += 1
-    if (!oldest || this.#samples % 2 === 0 || this.#peers.has(oldest.node)) return oldest
-    const ofPeers = this.#peers.ids().flatMap((peer) => this.#paths.to(peer))
+  #pickForRoutineTest(): Path | undefined {
+    const oldest = this.#oldestUnqueuedPath()
+    this.#routineTestCount += 1
+    if (!oldest || this.#routineTestCount % 2 === 0 || this.#peers.has(oldest.node)) return oldest
+    const ofPeers = this.#peers.ids().flatMap((peer) => this.#paths.toNode(peer))
     const at = (path: Path) => this.#testedAt.get(path) ?? 0
-    const known = ofPeers.filter((path) => this.#testedAt.has(path) && !this.#due.has(path))
+    const known = ofPeers.filter((path) => this.#testedAt.has(path) && !this.#queuedTests.has(path))
     return known.sort((a, b) => (at(a) < at(b) ? -1 : 1))[0] ?? oldest
   }
 
-  #oldestIdle(): Path | undefined {
-    for (const path of this.#testedAt.keys()) if (!this.#due.has(path)) return path
+  #oldestUnqueuedPath(): Path | undefined {
+    for (const path of this.#testedAt.keys()) if (!this.#queuedTests.has(path)) return path
     return undefined
   }
 }
 
-const placeOf = ({ record }: Path): bigint => record.nextHops[0]?.value ?? 0n
+const numericHostAddress = ({ record }: Path): bigint => record.nextHops[0]?.value ?? 0n

@@ -5,14 +5,17 @@
 import { syncLimits } from '../sync-message.ts'
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 
-interface Sum {
+interface XorSum {
   high: number
   low: number
 }
 
 export class Digest {
-  readonly #buckets: Sum[] = Array.from({ length: syncLimits.buckets }, () => ({ high: 0, low: 0 }))
-  readonly #root: Sum = { high: 0, low: 0 }
+  readonly #buckets: XorSum[] = Array.from({ length: syncLimits.buckets }, () => ({
+    high: 0,
+    low: 0,
+  }))
+  readonly #root: XorSum = { high: 0, low: 0 }
   readonly #ids: readonly Set<string>[] = this.#buckets.map(() => new Set())
   /**
    * Caches `#root`, the digest over all buckets, as a string, because the agent reads it after every event. Reset to
@@ -35,7 +38,7 @@ export class Digest {
   }
 
   get root(): string {
-    this.#rootText ??= printed(this.#root)
+    this.#rootText ??= formatSum(this.#root)
     return this.#rootText
   }
 
@@ -44,7 +47,7 @@ export class Digest {
   }
 
   get buckets(): readonly string[] {
-    return this.#buckets.map(printed)
+    return this.#buckets.map(formatSum)
   }
 }
 
@@ -55,5 +58,5 @@ export const digestBucketOf = (id: string): number => fnv1aWithFinalizer(id) % s
 export const textHash = (text: string): string =>
   hex(fnv1aWithFinalizer(text)) + hex(fnv1aWithFinalizer(text, 0x9747b28c))
 
-const printed = (sum: Sum): string => hex(sum.high) + hex(sum.low)
+const formatSum = (sum: XorSum): string => hex(sum.high) + hex(sum.low)
 const hex = (word: number): string => word.toString(16).padStart(8, '0')

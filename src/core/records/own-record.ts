@@ -29,13 +29,13 @@ import {
  * How many incarnation numbers are reserved on disk in advance. The node can then raise its incarnation without waiting
  * for a write.
  */
-const incarnationsAhead = 16
+const incarnationsToReserve = 16
 
 /**
  * When a clone (another agent with this node's identity) publishes records, this node overrides them at most once per
  * this interval. Otherwise the two agents would keep raising their incarnation numbers in a tight loop.
  */
-const refuteMs = 10_000
+const cloneOverrideIntervalMs = 10_000
 
 /** The fields of this node's record that other components provide. */
 export type OwnRecordFields = Pick<
@@ -45,7 +45,7 @@ export type OwnRecordFields = Pick<
 
 interface Credentials {
   readonly credentials: readonly Uint8Array[]
-  readonly shown: { certificate?: Uint8Array }
+  readonly certificateField: { certificate?: Uint8Array }
   mayAnnounce(prefix: Prefix): boolean
 }
 
@@ -59,14 +59,14 @@ export class OwnRecord {
    * Incarnation numbers are reserved on disk in advance, and this is the highest one reserved. After a restart, the
    * node continues with a higher number.
    */
-  #incarnationsUntil = 0
+  #highestReservedIncarnation = 0
   #seqno = 0
   #entry: SignedEntry | undefined
   /** Addresses that this host had before its present ones. */
-  formerly: readonly Address[]
-  moves: number
+  previousAddresses: readonly Address[]
+  addressChangeCount: number
   /** Addresses of other hosts that use this node's identity. */
-  copies: readonly Address[] = []
+  cloneAddresses: readonly Address[] = []
   nat: LocationBehindNat | undefined
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<AdvertisedWireguardSettings, 'relays' | 'isUserspace' | 'isRequired'>
@@ -78,7 +78,7 @@ export class OwnRecord {
    * its incarnation number. This field holds the number last used for that. A record with our id and an even higher
    * number means that another agent is using our identity.
    */
-  #refutedWith = Number.POSITIVE_INFINITY
+  #lastRefutationIncarnation = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
 
   constructor(config: CoreConfig, trust: Credentials, restored: OwnNodeState, now: Millis) {
@@ -87,13 +87,13 @@ export class OwnRecord {
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
     this.#entry = restored.entry
     const { entry, incarnation } = restored
-    this.formerly = recordUnlessTombstone(entry)?.formerly ?? []
-    this.moves = recordUnlessTombstone(entry)?.moves ?? 0
+    this.previousAddresses = recordUnlessTombstone(entry)?.formerly ?? []
+    this.addressChangeCount = recordUnlessTombstone(entry)?.moves ?? 0
     this.nat = config.publicAddresses?.length ? undefined : recordUnlessTombstone(entry)?.nat
     const { relays = [], isUserspace = false } = recordUnlessTombstone(entry)?.wireguard ?? {}
-    const isRequired = config.encryption?.offer.isRequired ?? false
+    const isRequired = config.encryption?.advertised.isRequired ?? false
     this.wireguard = { relays, isUserspace, isRequired }
-    this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
+    this.#raiseIncarnation(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
     for (const prefix of restored.announced) this.#announced.set(prefix.text, prefix)
   }
 
@@ -111,8 +111,9 @@ export class OwnRecord {
     return {
       origin: self,
       nextHops,
-      ...(tunnel && !this.wireguard.isRequired && { tunnel: offerOf(this.#config, tunnel) }),
-      ...(encryption && { wireguard: { ...encryption.offer, ...this.wireguard } }),
+      ...(tunnel &&
+        !this.wireguard.isRequired && { tunnel: advertisedTunnelSettings(this.#config, tunnel) }),
+      ...(encryption && { wireguard: { ...encryption.advertised, ...this.wireguard } }),
       ...(this.nat && { nat: this.nat }),
       paths: {
         probePort: bridge ? port : 0,
@@ -126,20 +127,20 @@ export class OwnRecord {
   /**
    * Sets the uplink, the interface that leads to other hosts. Returns true if this node's record changes as a result.
    */
-  relocate(uplink: Uplink): boolean {
+  setUplink(uplink: Uplink): boolean {
     const before = this.underlay
     this.#uplink = uplink
     return !isEqual(before, this.underlay)
   }
 
   /** The state that must be stored to survive a restart. */
-  get state(): Omit<OwnNodeState, 'gateways'> {
+  get stateToStore(): Omit<OwnNodeState, 'gateways'> {
     const { credentials } = this.#trust
     return {
       entry: this.#entry,
-      incarnation: this.#incarnationsUntil,
+      incarnation: this.#highestReservedIncarnation,
       announced: [...this.#announced.values()],
-      ...this.#trust.shown,
+      ...this.#trust.certificateField,
       ...(credentials.length > 0 ? { credentials } : {}),
     }
   }
@@ -148,15 +149,15 @@ export class OwnRecord {
    * The prefixes that this node announces in addition to its subnets, in ascending order. They come from the
    * `announce` setting and from calls to `announce()`. Prefixes that the node's certificate forbids are left out.
    */
-  get extras(): Prefix[] {
-    return this.#requested.filter((prefix) => this.#trust.mayAnnounce(prefix))
+  get extraPrefixes(): Prefix[] {
+    return this.#requestedPrefixes.filter((prefix) => this.#trust.mayAnnounce(prefix))
   }
 
-  get forbidden(): Prefix[] {
-    return this.#requested.filter((prefix) => !this.#trust.mayAnnounce(prefix))
+  get forbiddenPrefixes(): Prefix[] {
+    return this.#requestedPrefixes.filter((prefix) => !this.#trust.mayAnnounce(prefix))
   }
 
-  get #requested(): Prefix[] {
+  get #requestedPrefixes(): Prefix[] {
     const all = new Map(this.#config.announce.map((prefix) => [prefix.text, prefix]))
     for (const [text, prefix] of this.#announced) all.set(text, prefix)
     return [...all.values()].sort(comparePrefixes)
@@ -167,7 +168,7 @@ export class OwnRecord {
    * maximum number of prefixes.
    */
   announce(prefix: Prefix): boolean {
-    if (this.#requested.length >= recordLimits.extras && !this.#announced.has(prefix.text))
+    if (this.#requestedPrefixes.length >= recordLimits.extras && !this.#announced.has(prefix.text))
       return false
     this.#announced.set(prefix.text, prefix)
     return true
@@ -178,7 +179,7 @@ export class OwnRecord {
   }
 
   /** Increments the sequence number, and builds this node's record. */
-  record(contents: OwnRecordFields): NodeRecord {
+  buildNextRecord(contents: OwnRecordFields): NodeRecord {
     this.#seqno += 1
     return { ...this.preview(contents) }
   }
@@ -195,7 +196,7 @@ export class OwnRecord {
       addresses: this.addresses,
       pools: this.#config.pools,
       claims,
-      extras: this.extras,
+      extras: this.extraPrefixes,
       exclusions,
       witnessed,
       observed,
@@ -203,20 +204,20 @@ export class OwnRecord {
       awarded,
       draining: false,
       software: this.#config.software,
-      moves: this.moves,
-      ...(this.formerly.length > 0 && { formerly: this.formerly }),
-      ...(this.copies.length > 0 && { copies: this.copies }),
+      moves: this.addressChangeCount,
+      ...(this.previousAddresses.length > 0 && { formerly: this.previousAddresses }),
+      ...(this.cloneAddresses.length > 0 && { copies: this.cloneAddresses }),
       ...(this.keys && { keys: this.keys }),
       ...(this.staged.length > 0 && { staged: this.staged }),
-      ...this.#trust.shown,
+      ...this.#trust.certificateField,
     }
   }
 
-  refuteAbsence(): void {
-    this.#raise(this.#incarnation + 1)
+  refuteFailureReports(): void {
+    this.#raiseIncarnation(this.#incarnation + 1)
   }
 
-  written(entry: SignedEntry): void {
+  setLatestEntry(entry: SignedEntry): void {
     this.#entry = entry
   }
 
@@ -224,11 +225,11 @@ export class OwnRecord {
    * Raises this node's incarnation to override an entry that it did not write, such as an eviction or a clone's record.
    * Returns false, and does nothing, if the last refutation was too recent.
    */
-  refute({ version }: RecordOrTombstone, isTwin: boolean, now: Millis): boolean {
+  refute({ version }: RecordOrTombstone, isClone: boolean, now: Millis): boolean {
     if (now < this.#refuteAgainAt) return false
-    this.#raise(Math.max(this.#incarnation, version.incarnation) + 1)
-    this.#refutedWith = this.#incarnation
-    if (isTwin) this.#refuteAgainAt = now + refuteMs
+    this.#raiseIncarnation(Math.max(this.#incarnation, version.incarnation) + 1)
+    this.#lastRefutationIncarnation = this.#incarnation
+    if (isClone) this.#refuteAgainAt = now + cloneOverrideIntervalMs
     return true
   }
 
@@ -236,25 +237,25 @@ export class OwnRecord {
    * True if the given record proves that another agent is still running under our node id. We override that agent's
    * records by raising our incarnation number. If this record's number is higher still, the other agent has responded.
    */
-  isOutbidBy({ version }: NodeRecord): boolean {
-    return version.incarnation > this.#refutedWith
+  isOverriddenBy({ version }: NodeRecord): boolean {
+    return version.incarnation > this.#lastRefutationIncarnation
   }
 
   /**
-   * `twin` is the record of another agent that uses this node's identity. True if this agent started later than that
+   * `clone` is the record of another agent that uses this node's identity. True if this agent started later than that
    * one.
    */
-  isYoungerThan(twin: NodeRecord): boolean {
-    if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
+  startedLaterThan(clone: NodeRecord): boolean {
+    if (clone.bootedAtMs !== this.#bootedAtMs) return clone.bootedAtMs < this.#bootedAtMs
     // Both agents started in the same millisecond. Break the tie by address, so that both pick the same winner.
-    return formatAddresses(twin.nextHops) < formatAddresses(this.#uplink.nextHops)
+    return formatAddresses(clone.nextHops) < formatAddresses(this.#uplink.nextHops)
   }
 
-  #raise(incarnation: number): void {
+  #raiseIncarnation(incarnation: number): void {
     this.#incarnation = incarnation
     this.#seqno = 0
-    if (incarnation + incarnationsAhead / 2 > this.#incarnationsUntil) {
-      this.#incarnationsUntil = incarnation + incarnationsAhead
+    if (incarnation + incarnationsToReserve / 2 > this.#highestReservedIncarnation) {
+      this.#highestReservedIncarnation = incarnation + incarnationsToReserve
     }
   }
 
@@ -265,12 +266,12 @@ export class OwnRecord {
   }
 }
 
-const offerOf = (
+const advertisedTunnelSettings = (
   { bridge }: CoreConfig,
-  { port, isAlways }: TunnelConfig,
+  { port, isUsedOnLan }: TunnelConfig,
 ): AdvertisedTunnelSettings => ({
   port,
-  isAlways,
+  isUsedOnLan,
   hasGateway: bridge !== '',
 })
 

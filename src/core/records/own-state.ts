@@ -12,9 +12,9 @@ const writeTimeoutMs = 2_000
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
  */
-const retryMs = 5_000
+const writeRetryDelayMs = 5_000
 
-interface Held {
+interface PendingReply {
   readonly revision: number
   readonly since: Millis
   readonly reply: Reply
@@ -25,7 +25,7 @@ type Reply = Extract<Effect, { type: 'reply' }>
 export class OwnStateStore {
   readonly #context: AgentContext
   readonly #timer: Timer
-  readonly #read: () => OwnNodeState
+  readonly #readState: () => OwnNodeState
   /** The state on the disk. */
   #stored: OwnNodeState
   #storedRevision = 0
@@ -33,14 +33,14 @@ export class OwnStateStore {
   /**
    * The disk write in progress, if any. Only one runs at a time, and it includes all changes made before it started.
    */
-  #writing: { readonly revision: number; readonly own: OwnNodeState } | undefined
-  #held: Held[] = []
+  #writeInProgress: { readonly revision: number; readonly own: OwnNodeState } | undefined
+  #pendingReplies: PendingReply[] = []
 
-  constructor(context: AgentContext, stored: OwnNodeState, read: () => OwnNodeState) {
+  constructor(context: AgentContext, stored: OwnNodeState, readState: () => OwnNodeState) {
     this.#context = context
     this.#stored = stored
-    this.#read = read
-    this.#timer = context.timer('own-state', () => this.#expire())
+    this.#readState = readState
+    this.#timer = context.createTimer('own-state', () => this.#handleTimeoutOrRetry())
   }
 
   get isStored(): boolean {
@@ -51,7 +51,7 @@ export class OwnStateStore {
     return this.#stored
   }
 
-  changed(): void {
+  markChanged(): void {
     this.#revision += 1
     this.#context.wake('own-state')
   }
@@ -59,47 +59,49 @@ export class OwnStateStore {
   /** Sends `reply` once all changes made so far to this node's state have been written to disk. */
   emitOnceStored(reply: Reply): void {
     if (this.isStored) return this.#context.emit(reply)
-    this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
+    this.#pendingReplies.push({ revision: this.#revision, since: this.#context.now, reply })
     this.#timer.dueIn(writeTimeoutMs)
   }
 
   flush(): void {
-    if (this.#writing || this.isStored) return
-    this.#writing = { revision: this.#revision, own: this.#read() }
-    this.#context.emit({ type: 'persist-own', own: this.#writing.own })
+    if (this.#writeInProgress || this.isStored) return
+    this.#writeInProgress = { revision: this.#revision, own: this.#readState() }
+    this.#context.emit({ type: 'persist-own', own: this.#writeInProgress.own })
   }
 
   /** Called when an attempt to write this node's state to disk has finished. A failed write is retried. */
-  persisted(error: string | undefined): void {
-    const written = this.#writing
+  handleWriteFinished(error: string | undefined): void {
+    const written = this.#writeInProgress
     if (!written) return
-    this.#writing = undefined
+    this.#writeInProgress = undefined
     if (error !== undefined) {
-      this.#report(error)
+      this.#reportWriteFailure(error)
       this.#failReplies(error, this.#context.now)
-      return this.#timer.dueIn(retryMs)
+      return this.#timer.dueIn(writeRetryDelayMs)
     }
-    this.#context.report('own-state')
+    this.#context.reportProblems('own-state')
     this.#stored = written.own
     this.#storedRevision = written.revision
-    const ready = this.#held.filter(({ revision }) => revision <= written.revision)
-    this.#held = this.#held.filter(({ revision }) => revision > written.revision)
+    const ready = this.#pendingReplies.filter(({ revision }) => revision <= written.revision)
+    this.#pendingReplies = this.#pendingReplies.filter(
+      ({ revision }) => revision > written.revision,
+    )
     for (const { reply } of ready) this.#context.emit(reply)
     this.#context.wake('own-state')
   }
 
   /** Called when writing this node's state to disk has timed out, or when a failed write is due for a retry. */
-  #expire(): void {
-    if (!this.#writing) return this.#context.wake('own-state')
+  #handleTimeoutOrRetry(): void {
+    if (!this.#writeInProgress) return this.#context.wake('own-state')
     const error = 'the disk does not answer'
-    this.#report(error)
+    this.#reportWriteFailure(error)
     this.#failReplies(error, this.#context.now - writeTimeoutMs)
-    if (this.#held.length > 0) this.#timer.dueIn(writeTimeoutMs)
+    if (this.#pendingReplies.length > 0) this.#timer.dueIn(writeTimeoutMs)
   }
 
-  #report(reason: string): void {
+  #reportWriteFailure(reason: string): void {
     const subject = "node's own state"
-    this.#context.report('own-state', { code: 'store-unwritable', subject, reason })
+    this.#context.reportProblems('own-state', { code: 'store-unwritable', subject, reason })
   }
 
   /**
@@ -107,11 +109,11 @@ export class OwnStateStore {
    * the commands made stay in effect, and will be saved later.
    */
   #failReplies(error: string, since: Millis): void {
-    const isLate = (held: Held) => held.since <= since
-    for (const { reply } of this.#held.filter(isLate)) {
+    const isLate = (held: PendingReply) => held.since <= since
+    for (const { reply } of this.#pendingReplies.filter(isLate)) {
       const message = `it is done, but may be forgotten at a restart, because the state directory cannot be written: ${error}`
       this.#context.emit({ ...reply, result: { ok: false, code: 'unwritable', message } })
     }
-    this.#held = this.#held.filter((held) => !isLate(held))
+    this.#pendingReplies = this.#pendingReplies.filter((held) => !isLate(held))
   }
 }

@@ -24,87 +24,87 @@ interface Peer {
    * When two nodes' record digests differ, the node with the lower id starts the sync. The node with the higher id
    * waits one anti-entropy round before it steps in. True once we have given this peer that round.
    */
-  waited: boolean
+  hasWaitedOneRound: boolean
   /** The peer missed a heartbeat. */
-  overdue: boolean
+  hasMissedHeartbeat: boolean
   receivedAt: Millis
 }
 
 export class ConnectedPeers {
   readonly #peers = new Map<NodeId, Peer>()
   /** When the last connection to each member ended, and its remote address. */
-  readonly #lost = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
+  readonly #lastDisconnects = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
 
-  connected(id: NodeId, address: string, now: Millis): void {
-    this.#lost.delete(id)
-    const fresh = { root: undefined, waited: false, overdue: false }
-    const ip = ipIn(address)
+  markConnected(id: NodeId, address: string, now: Millis): void {
+    this.#lastDisconnects.delete(id)
+    const fresh = { root: undefined, hasWaitedOneRound: false, hasMissedHeartbeat: false }
+    const ip = ipOfSocketAddress(address)
     this.#peers.set(id, { id, address, ip, ...fresh, receivedAt: now })
   }
 
-  received(id: NodeId, now: Millis): boolean {
+  recordMessageFrom(id: NodeId, now: Millis): boolean {
     const peer = this.#peers.get(id)
     if (!peer) return false
     peer.receivedAt = now
-    const wasOverdue = peer.overdue
-    peer.overdue = false
+    const wasOverdue = peer.hasMissedHeartbeat
+    peer.hasMissedHeartbeat = false
     return wasOverdue
   }
 
   /** When the peer's last message arrived on its present connection. */
-  receivedAt(id: NodeId): Millis {
+  lastMessageAt(id: NodeId): Millis {
     return this.#peers.get(id)?.receivedAt ?? Number.NEGATIVE_INFINITY
   }
 
-  disconnected(id: NodeId): void {
+  markDisconnected(id: NodeId): void {
     this.#peers.delete(id)
   }
 
   /**
    * Remembers when the connection to a cluster member ended, and the member's address. Call this before
-   * `disconnected`, which forgets the address.
+   * `markDisconnected`, which forgets the address.
    */
-  lost(id: NodeId, now: Millis): void {
-    this.#lost.set(id, { at: now, address: this.addressOf(id) })
+  recordLostConnection(id: NodeId, now: Millis): void {
+    this.#lastDisconnects.set(id, { at: now, address: this.addressOf(id) })
   }
 
   /** When the last connection ended. Undefined if the node is connected or never was. */
-  lostAt(id: NodeId): Millis | undefined {
-    return this.#lost.get(id)?.at
+  disconnectedAt(id: NodeId): Millis | undefined {
+    return this.#lastDisconnects.get(id)?.at
   }
 
   forget(id: NodeId): void {
-    this.#lost.delete(id)
+    this.#lastDisconnects.delete(id)
   }
 
-  overdue(id: NodeId): void {
+  markHeartbeatMissed(id: NodeId): void {
     const peer = this.#peers.get(id)
-    if (peer) peer.overdue = true
+    if (peer) peer.hasMissedHeartbeat = true
   }
 
-  isOverdue(id: NodeId): boolean {
-    return this.#peers.get(id)?.overdue === true
+  hasMissedHeartbeat(id: NodeId): boolean {
+    return this.#peers.get(id)?.hasMissedHeartbeat === true
   }
 
   isResponsive(id: NodeId): boolean {
-    return this.#peers.get(id)?.overdue === false
+    return this.#peers.get(id)?.hasMissedHeartbeat === false
   }
 
   handleDigest(id: NodeId, root: string): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     peer.root = root
-    peer.waited = false
+    peer.hasWaitedOneRound = false
   }
 
   /**
    * Gives the peer one anti-entropy round to start comparing digests before we start ourselves. Returns false (keep
    * waiting) on the first call after the peer's digest arrives, and true on later calls.
    */
-  waited(id: NodeId): boolean {
+  waitOneRound(id: NodeId): boolean {
     const peer = this.#peers.get(id)
-    if (!peer || peer.waited) return true
-    peer.waited = true
+    if (!peer || peer.hasWaitedOneRound) return true
+    peer.hasWaitedOneRound = true
     return false
   }
 
@@ -124,7 +124,7 @@ export class ConnectedPeers {
    * True if the node is connected from one of the addresses in its own record, which shows that no NAT rewrites its
    * address.
    */
-  isAtNextHop({ origin, nextHops }: NodeRecord): boolean {
+  isConnectedFromOwnAddress({ origin, nextHops }: NodeRecord): boolean {
     const ip = this.ipOf(origin)
     return ip !== undefined && includesAddress(nextHops, ip)
   }
@@ -133,9 +133,10 @@ export class ConnectedPeers {
    * Returns the address at which we last reached the node, if the node's record does not list it. That can happen when
    * a seed is dialled by its DNS name.
    */
-  dialledAt(record: NodeRecord): Address | undefined {
-    const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}
-    const ip = address.endsWith(`:${agentPortOf(record)}`) ? ipIn(address) : undefined
+  unlistedDialledAddress(record: NodeRecord): Address | undefined {
+    const { address = '' } =
+      this.#peers.get(record.origin) ?? this.#lastDisconnects.get(record.origin) ?? {}
+    const ip = address.endsWith(`:${agentPortOf(record)}`) ? ipOfSocketAddress(address) : undefined
     const isListed = ip && record.addresses.some((one) => one.includes(`/${ip.text}/`))
     return ip && !isLinkLocal(ip) && !isUnroutable(ip) && !isListed ? ip : undefined
   }
@@ -153,10 +154,10 @@ export class ConnectedPeers {
     return [...this.#peers.keys()].sort()
   }
 
-  differing(root: string): NodeId[] {
+  idsWithDifferentDigest(root: string): NodeId[] {
     return this.ids().filter((id) => this.#peers.get(id)?.root !== root)
   }
 }
 
-const ipIn = (socket: string): Address | undefined =>
+const ipOfSocketAddress = (socket: string): Address | undefined =>
   parseAddress(socket.replaceAll(/^\[|\]?:\d+$/g, ''))

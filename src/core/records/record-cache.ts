@@ -13,16 +13,16 @@ import type { RecordChange, RecordMap } from './record-map.ts'
  * The write delay when only the nodes' container lists have changed. It is long, because the lists change constantly
  * in a large cluster and each write stores all records.
  */
-const listsStoreMs = 60_000
+const listChangeWriteDelayMs = 60_000
 /**
  * Each write stores all records. With more records than this, the delay between writes grows in proportion, so that
  * the disk load stays constant.
  */
-const recordsPerWrite = 256
+const delayScalingThreshold = 256
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
  */
-const retryMs = 5_000
+const writeRetryDelayMs = 5_000
 
 export class RecordCache {
   readonly #context: AgentContext
@@ -33,8 +33,10 @@ export class RecordCache {
   constructor(context: AgentContext, records: RecordMap) {
     this.#context = context
     this.#records = records
-    this.#storeTimer = context.timer('remember', () => this.#store())
-    this.#tombstoneTimer = context.timer('tombstone', () => records.collect(context.now))
+    this.#storeTimer = context.createTimer('remember', () => this.#store())
+    this.#tombstoneTimer = context.createTimer('tombstone', () =>
+      records.removeExpiredTombstones(context.now),
+    )
   }
 
   restore({ own, known }: StoredState, isRefused: (carried: SignedEntryWithTtl) => boolean): void {
@@ -51,7 +53,7 @@ export class RecordCache {
     }
   }
 
-  changed(change: RecordChange): void {
+  handleRecordChange(change: RecordChange): void {
     const { node, before, after, fences } = change
     const { self, timing } = this.#context.config
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
@@ -62,12 +64,13 @@ export class RecordCache {
     const hasNewList =
       (recordUnlessTombstone(after)?.lists?.length ?? 0) >
       (recordUnlessTombstone(before)?.lists?.length ?? 0)
-    if (haveOnlyContainerListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
+    if (haveOnlyContainerListsChanged(change) && !hasNewList)
+      this.#storeTimer.dueIn(listChangeWriteDelayMs)
     else this.storeSoon(timing.rememberMs)
   }
 
-  reported({ code, active }: ProblemReport): void {
-    if (active && code === 'store-unwritable') this.#storeTimer.dueIn(retryMs)
+  handleProblemReport({ code, active }: ProblemReport): void {
+    if (active && code === 'store-unwritable') this.#storeTimer.dueIn(writeRetryDelayMs)
   }
 
   /**
@@ -75,7 +78,7 @@ export class RecordCache {
    * the number of records.
    */
   storeSoon(delayMs: Millis): void {
-    this.#storeTimer.dueIn(delayMs * Math.max(1, this.#records.size / recordsPerWrite))
+    this.#storeTimer.dueIn(delayMs * Math.max(1, this.#records.size / delayScalingThreshold))
   }
 
   /**
@@ -85,7 +88,7 @@ export class RecordCache {
   #store(): void {
     const { config, now } = this.#context
     const known = this.#records
-      .allCarried(now)
+      .allEntriesWithTtl(now)
       .filter(({ entry: { body } }) => body.origin !== config.self || body.kind === 'tombstone')
     this.#context.emit({ type: 'persist-known', known })
   }

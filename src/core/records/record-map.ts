@@ -47,13 +47,13 @@ export interface RecordChange {
 
 export interface MergeResult {
   /** True if the incoming record or tombstone is new: we had no entry for that node, or only an older one. */
-  readonly isNews: boolean
-  readonly isFencing: boolean
+  readonly isNew: boolean
+  readonly hasFreedPrefixes: boolean
   /**
    * True if the incoming record or tombstone has the same version as our stored copy, but different content. This
    * means that two agents are using one node identity.
    */
-  readonly isTwin: boolean
+  readonly isFromClone: boolean
 }
 
 export interface RecordMapLimits {
@@ -63,8 +63,8 @@ export interface RecordMapLimits {
    * Maximum number of tombstones, which mark nodes that have left or been evicted. The map also remembers up to this
    * many freed prefixes.
    */
-  readonly remembered: number
-  isOurs(prefix: Prefix): boolean
+  readonly tombstones: number
+  isPoolSubnet(prefix: Prefix): boolean
 }
 
 /** Says that the node described by `record` now has the host address `at`, which used to belong to another node. */
@@ -75,40 +75,40 @@ export interface AddressTakeover {
 
 const unlimited: RecordMapLimits = {
   nodes: Number.POSITIVE_INFINITY,
-  remembered: Number.POSITIVE_INFINITY,
-  isOurs: () => true,
+  tombstones: Number.POSITIVE_INFINITY,
+  isPoolSubnet: () => true,
 }
 
 export class RecordMap {
   readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #members = new SortedNodeIds()
-  readonly #expiries = new Map<NodeId, Millis>()
+  readonly #tombstoneExpiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
   /**
    * The records of nodes that ask others not to claim parts of a pool. They have their own index, because every search
    * for a free subnet needs them.
    */
-  readonly #excluding = new Map<NodeId, NodeRecord>()
+  readonly #recordsWithExclusions = new Map<NodeId, NodeRecord>()
   readonly #digest = new Digest()
   /** For each node name, the number of nodes that use it. Tombstones are not counted. */
-  readonly #names = new Map<string, number>()
-  readonly #tombstoneMs: number
-  readonly #changed: (change: RecordChange) => void
+  readonly #nodeCountByName = new Map<string, number>()
+  readonly #tombstoneLifetimeMs: number
+  readonly #onChange: (change: RecordChange) => void
   readonly #limits: RecordMapLimits
 
   constructor(
-    tombstoneMs: number,
+    tombstoneLifetimeMs: number,
     limits: RecordMapLimits = unlimited,
-    changed: (change: RecordChange) => void = () => undefined,
+    onChange: (change: RecordChange) => void = () => undefined,
   ) {
-    this.#tombstoneMs = tombstoneMs
-    this.#changed = changed
+    this.#tombstoneLifetimeMs = tombstoneLifetimeMs
+    this.#onChange = onChange
     this.#limits = limits
   }
 
   hasRoom(kind: RecordOrTombstone['kind']): boolean {
-    const { nodes, remembered } = this.#limits
-    return kind === 'record' ? this.size < nodes : this.tombstones < remembered
+    const { nodes, tombstones } = this.#limits
+    return kind === 'record' ? this.size < nodes : this.tombstoneCount < tombstones
   }
 
   /**
@@ -116,7 +116,7 @@ export class RecordMap {
    * node's record, and a prefix stands for the tombstone that freed the prefix. Returns false only if the node is
    * unknown and there is no room for more records.
    */
-  takes(id: string): boolean {
+  shouldRequest(id: string): boolean {
     const isFence = id.includes('/')
     return isFence || this.#entries.has(id as NodeId) || this.hasRoom('record')
   }
@@ -138,11 +138,11 @@ export class RecordMap {
     return this.#members.all
   }
 
-  get tombstones(): number {
-    return this.#expiries.size
+  get tombstoneCount(): number {
+    return this.#tombstoneExpiries.size
   }
 
-  get fences(): number {
+  get fenceCount(): number {
     return this.#fences.size
   }
 
@@ -162,14 +162,14 @@ export class RecordMap {
   /** Returns the node's name or, if other nodes have the same name, its address. */
   nameOf(node: NodeId): string {
     const { name = node, nextHops = [] } = this.record(node) ?? {}
-    return (this.#names.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
+    return (this.#nodeCountByName.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
   }
 
   /**
    * Finds a node that has taken over one of the addresses of `former`. Skips nodes behind a different NAT, because
    * separate sites can use the same private address.
    */
-  successorOf(former: NodeRecord): AddressTakeover | undefined {
+  findAddressTakeover(former: NodeRecord): AddressTakeover | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {
       if (record.origin === origin || !isSameNatSite(former, record)) continue
@@ -183,8 +183,8 @@ export class RecordMap {
    * Returns the records of the members that ask other nodes to avoid some addresses when choosing a subnet. Sorted by
    * node id. See `canAffectSubnetChoice`.
    */
-  excluding(): NodeRecord[] {
-    return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
+  recordsWithExclusions(): NodeRecord[] {
+    return [...this.#recordsWithExclusions.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }
 
   /**
@@ -197,7 +197,7 @@ export class RecordMap {
   }
 
   /** True if the node has left or been evicted since it made the claim. */
-  isEnded(origin: NodeId, { prefix, fence }: SubnetClaim): boolean {
+  hasLeftSinceClaim(origin: NodeId, { prefix, fence }: SubnetClaim): boolean {
     const raised = this.#fences.get(prefix.text)
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
   }
@@ -220,21 +220,21 @@ export class RecordMap {
   merge({ entry, remainMs }: SignedEntryWithTtl, now: Millis): MergeResult {
     const node = entry.body.origin
     const before = this.#entries.get(node)
-    const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
-    const isFencing = fences.length > 0
+    const fences = entry.body.kind === 'tombstone' ? this.#raiseFences(entry, entry.body) : []
+    const hasFreedPrefixes = fences.length > 0
     // An expired or superseded tombstone is not stored, but its prefixes still count as freed.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
-      if (isFencing) this.#changed({ node, before, after: before, fences })
-      return { isNews: false, isFencing, isTwin: areTwins(before, entry) }
+      if (hasFreedPrefixes) this.#onChange({ node, before, after: before, fences })
+      return { isNew: false, hasFreedPrefixes, isFromClone: areFromClones(before, entry) }
     }
-    const isTwin = areTwins(before, entry)
+    const isFromClone = areFromClones(before, entry)
     this.#replace(node, before, entry)
     if (entry.body.kind === 'tombstone') {
-      this.#expiries.set(node, now + Math.min(remainMs, this.#tombstoneMs))
+      this.#tombstoneExpiries.set(node, now + Math.min(remainMs, this.#tombstoneLifetimeMs))
     }
-    this.#changed({ node, before, after: entry, fences })
-    if (this.tombstones > this.#limits.remembered) this.#forgetOldest()
-    return { isNews: true, isFencing, isTwin }
+    this.#onChange({ node, before, after: entry, fences })
+    if (this.tombstoneCount > this.#limits.tombstones) this.#removeOldestTombstone()
+    return { isNew: true, hasFreedPrefixes, isFromClone }
   }
 
   /** Removes and returns a node's record or tombstone. Prefixes that a tombstone has freed stay marked as freed. */
@@ -242,26 +242,26 @@ export class RecordMap {
     const before = this.#entries.get(node)
     if (!before) return undefined
     this.#replace(node, before, undefined)
-    this.#changed({ node, before, after: undefined, fences: [] })
+    this.#onChange({ node, before, after: undefined, fences: [] })
     return before
   }
 
   /** Removes expired tombstones. The prefixes that those tombstones released remain marked as freed. */
-  collect(now: Millis): void {
-    for (const [node, at] of this.#expiries) if (at <= now) this.forget(node)
+  removeExpiredTombstones(now: Millis): void {
+    for (const [node, at] of this.#tombstoneExpiries) if (at <= now) this.forget(node)
   }
 
   nextExpiry(): Millis {
     let next = Number.POSITIVE_INFINITY
-    for (const at of this.#expiries.values()) next = Math.min(next, at)
+    for (const at of this.#tombstoneExpiries.values()) next = Math.min(next, at)
     return next
   }
 
-  stamps(bucket: number): VersionStamp[] {
-    return [...this.#digest.ids(bucket)].flatMap((id) => this.stamp(id) ?? [])
+  versionStampsIn(bucket: number): VersionStamp[] {
+    return [...this.#digest.ids(bucket)].flatMap((id) => this.versionStampOf(id) ?? [])
   }
 
-  stamp(id: string): VersionStamp | undefined {
+  versionStampOf(id: string): VersionStamp | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { id, version: [fence.fence, 0], hash: '' }
     const entry = this.#entries.get(id as NodeId)
@@ -272,17 +272,17 @@ export class RecordMap {
    * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id or a prefix. For a
    * prefix, the entry is the tombstone that last freed the prefix.
    */
-  carried(id: string, now: Millis): SignedEntryWithTtl | undefined {
+  entryWithTtl(id: string, now: Millis): SignedEntryWithTtl | undefined {
     const fence = this.#fences.get(id)
-    if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }
+    if (fence) return { entry: fence.proof, remainMs: this.#remainingLifetimeMs(fence.proof, now) }
     const entry = this.#entries.get(id as NodeId)
-    return entry && { entry, remainMs: this.#remainOf(entry, now) }
+    return entry && { entry, remainMs: this.#remainingLifetimeMs(entry, now) }
   }
 
-  allCarried(now: Millis): SignedEntryWithTtl[] {
+  allEntriesWithTtl(now: Millis): SignedEntryWithTtl[] {
     const carried = [...this.#entries.values()].map((entry) => ({
       entry,
-      remainMs: this.#remainOf(entry, now),
+      remainMs: this.#remainingLifetimeMs(entry, now),
     }))
     const held = new Set(carried.map(({ entry }) => entry.hash))
     for (const { proof } of this.#fences.values()) {
@@ -294,10 +294,10 @@ export class RecordMap {
   }
 
   /** Removes the tombstone that expires first. */
-  #forgetOldest(): void {
+  #removeOldestTombstone(): void {
     let oldest: NodeId | undefined
     let endsAt = Number.POSITIVE_INFINITY
-    for (const [origin, at] of this.#expiries) {
+    for (const [origin, at] of this.#tombstoneExpiries) {
       if (at >= endsAt) continue
       oldest = origin
       endsAt = at
@@ -309,8 +309,8 @@ export class RecordMap {
     if (before) this.#digest.toggle(node, before.hash)
     this.#countName(before, -1)
     this.#countName(after, 1)
-    this.#expiries.delete(node)
-    this.#excluding.delete(node)
+    this.#tombstoneExpiries.delete(node)
+    this.#recordsWithExclusions.delete(node)
     if (!after) this.#entries.delete(node)
     else {
       this.#digest.toggle(node, after.hash)
@@ -319,26 +319,26 @@ export class RecordMap {
     const record = after?.body.kind === 'record' ? after.body : undefined
     if (record) this.#members.add(node)
     else this.#members.delete(node)
-    if (record && canAffectSubnetChoice(record)) this.#excluding.set(node, record)
+    if (record && canAffectSubnetChoice(record)) this.#recordsWithExclusions.set(node, record)
   }
 
   #countName(entry: SignedEntry | undefined, by: 1 | -1): void {
     if (entry?.body.kind !== 'record') return
-    const count = (this.#names.get(entry.body.name) ?? 0) + by
-    if (count === 0) this.#names.delete(entry.body.name)
-    else this.#names.set(entry.body.name, count)
+    const count = (this.#nodeCountByName.get(entry.body.name) ?? 0) + by
+    if (count === 0) this.#nodeCountByName.delete(entry.body.name)
+    else this.#nodeCountByName.set(entry.body.name, count)
   }
 
   /**
    * Makes room for `prefix` in `#fences`, the map of freed prefixes. If the map is full, drops a prefix that is
    * outside our address pools. Returns the dropped prefixes, or undefined if no room can be made.
    */
-  #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
-    const { remembered, isOurs } = this.#limits
-    if (this.#fences.size < remembered) return []
-    if (!isOurs(prefix)) return undefined
+  #makeRoomForFence(prefix: Prefix): readonly Prefix[] | undefined {
+    const { tombstones, isPoolSubnet } = this.#limits
+    if (this.#fences.size < tombstones) return []
+    if (!isPoolSubnet(prefix)) return undefined
     for (const [text, fence] of this.#fences) {
-      if (isOurs(fence.prefix)) continue
+      if (isPoolSubnet(fence.prefix)) continue
       this.#digest.toggle(text, fenceHash(fence))
       this.#fences.delete(text)
       return [fence.prefix]
@@ -346,19 +346,19 @@ export class RecordMap {
     return undefined
   }
 
-  #remainOf(entry: SignedEntry, now: Millis): number {
+  #remainingLifetimeMs(entry: SignedEntry, now: Millis): number {
     if (entry.body.kind === 'record') return Number.POSITIVE_INFINITY
     const { origin } = entry.body
     if (this.#entries.get(origin)?.hash !== entry.hash) return 0
-    return Math.max(0, (this.#expiries.get(origin) ?? 0) - now)
+    return Math.max(0, (this.#tombstoneExpiries.get(origin) ?? 0) - now)
   }
 
-  #raise(proof: SignedEntry, tombstone: Tombstone): Prefix[] {
+  #raiseFences(proof: SignedEntry, tombstone: Tombstone): Prefix[] {
     const changed: Prefix[] = []
     for (const { prefix, fence } of tombstone.fences) {
       const known = this.#fences.get(prefix.text)
       if (known && known.fence >= fence) continue
-      const forgotten = known ? [] : this.#makeRoom(prefix)
+      const forgotten = known ? [] : this.#makeRoomForFence(prefix)
       if (!forgotten) continue
       changed.push(...forgotten)
       const item: FenceProof = { prefix, fence, proof }
@@ -371,7 +371,7 @@ export class RecordMap {
   }
 }
 
-const areTwins = (before: SignedEntry | undefined, entry: SignedEntry): boolean =>
+const areFromClones = (before: SignedEntry | undefined, entry: SignedEntry): boolean =>
   before?.body.kind === 'record' &&
   entry.body.kind === 'record' &&
   before.hash !== entry.hash &&

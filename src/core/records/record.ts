@@ -78,7 +78,7 @@ export interface PrefixFencingToken {
 export interface AdvertisedTunnelSettings {
   readonly port: number
   /** True if the tunnel is used even between hosts on the same LAN. */
-  readonly isAlways: boolean
+  readonly isUsedOnLan: boolean
   /**
    * True if the advertising host has its containers' gateway address on an interface, and so answers packets sent to
    * that address.
@@ -298,7 +298,7 @@ export const recordUnlessTombstone = (entry: SignedEntry | undefined): NodeRecor
 
 /** True if both records have the same addresses, NAT state and tunnel settings. */
 export const hasSameUnderlay = (a: NodeRecord, b: NodeRecord): boolean =>
-  a === b || placeText(a) === placeText(b)
+  a === b || underlayFingerprint(a) === underlayFingerprint(b)
 
 /** True if the node was added or removed, or its addresses or tunnel settings have changed. */
 export function hasUnderlayChanged({
@@ -362,7 +362,7 @@ export const isSameNatSite = (
   { nat: b }: Pick<NodeRecord, 'nat'>,
 ): boolean => a?.site === b?.site || a?.outside.text === b?.outside.text
 
-function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): string {
+function underlayFingerprint({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): string {
   const lists = [nextHops, paths?.publicAddresses, paths?.alternates].map((all) =>
     all?.map(({ text }) => text),
   )
@@ -373,9 +373,14 @@ function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): str
     nat?.former,
     wireguard && Object.values(wireguard),
   ]
-  return [...lists, ...offers, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(
-    ' ',
-  )
+  return [
+    ...lists,
+    ...offers,
+    tunnel?.port,
+    tunnel?.isUsedOnLan,
+    paths?.probePort,
+    paths?.mtu,
+  ].join(' ')
 }
 
 export const multiaddrOf = ({ family, text }: Address, port: number): string =>

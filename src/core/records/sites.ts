@@ -13,10 +13,10 @@ import {
 import { isSameNatSite, type NodeId, type NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
-type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
+type NetworkLocation = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
 
 /** True if NAT separates the two hosts, so that they cannot use each other's private addresses. */
-export function areSeparatedByNat(a: Place, b: Place): boolean {
+export function areSeparatedByNat(a: NetworkLocation, b: NetworkLocation): boolean {
   if (!a.nat) return b.nat !== undefined && areSeparatedByNat(b, a)
   // Two hosts with the same private address must be on different networks, even if they share a public address. An
   // example is two VMs that run on different laptops in one office.
@@ -29,21 +29,26 @@ export function areSeparatedByNat(a: Place, b: Place): boolean {
  * if the host has only private IPv4 addresses although the cluster spans the internet. Returns the NAT's presumed
  * public address, or undefined.
  */
-export function inferExternalAddress(here: Place, all: readonly Place[]): Address | undefined {
-  const publicOf = (host: Place) =>
+export function inferExternalAddress(
+  here: NetworkLocation,
+  all: readonly NetworkLocation[],
+): Address | undefined {
+  const publicOf = (host: NetworkLocation) =>
     ownAddressesOf(host).filter((one) => one.family === 4 && !isPrivate(one))
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
-  const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // The cluster spans the internet if some host is behind NAT at another location. `entrances` holds the addresses of
+  const publicNodeAddresses = all.filter(({ nat }) => !nat).flatMap(publicOf)
+  // The cluster spans the internet if some host is behind NAT at another location. `publicNodeAddresses` holds the addresses of
   // the public nodes. A host whose NAT uses one of those addresses is assumed to be local. But if a peer has confirmed
   // the NAT (`isSeen`), the host counts as remote, because it may be on a separate guest network.
-  const isRemote = ({ nat }: Place) =>
-    nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
-  return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
+  const isRemote = ({ nat }: NetworkLocation) =>
+    nat &&
+    !isPrivate(nat.outside) &&
+    (nat.isSeen || !includesAddress(publicNodeAddresses, nat.outside))
+  return all.some(isRemote) ? publicNodeAddresses.sort(compareAddresses)[0] : undefined
 }
 
-const ownAddressesOf = ({ paths, nextHops }: Place): Address[] => [
+const ownAddressesOf = ({ paths, nextHops }: NetworkLocation): Address[] => [
   ...(paths?.publicAddresses ?? []),
   ...nextHops,
 ]
@@ -51,7 +56,7 @@ const ownAddressesOf = ({ paths, nextHops }: Place): Address[] => [
 export class NatSites {
   readonly #self: NodeId
   readonly #records: RecordMap
-  readonly #hidden = new Set<NodeId>()
+  readonly #nodesBehindNat = new Set<NodeId>()
   #rings: readonly (readonly NodeId[])[] | undefined
 
   constructor(self: NodeId, records: RecordMap) {
@@ -63,21 +68,21 @@ export class NatSites {
    * Must be called when a node joins, leaves or changes its network location. Returns true if the change may affect
    * which nodes can dial each other.
    */
-  moved(node: NodeId): boolean {
+  handleLocationChange(node: NodeId): boolean {
     const is = this.#records.record(node)
-    if (is?.nat) this.#hidden.add(node)
-    if (this.#hidden.size === 0) return false
-    if (!is?.nat) this.#hidden.delete(node)
+    if (is?.nat) this.#nodesBehindNat.add(node)
+    if (this.#nodesBehindNat.size === 0) return false
+    if (!is?.nat) this.#nodesBehindNat.delete(node)
     this.#rings = undefined
     return true
   }
 
-  isHidden(node: NodeId): boolean {
-    return this.#hidden.has(node)
+  isBehindNat(node: NodeId): boolean {
+    return this.#nodesBehindNat.has(node)
   }
 
-  get openCount(): number {
-    return this.#records.members.length - this.#hidden.size
+  get publicNodeCount(): number {
+    return this.#records.members.length - this.#nodesBehindNat.size
   }
 
   /**
@@ -86,10 +91,10 @@ export class NatSites {
    */
   get rings(): readonly (readonly NodeId[])[] {
     const { members } = this.#records
-    if (!this.isHidden(this.#self)) return [members]
+    if (!this.isBehindNat(this.#self)) return [members]
     this.#rings ??= [
-      members.filter((node) => !this.isHidden(node)),
-      members.filter((node) => this.isHidden(node) && this.canDial(node)),
+      members.filter((node) => !this.isBehindNat(node)),
+      members.filter((node) => this.isBehindNat(node) && this.canDial(node)),
     ]
     return this.#rings
   }
@@ -100,9 +105,9 @@ export class NatSites {
    * address may serve several networks.
    */
   canDial(node: NodeId, from = this.#self): boolean {
-    if (!this.isHidden(node)) return true
-    const [there, here] = this.#places(node, from)
-    return !this.#areApart(node, from) && (!here.nat || here.nat.site === there.nat?.site)
+    if (!this.isBehindNat(node)) return true
+    const [there, here] = this.#locationsOf(node, from)
+    return !this.#hasNatBetween(node, from) && (!here.nat || here.nat.site === there.nat?.site)
   }
 
   /** True if this node can dial `node`, or `node` can dial this node. */
@@ -115,7 +120,7 @@ export class NatSites {
    * behind the same NAT only by trying to connect.
    */
   mayDial(node: NodeId, from = this.#self): boolean {
-    return !this.isHidden(node) || !this.#areApart(node, from)
+    return !this.isBehindNat(node) || !this.#hasNatBetween(node, from)
   }
 
   mayConnect(node: NodeId): boolean {
@@ -123,15 +128,15 @@ export class NatSites {
   }
 
   /** Returns those of the node's multiaddrs that are worth dialling from this host, given any NAT between the two. */
-  dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
+  dialableAddresses(node: NodeId, addresses: readonly string[]): readonly string[] {
     if (!this.mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []
-    if (mapped.length === 0 || !this.#areApart(node, this.#self)) return addresses
+    if (mapped.length === 0 || !this.#hasNatBetween(node, this.#self)) return addresses
     return addresses.filter((one) => mapped.some(({ text }) => one.includes(`/${text}/`)))
   }
 
-  #areApart(...nodes: readonly [NodeId, NodeId]): boolean {
-    const [a, b] = this.#places(...nodes)
+  #hasNatBetween(...nodes: readonly [NodeId, NodeId]): boolean {
+    const [a, b] = this.#locationsOf(...nodes)
     return a !== b && areSeparatedByNat(a, b)
   }
 
@@ -142,12 +147,16 @@ export class NatSites {
    * `from` has already replaced. The result then uses the new number for both nodes, so that they still count as one
    * site.
    */
-  #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
-    const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))
+  #locationsOf(
+    ...nodes: readonly [node: NodeId, from: NodeId]
+  ): [NetworkLocation, NetworkLocation] {
+    const [there = unknownLocation, here = unknownLocation] = nodes.map((node) =>
+      this.#records.record(node),
+    )
     if (!there.nat || !here.nat?.former?.includes(there.nat.site)) return [there, here]
     return [{ ...there, nat: { ...there.nat, site: here.nat.site } }, here]
   }
 }
 
 /** A node without a record is assumed not to be behind NAT. */
-const unknown: Place = { nextHops: [] }
+const unknownLocation: NetworkLocation = { nextHops: [] }

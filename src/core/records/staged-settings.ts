@@ -23,7 +23,7 @@ export interface StagedSettingRules {
   /** True if this host is ready for the setting named by `setting` to take full effect. */
   isReadyHere(): boolean
   /** True if the node that published `record` would keep working after the setting takes full effect on this host. */
-  canFollow(record: NodeRecord): boolean
+  isCompatibleWith(record: NodeRecord): boolean
   takeEffect(): void
 }
 
@@ -39,7 +39,7 @@ export interface StagedSettingsDeps {
  * Some settings take effect only once all nodes are ready for them. This is how often readiness is checked in the
  * meantime. Polling is simpler than subscribing to every lease, device and path that affects readiness.
  */
-const reviewMs = 500
+const readinessPollMs = 500
 
 export class StagedSettings {
   readonly #context: AgentContext
@@ -49,15 +49,17 @@ export class StagedSettings {
    * The names of the settings that no longer have to wait for other nodes to be ready. A setting takes full effect
    * only once its entry here has been saved to disk.
    */
-  readonly #reached: Set<string>
-  #waiting: StagedSettingRules[] = []
+  readonly #readySettings: Set<string>
+  #pendingSettings: StagedSettingRules[] = []
 
   constructor(context: AgentContext, deps: StagedSettingsDeps) {
     const { staged = [] } = context.config
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('staged', () => this.#review())
-    this.#reached = new Set(deps.store.stored.inEffect?.filter((each) => staged.includes(each)))
+    this.#timer = context.createTimer('staged', () => this.#checkReadiness())
+    this.#readySettings = new Set(
+      deps.store.stored.inEffect?.filter((each) => staged.includes(each)),
+    )
   }
 
   /**
@@ -66,31 +68,34 @@ export class StagedSettings {
    */
   add(stage: StagedSettingRules): void {
     const { staged = [] } = this.#context.config
-    if (!staged.includes(stage.setting) || this.#reached.has(stage.setting)) return
-    this.#waiting.push(stage)
-    this.#deps.own.staged = this.#waiting.map(({ setting }) => ({ setting, isReady: false }))
-    this.#timer.dueIn(reviewMs)
+    if (!staged.includes(stage.setting) || this.#readySettings.has(stage.setting)) return
+    this.#pendingSettings.push(stage)
+    this.#deps.own.staged = this.#pendingSettings.map(({ setting }) => ({
+      setting,
+      isReady: false,
+    }))
+    this.#timer.dueIn(readinessPollMs)
   }
 
   isWaiting(setting: string): boolean {
-    return this.#waiting.some((stage) => stage.setting === setting)
+    return this.#pendingSettings.some((stage) => stage.setting === setting)
   }
 
   /** The state to save across restarts: the settings that are in effect, or will take effect once saved. */
-  get stored(): Pick<OwnStateStore['stored'], 'inEffect'> {
-    return this.#reached.size > 0 ? { inEffect: [...this.#reached] } : {}
+  get stateToStore(): Pick<OwnStateStore['stored'], 'inEffect'> {
+    return this.#readySettings.size > 0 ? { inEffect: [...this.#readySettings] } : {}
   }
 
   /**
    * Called once this node's state is on disk. Applies the pending settings that the saved state lists in `inEffect`. A
    * setting is never applied before it has been saved.
    */
-  persisted(): void {
+  applySavedSettings(): void {
     const { inEffect = [] } = this.#deps.store.stored
-    const due = this.#waiting.filter(({ setting }) => inEffect.includes(setting))
+    const due = this.#pendingSettings.filter(({ setting }) => inEffect.includes(setting))
     if (due.length === 0) return
-    this.#waiting = this.#waiting.filter((stage) => !due.includes(stage))
-    this.#showReadiness()
+    this.#pendingSettings = this.#pendingSettings.filter((stage) => !due.includes(stage))
+    this.#updateOwnReadiness()
     this.#deps.publishLater()
     for (const { setting, value, takeEffect } of due) {
       this.#context.note({ code: 'setting-in-effect', setting, value })
@@ -100,26 +105,26 @@ export class StagedSettings {
 
   problems(): Problem[] {
     const { records } = this.#deps
-    return this.#waiting.map((stage) => ({
+    return this.#pendingSettings.map((stage) => ({
       code: 'setting-staged',
       setting: stage.setting,
       value: stage.value,
-      nodes: this.#laggards(stage)
+      nodes: this.#nodesNotReady(stage)
         .map(({ origin }) => records.nameOf(origin))
         .sort(),
     }))
   }
 
-  #review(): void {
-    if (this.#waiting.length === 0) return
-    this.#timer.dueIn(reviewMs)
+  #checkReadiness(): void {
+    if (this.#pendingSettings.length === 0) return
+    this.#timer.dueIn(readinessPollMs)
     if (!this.#context.isReady) return
-    if (this.#showReadiness()) this.#context.wake('record')
-    for (const stage of this.#waiting) {
-      if (this.#reached.has(stage.setting)) continue
-      if (!stage.isReadyHere() || this.#laggards(stage).length > 0) continue
-      this.#reached.add(stage.setting)
-      this.#deps.store.changed()
+    if (this.#updateOwnReadiness()) this.#context.wake('record')
+    for (const stage of this.#pendingSettings) {
+      if (this.#readySettings.has(stage.setting)) continue
+      if (!stage.isReadyHere() || this.#nodesNotReady(stage).length > 0) continue
+      this.#readySettings.add(stage.setting)
+      this.#deps.store.markChanged()
     }
   }
 
@@ -127,22 +132,22 @@ export class StagedSettings {
    * For each setting that has yet to take effect, notes in this node's record whether this node is ready for it.
    * Returns true if anything changed.
    */
-  #showReadiness(): boolean {
+  #updateOwnReadiness(): boolean {
     const { own } = this.#deps
     const before = own.staged
-    own.staged = this.#waiting.map(({ setting, isReadyHere }) => ({
+    own.staged = this.#pendingSettings.map(({ setting, isReadyHere }) => ({
       setting,
       isReady: isReadyHere(),
     }))
     return !isEqual(before, own.staged)
   }
 
-  #laggards({ setting, canFollow }: StagedSettingRules): NodeRecord[] {
+  #nodesNotReady({ setting, isCompatibleWith }: StagedSettingRules): NodeRecord[] {
     const isReady = (record: NodeRecord) =>
       record.staged?.find((each) => each.setting === setting)?.isReady !== false
     return this.#deps.records
       .records()
       .filter((record) => record.origin !== this.#context.config.self)
-      .filter((record) => !isReady(record) || !canFollow(record))
+      .filter((record) => !isReady(record) || !isCompatibleWith(record))
   }
 }

@@ -7,12 +7,15 @@ export const kernelRequestBatchSize = 128
 
 export class BatchedWorkQueue<Item extends { readonly text: string }> {
   readonly #items = new Map<string, Item>()
-  readonly #work: (batch: readonly Item[]) => void
+  readonly #processBatch: (batch: readonly Item[]) => void
   readonly #timer: Timer
 
-  constructor(timer: (run: () => void) => Timer, work: (batch: readonly Item[]) => void) {
-    this.#work = work
-    this.#timer = timer(() => this.#next())
+  constructor(
+    createTimer: (run: () => void) => Timer,
+    processBatch: (batch: readonly Item[]) => void,
+  ) {
+    this.#processBatch = processBatch
+    this.#timer = createTimer(() => this.#runNextBatch())
   }
 
   get isIdle(): boolean {
@@ -25,16 +28,16 @@ export class BatchedWorkQueue<Item extends { readonly text: string }> {
    */
   add(items: Iterable<Item>): void {
     for (const item of items) this.#items.set(item.text, item)
-    if (this.#items.size > 0 && this.isIdle) this.#next()
+    if (this.#items.size > 0 && this.isIdle) this.#runNextBatch()
   }
 
-  #next(): void {
+  #runNextBatch(): void {
     const batch: Item[] = []
     for (const [text, item] of this.#items) {
       this.#items.delete(text)
       if (batch.push(item) === kernelRequestBatchSize) break
     }
     if (this.#items.size > 0) this.#timer.dueIn(1)
-    this.#work(batch)
+    this.#processBatch(batch)
   }
 }

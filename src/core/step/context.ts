@@ -57,8 +57,8 @@ export class AgentContext {
   readonly startedAt: Millis
   now: Millis
   /** The peer whose message is being handled, if any. */
-  from: NodeId | undefined
-  isByGossip = false
+  currentSender: NodeId | undefined
+  isFromGossip = false
   /**
    * True while a command is waiting for the kernel to be up to date. Updates that are normally rate-limited must then
    * run immediately.
@@ -68,10 +68,10 @@ export class AgentContext {
   isPurged = false
   readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #woken = new Set<AgentPartName>()
-  readonly #lacking = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
+  readonly #scheduledParts = new Set<AgentPartName>()
+  readonly #unmetPreconditions = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
-  #afterwards: Effect[] = []
+  #deferredEffects: Effect[] = []
 
   /**
    * `problems` collects the problems to show to the operator. This class offers no way to read it, so that no component
@@ -92,7 +92,7 @@ export class AgentContext {
     return this.now + this.config.wallOffsetMs
   }
 
-  get isSigned(): boolean {
+  get requiresCertificates(): boolean {
     return this.config.admission?.mode === 'signed'
   }
 
@@ -104,7 +104,7 @@ export class AgentContext {
 
   /** Emits the effect after all other effects of this step, so that it does not delay route changes. */
   emitLast(effect: Effect): void {
-    this.#afterwards.push(effect)
+    this.#deferredEffects.push(effect)
   }
 
   emitToFeatures(effect: FeatureEffect): void {
@@ -120,29 +120,29 @@ export class AgentContext {
   }
 
   takeEffects(): Effect[] {
-    const effects = [...this.#effects, ...this.#afterwards]
+    const effects = [...this.#effects, ...this.#deferredEffects]
     this.#effects = []
-    this.#afterwards = []
+    this.#deferredEffects = []
     return effects
   }
 
   // Scheduling of components
 
   wake(...woken: readonly AgentPartName[]): void {
-    for (const part of woken) this.#woken.add(part)
+    for (const part of woken) this.#scheduledParts.add(part)
   }
 
   /** Dequeues the next component that is scheduled to run. */
-  takeWoken(): AgentPartName | undefined {
-    if (this.#woken.size === 0) return undefined
-    const next = agentPartsInRunOrder.find((part) => this.#woken.has(part))
-    if (next) this.#woken.delete(next)
+  takeScheduledPart(): AgentPartName | undefined {
+    if (this.#scheduledParts.size === 0) return undefined
+    const next = agentPartsInRunOrder.find((part) => this.#scheduledParts.has(part))
+    if (next) this.#scheduledParts.delete(next)
     return next
   }
 
   /** True if all preconditions for claiming subnets and publishing the record are met. */
   get isReady(): boolean {
-    return this.#lacking.size === 0
+    return this.#unmetPreconditions.size === 0
   }
 
   /** True once this node has synchronized its records with another node, or knows that no other node exists. */
@@ -157,30 +157,30 @@ export class AgentContext {
   }
 
   isMet(need: AgentPrecondition): boolean {
-    return !this.#lacking.has(need)
+    return !this.#unmetPreconditions.has(need)
   }
 
   markMet(need: AgentPrecondition): void {
-    if (this.#lacking.delete(need)) this.#readinessChanged()
+    if (this.#unmetPreconditions.delete(need)) this.#handleReadinessChange()
   }
 
   markUnmet(need: AgentPrecondition): void {
-    if (this.#lacking.has(need)) return
-    this.#lacking.add(need)
-    this.#readinessChanged()
+    if (this.#unmetPreconditions.has(need)) return
+    this.#unmetPreconditions.add(need)
+    this.#handleReadinessChange()
   }
 
-  #readinessChanged(): void {
+  #handleReadinessChange(): void {
     this.wake('record', 'claims', 'liveness', 'lists')
   }
 
   // Timers
 
-  timer(name: string, run: () => void): Timer {
+  createTimer(name: string, run: () => void): Timer {
     return new Timer(name, run, this, this.#deadlines)
   }
 
-  runDue(): void {
+  runDueTimers(): void {
     const due = [...this.#deadlines].filter(([, at]) => at <= this.now).map(([timer]) => timer)
     for (const timer of due) this.#deadlines.delete(timer)
     for (const timer of due) timer.run()
@@ -202,7 +202,7 @@ export class AgentContext {
    * Replaces the problems previously reported under the key `topic` with `found`, and logs the new ones. Pass no
    * problems to clear the topic.
    */
-  report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
+  reportProblems(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
     const before = this.#problems.get(topic) ?? []
     const problems = found.filter((problem) => typeof problem === 'object')
     if (problems.length > 0) this.#problems.set(topic, problems)

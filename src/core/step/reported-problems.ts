@@ -5,20 +5,20 @@ import type { AgentContext } from './context.ts'
 
 export class ReportedProblems {
   readonly #context: AgentContext
-  readonly #matters: (report: ProblemReport) => boolean
+  readonly #shouldShow: (report: ProblemReport) => boolean
   readonly #active = new Map<string, ProblemReport>()
 
-  /** `matters` returns false for a problem that is currently harmless and should not be shown. */
-  constructor(context: AgentContext, matters: (report: ProblemReport) => boolean) {
+  /** `shouldShow` returns false for a problem that is currently harmless and should not be shown. */
+  constructor(context: AgentContext, shouldShow: (report: ProblemReport) => boolean) {
     this.#context = context
-    this.#matters = matters
+    this.#shouldShow = shouldShow
   }
 
-  of(...codes: readonly ProblemReport['code'][]): ProblemReport[] {
+  activeWithCodes(...codes: readonly ProblemReport['code'][]): ProblemReport[] {
     return [...this.#active.values()].filter(({ code }) => codes.includes(code))
   }
 
-  reported(report: ProblemReport): void {
+  handleProblemReport(report: ProblemReport): void {
     const { active, code, subject } = report
     const topic = `${code}/${subject}`
     this.#report(topic, report)
@@ -29,14 +29,14 @@ export class ReportedProblems {
 
   /**
    * Re-evaluates which active problems are shown. Call it when a harmless problem may have become harmful, or the
-   * reverse, as judged by the `#matters` callback.
+   * reverse, as judged by the `#shouldShow` callback.
    */
-  review(): void {
+  refreshShownProblems(): void {
     for (const [topic, report] of this.#active) this.#report(topic, report)
   }
 
   #report(topic: string, report: ProblemReport): void {
     const { active, ...problem } = report
-    this.#context.report(topic, active && this.#matters(report) && problem)
+    this.#context.reportProblems(topic, active && this.#shouldShow(report) && problem)
   }
 }

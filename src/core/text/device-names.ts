@@ -3,10 +3,11 @@
  * number, so that agents with different numbers can share a host.
  */
 
-export const tunnelDeviceName = (protocol: number): string => `starling-x${suffixOf(protocol)}`
+export const tunnelDeviceName = (protocol: number): string =>
+  `starling-x${protocolSuffix(protocol)}`
 
 export const wireguardDeviceNameFor = (protocol: number): string =>
-  `starling-w${suffixOf(protocol)}`
+  `starling-w${protocolSuffix(protocol)}`
 
 export const firewallTableName = (protocol: number): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
@@ -14,4 +15,4 @@ export const firewallTableName = (protocol: number): string =>
 /** True if the name marks the bridge as starling's. Any other bridge may belong to the operator. */
 export const isOwnBridge = (bridge: string): boolean => bridge.startsWith('starling')
 
-const suffixOf = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)
+const protocolSuffix = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

@@ -27,12 +27,15 @@ export const missingModulesAdvice = ({ release, modules }: MissingModules): stri
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`
 
 /**
- * If `error` is about missing kernel modules, returns advice on getting them. `loss` says what does not work until
+ * If `error` is about missing kernel modules, returns advice on getting them. `consequence` says what does not work until
  * then.
  */
-export function adviceIfModulesMissing(error: string, loss?: string): string | undefined {
-  const lack = parseMissingModules(error)
-  return lack && `${missingModulesAdvice(lack)}${loss ? `; until then, ${loss}` : ''}`
+export function adviceIfModulesMissing(error: string, consequence?: string): string | undefined {
+  const missing = parseMissingModules(error)
+  return (
+    missing &&
+    `${missingModulesAdvice(missing)}${consequence ? `; until then, ${consequence}` : ''}`
+  )
 }
 
 export function moduleInstallAdvice(release: string): string {

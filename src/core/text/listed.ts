@@ -1,7 +1,10 @@
 /** Formats counts and lists for sentences. */
 
-export const formatCountedNoun = (count: number, one: string, many = `${one}s`): string =>
-  `${count} ${count === 1 ? one : many}`
+export const formatCountedNoun = (
+  count: number,
+  singular: string,
+  plural = `${singular}s`,
+): string => `${count} ${count === 1 ? singular : plural}`
 
 /** Lists at most three names and counts the rest. */
 export function formatShortList(names: readonly string[]): string {

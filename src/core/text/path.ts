@@ -13,10 +13,10 @@ export function describePath({
   if (!wrapped) return `direct to ${endpoint}`
   if (wrapped === 'encrypted')
     return relay ? `encrypted, relayed by ${relay}` : `encrypted to ${endpoint}`
-  return `wrapped to ${endpoint} (${wrapReasons.get(wrapped) ?? wrapped})`
+  return `wrapped to ${endpoint} (${tunnelReasonTexts.get(wrapped) ?? wrapped})`
 }
 
-const wrapReasons: ReadonlyMap<string, string> = new Map([
+const tunnelReasonTexts: ReadonlyMap<string, string> = new Map([
   ['behind-router', 'behind a router'],
   ['other-family', 'no next hop of this family'],
   ['always', 'tunnel: always'],

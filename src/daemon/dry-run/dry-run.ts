@@ -35,7 +35,7 @@ export async function dryRun(
     const stored = await readIdentity(config.stateDir)
     const keys = stored ?? keyPairFromSeed(randomBytes(32))
     const snapshot = {
-      ...(stored ? await readStoredState(config.stateDir, keys.id) : nothing),
+      ...(stored ? await readStoredState(config.stateDir, keys.id) : emptyStoredState),
       // A dry run does not depend on containers' address leases, so start with none.
       leases: { leases: [], resting: [] },
     }
@@ -44,7 +44,7 @@ export async function dryRun(
       return reportFailure(options, 'usage', admission)
     }
     const isRunning = await hasListener(config.socket)
-    const refusals = await refusalsOf(config, isRunning)
+    const refusals = await findStartupBlockers(config, isRunning)
     const secret =
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
     const wireguardKey = secret && deriveWireguardKey(secret, keys.id)
@@ -63,7 +63,7 @@ export async function dryRun(
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)
     }
-    const plan = planOf(parts, await simulateAgentStart({ ...parts, isRunning }, options.stop))
+    const plan = buildPlan(parts, await simulateAgentStart({ ...parts, isRunning }, options.stop))
     const result = {
       ...plan,
       /** Whether an agent is already listening on this host's API socket. */
@@ -71,7 +71,7 @@ export async function dryRun(
       /** Why the agent would refuse to start. */
       refusals,
     }
-    console.log(options.json ? JSON.stringify(result, null, 2) : text(result).join('\n'))
+    console.log(options.json ? JSON.stringify(result, null, 2) : formatPlan(result).join('\n'))
     for (const refusal of refusals) console.error(`starling: ${refusal}`)
     return refusals.length === 0 ? 0 : 1
   } catch (error) {
@@ -83,7 +83,7 @@ export async function dryRun(
   }
 }
 
-const nothing: Awaited<ReturnType<Store['load']>> = {
+const emptyStoredState: Awaited<ReturnType<Store['load']>> = {
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: [],
 }
@@ -92,7 +92,10 @@ const nothing: Awaited<ReturnType<Store['load']>> = {
  * Returns the reasons why the agent would fail to start. If an agent is already running (`isRunning`), the port is not
  * checked, because that agent would be stopped before a real start.
  */
-async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise<string[]> {
+async function findStartupBlockers(
+  { port, listen }: Config,
+  isRunning: boolean,
+): Promise<string[]> {
   const refusals: string[] = []
   if (!hasNetAdmin()) {
     refusals.push('the agent would not start without CAP_NET_ADMIN: run it as root, or add it')
@@ -104,7 +107,7 @@ async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise
   return refusals
 }
 
-interface Plan {
+interface DryRunPlan {
   /** Name of the node. */
   readonly name: string
   /**
@@ -136,10 +139,10 @@ interface Plan {
   }[]
 }
 
-function planOf(
+function buildPlan(
   { config, snapshot, features }: CoreDeps,
   { view, heard, commands }: SimulatedStartResult,
-): Plan {
+): DryRunPlan {
   const body = snapshot.own.entry?.body
   const held = body?.kind === 'record' ? body.claims.map(({ prefix }) => prefix.text) : []
   return {
@@ -160,7 +163,7 @@ function planOf(
 }
 
 /** Formats the plan as shell commands and comments. */
-function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
+function formatPlan(plan: DryRunPlan & { readonly agentRuns: boolean }): string[] {
   const { name, nodes, subnets, commands, problems, agentRuns } = plan
   const subnetLines = subnets.map(({ prefix, gateway, held }) =>
     held
@@ -172,7 +175,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
     ...(agentRuns
       ? ['# An agent runs here. A restart with this configuration would change this:']
       : []),
-    `# ${answerText[plan.heard]}; ${formatCountedNoun(nodes, 'other node')} known.`,
+    `# ${clusterResponseTexts[plan.heard]}; ${formatCountedNoun(nodes, 'other node')} known.`,
     ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
     ...problems.map(({ code, message, mend: fix }) =>
       toPrintable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),
@@ -181,7 +184,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
   ]
 }
 
-const answerText: Readonly<Record<SimulatedStartResult['heard'], string>> = {
+const clusterResponseTexts: Readonly<Record<SimulatedStartResult['heard'], string>> = {
   peers: 'The cluster answered',
   nobody: 'Nobody answered',
   'not-asked':

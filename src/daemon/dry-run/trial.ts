@@ -36,10 +36,10 @@ export interface SimulatedStartResult {
 
 /**
  * The dry run checks the simulated agent every `pollMs`. It considers the agent finished once the agent has made no
- * change for `calmMs`.
+ * change for `quietPeriodMs`.
  */
 const pollMs = 50
-const calmMs = 700
+const quietPeriodMs = 700
 /** How long the dry run waits for the node to claim a container subnet, once it has joined the cluster. */
 const claimTimeoutMs = 6_000
 
@@ -52,12 +52,12 @@ export async function simulateAgentStart(
   stop: AbortSignal,
 ): Promise<SimulatedStartResult> {
   const { config, keys, snapshot, admission, isRunning } = deps
-  const asks = admission.mode !== 'signed'
+  const queriesCluster = admission.mode !== 'signed'
   const commands = new Map<string, string>()
   let changedAt = systemClock.now()
   let failure: unknown
   let ended = false
-  const record = (key: string, command: string): void => {
+  const recordCommand = (key: string, command: string): void => {
     if (commands.get(key) === command) return
     commands.set(key, command)
     changedAt = systemClock.now()
@@ -65,13 +65,13 @@ export async function simulateAgentStart(
 
   const core = { ...coreConfig(deps), hasInventory: false }
   const agent = new Agent(
-    asks ? core : { ...core, seeded: false, discovers: false },
+    queriesCluster ? core : { ...core, hasSeeds: false, isDiscoveryEnabled: false },
     snapshot,
     Math.random,
     systemClock.now(),
   )
   const kernel: Kernel = new DryRunKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
-    isUndone ? void commands.delete(line) : record(line, line),
+    isUndone ? void commands.delete(line) : recordCommand(line, line),
   )
   const firewall = createFirewall({
     ownTables: deps.features.ownTables,
@@ -79,8 +79,11 @@ export async function simulateAgentStart(
     clock: systemClock,
     // Record firewall scripts instead of running them. Keep only the latest script for each table or chain. A script's
     // first line names its table or chain, so that line is part of the key.
-    write: async (words, input = '') =>
-      record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
+    write: async (commandLine, input = '') =>
+      recordCommand(
+        [...commandLine, input.split('\n')[0]].join(' '),
+        formatShellCommand(commandLine, input),
+      ),
   })
   const options = transportOptions(deps, agent, emptyTrafficCounters())
   const transport = createListenOnlyTransport(
@@ -88,14 +91,20 @@ export async function simulateAgentStart(
       ...options,
       // The dry run connects under a throwaway identity, which no other node knows.
       keys: keyPairFromSeed(randomBytes(32)),
-      credentials: { required: false, own: () => undefined, refusal: () => undefined },
+      credentials: {
+        required: false,
+        ownCertificate: () => undefined,
+        refusalReason: () => undefined,
+      },
       dialsOnly: true,
       listen: isRunning ? [] : options.listen,
-      seeds: asks ? options.seeds : [],
+      seeds: queriesCluster ? options.seeds : [],
     }),
     keys.id,
   )
-  const discovery = asks ? createDiscovery(deps, { ...options, port: undefined }) : undefined
+  const discovery = queriesCluster
+    ? createDiscovery(deps, { ...options, port: undefined })
+    : undefined
   const deliver = (event: AgentEvent): void => loop.push(event)
   const runner = new EffectRunner({
     clock: systemClock,
@@ -104,8 +113,8 @@ export async function simulateAgentStart(
     transport,
     ...(discovery && { discovery }),
     store: {
-      persistOwn: async () => {},
-      persistKnown: async () => {},
+      persistOwnState: async () => {},
+      persistKnownEntries: async () => {},
       persistLists: async () => {},
     },
     leases: { commit: async () => {}, replace: async () => {} },
@@ -122,12 +131,12 @@ export async function simulateAgentStart(
     machine: agent,
     clock: systemClock,
     perform: runner.perform,
-    failed: (error) => {
+    onError: (error) => {
       failure = error
     },
   })
 
-  const isOver = (): boolean => {
+  const isFinished = (): boolean => {
     const now = systemClock.now()
     const { convergence } = agent.view()
     const join = agent.joinProgress
@@ -136,15 +145,16 @@ export async function simulateAgentStart(
     // exist and would wait for them indefinitely, so end the dry run.
     if (join.state !== 'in-sync') return join.state === 'held'
     if (now - join.at >= claimTimeoutMs) return true
-    return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
+    return convergence.claimed && convergence.kernelEqual && now - changedAt >= quietPeriodMs
   }
   try {
     await kernel.start(deliver)
     await transport.start(deliver)
-    if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
+    if (queriesCluster && config.seeds.length === 0)
+      transport.setDiscoveredHosts(storedPeerAddresses(snapshot))
     discovery?.start(deliver)
     deliver({ type: 'started' })
-    await pollUntil(systemClock, isOver, { everyMs: pollMs })
+    await pollUntil(systemClock, isFinished, { everyMs: pollMs })
   } finally {
     loop.close()
     await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])
@@ -152,25 +162,25 @@ export async function simulateAgentStart(
   if (failure !== undefined) throw failure
   const join = agent.joinProgress
   const metPeer = join.state === 'in-sync' && join.by === 'peer'
-  const heard = !asks ? 'not-asked' : metPeer ? 'peers' : 'nobody'
+  const heard = !queriesCluster ? 'not-asked' : metPeer ? 'peers' : 'nobody'
   return { view: agent.view(), heard, commands: [...commands.values()] }
 }
 
-const commandText = (words: readonly string[], input: string): string =>
+const formatShellCommand = (words: readonly string[], input: string): string =>
   input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
 
 /** The maximum number of stored peer addresses that the dry run dials. It only needs to find one live peer. */
-const rememberedMax = 16
+const storedAddressesMax = 16
 
 /**
  * Returns the stored addresses of nodes known from the last run. An agent without seeds dials these, as far as the
  * `dialNetworks` setting allows.
  */
-function remembered({ known }: StoredState): DiscoveredHost[] {
+function storedPeerAddresses({ known }: StoredState): DiscoveredHost[] {
   const addresses = known.flatMap(({ entry: { body } }) =>
     body.kind === 'record' ? body.addresses : [],
   )
-  return addresses.slice(0, rememberedMax).flatMap((text) => {
+  return addresses.slice(0, storedAddressesMax).flatMap((text) => {
     const [, address, port] = /^\/ip[46]\/([^/]+)\/tcp\/([0-9]{1,5})$/.exec(text) ?? []
     return address === undefined ? [] : { address, port: Number(port) }
   })

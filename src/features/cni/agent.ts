@@ -15,7 +15,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   const listener = await listenForCni({
     ...context,
     listen: (server) => listenOnSocket(server, cniSocketPathFor(socket), '--socket', 0o600),
-    queue: join(dirname(socket), 'del'),
+    delQueueDirectory: join(dirname(socket), 'del'),
     containers: hostContainerInspector,
     dns: context.offers.dns,
     startGate: context.offers.startGate,

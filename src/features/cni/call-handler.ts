@@ -47,80 +47,85 @@ import {
 } from './wire/request.ts'
 import { checkPrefixLengths } from './wire/requested.ts'
 
-const done: PluginResponse = { exitCode: 0, text: '' }
+const emptySuccessResponse: PluginResponse = { exitCode: 0, text: '' }
 
 interface PendingAdd {
   readonly uptimeMs: number
   /** True once the DELs queued on disk have been executed, so that this ADD may proceed. */
-  isReady: boolean
-  isDeleted: boolean
+  mayProceed: boolean
+  isCancelled: boolean
   /** Resolves if a later DEL for the same container interface cancels this ADD. */
-  readonly deleted: PromiseWithResolvers<false>
+  readonly cancellation: PromiseWithResolvers<false>
 }
 
 export interface CniCallHandlerDeps {
-  readonly operator: AgentControl
+  readonly agentControl: AgentControl
   readonly containers: ContainerInspector
   readonly dns?: Pick<DnsSettingsSource, 'settingsFor'> | undefined
   readonly startGate?: ContainerStartGate | undefined
   readonly clock: Clock
   readonly now: () => HostClockReadings
   /** The directory in which the plugin stores DELs that no agent answered. */
-  readonly queue: string
+  readonly delQueueDirectory: string
 }
 
 export class CniCallHandler {
   readonly #deps: CniCallHandlerDeps
-  readonly #queue: QueuedCniDelCalls
-  readonly #turns = new KeyedMutex()
+  readonly #delQueue: QueuedCniDelCalls
+  readonly #attachmentMutex = new KeyedMutex()
   /** The ADDs in progress, keyed by attachment (a container's interface on a network). */
-  readonly #adding = new Map<string, Set<PendingAdd>>()
+  readonly #pendingAdds = new Map<string, Set<PendingAdd>>()
   /** When the agent stopped being ready to give containers addresses. Undefined while it is ready. */
-  #unservedSince: Millis | undefined
+  #unreadySince: Millis | undefined
   /** The container interfaces whose ADD was rolled back, but whose leases still have to be released. */
-  readonly #undone = new Map<string, ContainerAttachment>()
+  readonly #pendingRollbacks = new Map<string, ContainerAttachment>()
 
   constructor(deps: CniCallHandlerDeps) {
     this.#deps = deps
-    this.#queue = new QueuedCniDelCalls(deps.queue, (body) => this.#runQueuedDel(body))
+    this.#delQueue = new QueuedCniDelCalls(deps.delQueueDirectory, (body) =>
+      this.#runQueuedDel(body),
+    )
   }
 
   /** Retries pending rollbacks and executes the queued DELs. Rejects if the queue directory cannot be read. */
-  async sweep(): Promise<void> {
+  async runPendingCleanups(): Promise<void> {
     this.#statusFailure()
-    for (const [key, attachment] of this.#undone) {
-      if (this.#adding.has(key)) continue
-      await this.#turns.take(key, async () => {
-        if (this.#undone.has(key)) await this.#undo(key, attachment)
+    for (const [key, attachment] of this.#pendingRollbacks) {
+      if (this.#pendingAdds.has(key)) continue
+      await this.#attachmentMutex.runExclusive(key, async () => {
+        if (this.#pendingRollbacks.has(key)) await this.#rollBackAdd(key, attachment)
       })
     }
-    await this.#queue.drain()
+    await this.#delQueue.drain()
   }
 
   /**
    * Handles one request from the CNI plugin. If it is left unanswered, the plugin behaves as if no agent were running.
    */
-  async serve(body: Uint8Array, caller: PluginConnection): Promise<unknown> {
+  async handleRequest(body: Uint8Array, caller: PluginConnection): Promise<unknown> {
     const call = parseCall(body)
     if (!call) return
     const request = parseRequest(call)
-    if (request instanceof CniFailure) return caller.answer(failed(request, call))
+    if (request instanceof CniFailure) return caller.sendResponse(failureResponse(request, call))
     switch (request.type) {
       case 'add':
-        return this.#add(request, call, caller)
+        return this.#handleAdd(request, call, caller)
       case 'dns': {
-        const ours = this.#deps.dns?.settingsFor(this.#held(request.attachment))
-        return caller.answer({ exitCode: 0, text: formatCniResultWithDns(request.result, ours) })
+        const ours = this.#deps.dns?.settingsFor(this.#leasesOf(request.attachment))
+        return caller.sendResponse({
+          exitCode: 0,
+          text: formatCniResultWithDns(request.result, ours),
+        })
       }
       case 'del':
-        return this.#del(request, call, caller)
+        return this.#handleDel(request, call, caller)
       case 'check':
-        return caller.answer(this.#check(request, call))
+        return caller.sendResponse(this.#handleCheck(request, call))
       case 'gc':
-        await this.#gc(request, timestampOfCall(call))
-        return caller.answer(done)
+        await this.#handleGc(request, timestampOfCall(call))
+        return caller.sendResponse(emptySuccessResponse)
       case 'status':
-        return caller.answer(answerOf(this.#statusFailure(), call))
+        return caller.sendResponse(responseFor(this.#statusFailure(), call))
       default:
         return unreachable(request)
     }
@@ -131,63 +136,71 @@ export class CniCallHandler {
    * `toleratedOutageMs`.
    */
   #statusFailure(): CniFailure | undefined {
-    const found = findReadinessProblem(this.#deps.operator.view())
+    const found = findReadinessProblem(this.#deps.agentControl.view())
     const now = this.#deps.clock.now()
-    const since = this.#unservedSince ?? now
-    this.#unservedSince = found && since
+    const since = this.#unreadySince ?? now
+    this.#unreadySince = found && since
     if (!found || (found.isTemporary && now - since < toleratedOutageMs)) return undefined
     return new CniFailure('unavailable', found.reason)
   }
 
-  async #add(request: CniAddRequest, call: RawCniCall, caller: PluginConnection): Promise<unknown> {
+  async #handleAdd(
+    request: CniAddRequest,
+    call: RawCniCall,
+    caller: PluginConnection,
+  ): Promise<unknown> {
     const key = attachmentKey(request.attachment)
     const mine: PendingAdd = {
       uptimeMs: timestampOfCall(call).uptimeMs,
-      isReady: false,
-      isDeleted: false,
-      deleted: Promise.withResolvers(),
+      mayProceed: false,
+      isCancelled: false,
+      cancellation: Promise.withResolvers(),
     }
-    const all = this.#adding.get(key) ?? new Set()
-    this.#adding.set(key, all.add(mine))
+    const all = this.#pendingAdds.get(key) ?? new Set()
+    this.#pendingAdds.set(key, all.add(mine))
     try {
       // Execute the DELs queued on disk first. One of them may be for this container, and the runtime issued it before
       // this ADD.
-      const waiting = await this.#queue.drain()
-      if (waiting.has(key)) return await caller.answer(failed(unfinished, call))
-      mine.isReady = true
-      return await this.#turns.take(key, () =>
-        this.#addInTurn(request, call, { caller, mine, key }),
+      const waiting = await this.#delQueue.drain()
+      if (waiting.has(key))
+        return await caller.sendResponse(failureResponse(pendingDelFailure, call))
+      mine.mayProceed = true
+      return await this.#attachmentMutex.runExclusive(key, () =>
+        this.#addUnderLock(request, call, { caller, mine, key }),
       )
     } finally {
       all.delete(mine)
-      if (all.size === 0) this.#adding.delete(key)
+      if (all.size === 0) this.#pendingAdds.delete(key)
     }
   }
 
-  async #addInTurn(
+  async #addUnderLock(
     request: CniAddRequest,
     call: RawCniCall,
     { caller, mine, key }: { caller: PluginConnection; mine: PendingAdd; key: string },
   ): Promise<void> {
-    if (this.#isGivenUp(caller, timestampOfCall(call)) || mine.isDeleted) return
-    this.#undone.delete(key)
-    const former = this.#held(request.attachment)
+    if (this.#hasPluginStoppedWaiting(caller, timestampOfCall(call)) || mine.isCancelled) return
+    this.#pendingRollbacks.delete(key)
+    const former = this.#leasesOf(request.attachment)
     // If the existing leases belong to another network namespace, this is a new container that reuses an id. The old
     // container's DEL never arrived, so release its leases first.
-    const isAnother = former.some(({ witness }) => areDifferentNamespaces(witness, request.witness))
+    const isReusedId = former.some(({ witness }) =>
+      areDifferentNamespaces(witness, request.witness),
+    )
     const granted =
-      isAnother && !(await this.#release(request.attachment))
-        ? failed(unfinished, call)
-        : await this.#allocate(request, isAnother ? former : [], call)
+      isReusedId && !(await this.#release(request.attachment))
+        ? failureResponse(pendingDelFailure, call)
+        : await this.#allocate(request, isReusedId ? former : [], call)
     const refused =
-      granted.exitCode === 0 && (await this.#deps.startGate?.(this.#held(request.attachment)))
-    const answer = refused ? failed(new CniFailure('tryLater', refused), call) : granted
+      granted.exitCode === 0 && (await this.#deps.startGate?.(this.#leasesOf(request.attachment)))
+    const answer = refused ? failureResponse(new CniFailure('tryLater', refused), call) : granted
     const isDelivered =
-      !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
+      !mine.isCancelled &&
+      (await Promise.race([caller.sendResponse(answer), mine.cancellation.promise]))
     // Roll back only leases that this ADD created. Existing leases belong to an earlier ADD, whose container uses them.
-    const isMine = former.length === 0 || isAnother
-    if (granted.exitCode === 0 && isMine && (refused || !isDelivered))
-      await this.#undo(key, request.attachment)
+    const hasCreatedLeases = former.length === 0 || isReusedId
+    if (granted.exitCode === 0 && hasCreatedLeases && (refused || !isDelivered))
+      await this.#rollBackAdd(key, request.attachment)
   }
 
   /** Allocates the leases for an ADD. Reuses the addresses of the `former` leases where possible. */
@@ -199,22 +212,22 @@ export class CniCallHandler {
     const { id } = request.attachment
     const isolates = this.#deps.startGate !== undefined
     const described = request.isPodman ? await withPodmanLabels(request, { id, isolates }) : request
-    if (described instanceof CniFailure) return failed(described, call)
+    if (described instanceof CniFailure) return failureResponse(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described
-    const subnets = this.#deps.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+    const subnets = this.#deps.agentControl.view().ipam.subnets.map(({ prefix }) => prefix)
     const wrong = checkPrefixLengths(request.requested, subnets)
-    if (wrong) return failed(wrong, call)
+    if (wrong) return failureResponse(wrong, call)
     const requested = request.requested.map(({ address }) => address)
-    const again = former
+    const reusedAddresses = former
       .filter(({ subnet }) => subnets.some(({ text }) => text === subnet.text))
       .map(({ address }) => address)
       .filter(({ family }) => !requested.some((each) => each.family === family))
-    const addresses = [...requested, ...again]
-    const result = await this.#deps.operator.command({
+    const addresses = [...requested, ...reusedAddresses]
+    const result = await this.#deps.agentControl.command({
       type: 'allocate',
       request: { attachment, name, naming, workload, addresses, families: 'served', witness, mac },
     })
-    if (!result.ok) return failed(toCniFailure(result), call)
+    if (!result.ok) return failureResponse(toCniFailure(result), call)
     const { leases = [] } = result
     return {
       exitCode: 0,
@@ -222,25 +235,33 @@ export class CniCallHandler {
     }
   }
 
-  async #undo(key: string, attachment: ContainerAttachment): Promise<void> {
-    this.#undone.set(key, attachment)
-    if (await this.#release(attachment)) this.#undone.delete(key)
+  async #rollBackAdd(key: string, attachment: ContainerAttachment): Promise<void> {
+    this.#pendingRollbacks.set(key, attachment)
+    if (await this.#release(attachment)) this.#pendingRollbacks.delete(key)
   }
 
-  async #del(request: CniDelRequest, call: RawCniCall, caller: PluginConnection): Promise<void> {
+  async #handleDel(
+    request: CniDelRequest,
+    call: RawCniCall,
+    caller: PluginConnection,
+  ): Promise<void> {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = timestampOfCall(call)
     this.#cancelAddsUntil(key, moment.uptimeMs)
-    const isReleased = await this.#turns.take(key, async () => {
+    const isReleased = await this.#attachmentMutex.runExclusive(key, async () => {
       // Skip a stale DEL: the plugin process that sent it has stopped waiting, and the runtime has since recreated the
       // container. Executing it would release the new container's leases.
-      if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
-      return this.#end(request)
+      if (
+        this.#hasPluginStoppedWaiting(caller, moment) &&
+        this.#hasLeaseNewerThanCall(attachment, moment)
+      )
+        return true
+      return this.#releaseLeasesForDel(request)
     })
     // If the release failed, send no response. The plugin then queues the DEL, so a full disk does not block the
     // container's removal.
-    if (isReleased) await caller.answer(done)
+    if (isReleased) await caller.sendResponse(emptySuccessResponse)
   }
 
   /**
@@ -258,11 +279,13 @@ export class CniCallHandler {
     // Cancel the ADDs that started before this DEL. Subtract 1 to spare an ADD that started in the same millisecond,
     // which counts as coming after the DEL.
     this.#cancelAddsUntil(key, moment.uptimeMs - 1)
-    const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
+    const ready = [...(this.#pendingAdds.get(key) ?? [])].filter(({ mayProceed }) => mayProceed)
     // Drop the DEL if a later ADD for the same container is in progress, because that ADD now owns the leases.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
-    return this.#turns.take(key, async () => {
-      const isOver = this.#isNewer(attachment, moment) || (await this.#end(request))
+    return this.#attachmentMutex.runExclusive(key, async () => {
+      const isOver =
+        this.#hasLeaseNewerThanCall(attachment, moment) ||
+        (await this.#releaseLeasesForDel(request))
       return isOver ? undefined : key
     })
   }
@@ -272,28 +295,29 @@ export class CniCallHandler {
    * acknowledge its response.
    */
   #cancelAddsUntil(key: string, uptimeMs: number): void {
-    for (const adding of this.#adding.get(key) ?? []) {
+    for (const adding of this.#pendingAdds.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue
-      adding.isDeleted = true
-      adding.deleted.resolve(false)
+      adding.isCancelled = true
+      adding.cancellation.resolve(false)
     }
   }
 
-  #check(request: CniCheckRequest, call: RawCniCall): PluginResponse {
-    const view = this.#deps.operator.view()
-    if (areLeasesUnreadable(view)) return done
+  #handleCheck(request: CniCheckRequest, call: RawCniCall): PluginResponse {
+    const view = this.#deps.agentControl.view()
+    if (areLeasesUnreadable(view)) return emptySuccessResponse
     const leases = view.ipam.of(request.attachment)
-    return answerOf(
-      checkAddressesStillOwned(leases, view) ?? checkAgainstPrevResult(leases, request.previous),
+    return responseFor(
+      checkAddressesStillOwned(leases, view) ??
+        checkAgainstPrevResult(leases, request.prevResultAddresses),
       call,
     )
   }
 
-  async #gc(request: CniGcRequest, call: UptimeTimestamp): Promise<void> {
+  async #handleGc(request: CniGcRequest, call: UptimeTimestamp): Promise<void> {
     const now = this.#deps.now()
     const leases = leasesToGarbageCollect(
       request,
-      this.#deps.operator.view().ipam.leases(),
+      this.#deps.agentControl.view().ipam.leases(),
       call,
       now,
     )
@@ -307,9 +331,9 @@ export class CniCallHandler {
         // another runtime that uses the same network.
         const life = answers[at]?.life
         const isThere = life === 'alive' || life === 'elsewhere'
-        if ((isThere && lease.witness.bootId === now.bootId) || this.#adding.has(key)) return
-        await this.#turns.take(key, async () => {
-          const isSame = this.#held(lease.attachment).some(
+        if ((isThere && lease.witness.bootId === now.bootId) || this.#pendingAdds.has(key)) return
+        await this.#attachmentMutex.runExclusive(key, async () => {
+          const isSame = this.#leasesOf(lease.attachment).some(
             ({ address, sinceMs }) =>
               address.text === lease.address.text && sinceMs === lease.sinceMs,
           )
@@ -323,17 +347,17 @@ export class CniCallHandler {
    * True if the plugin has stopped waiting for a reply. The call's age is checked too, because an agent that was
    * suspended may not have noticed the closed connection yet.
    */
-  #isGivenUp(caller: PluginConnection, { uptimeMs }: UptimeTimestamp): boolean {
-    return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs
+  #hasPluginStoppedWaiting(caller: PluginConnection, { uptimeMs }: UptimeTimestamp): boolean {
+    return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginTimeoutMs
   }
 
-  #held(attachment: ContainerAttachment): readonly Lease[] {
-    return this.#deps.operator.view().ipam.of(attachment)
+  #leasesOf(attachment: ContainerAttachment): readonly Lease[] {
+    return this.#deps.agentControl.view().ipam.of(attachment)
   }
 
-  #isNewer(attachment: ContainerAttachment, call: UptimeTimestamp): boolean {
+  #hasLeaseNewerThanCall(attachment: ContainerAttachment, call: UptimeTimestamp): boolean {
     const now = this.#deps.now()
-    return this.#held(attachment).some((lease) => isLeaseNewerThanCniCall(lease, call, now))
+    return this.#leasesOf(attachment).some((lease) => isLeaseNewerThanCniCall(lease, call, now))
   }
 
   /**
@@ -343,16 +367,18 @@ export class CniCallHandler {
    * A placeholder lease reserves an address that an unknown container is using. The agent creates placeholders after
    * it has lost its state.
    */
-  async #end({ attachment, previous }: CniDelRequest): Promise<boolean> {
-    const { ipam } = this.#deps.operator.view()
-    const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isPlaceholderLease)
+  async #releaseLeasesForDel({ attachment, prevResultAddresses }: CniDelRequest): Promise<boolean> {
+    const { ipam } = this.#deps.agentControl.view()
+    const found = prevResultAddresses
+      .flatMap((address) => ipam.at(address) ?? [])
+      .filter(isPlaceholderLease)
     const all = [attachment, ...found.map((lease) => lease.attachment)]
     const answers = await Promise.all(all.map((each) => this.#release(each)))
     return answers.every((isReleased) => isReleased)
   }
 
   async #release(attachment: ContainerAttachment): Promise<boolean> {
-    const { ok } = await this.#deps.operator.command({
+    const { ok } = await this.#deps.agentControl.command({
       type: 'release',
       attachment,
       address: undefined,
@@ -361,7 +387,7 @@ export class CniCallHandler {
   }
 }
 
-const pluginMs = 2_000
+const pluginTimeoutMs = 2_000
 
 /**
  * How long a temporary problem may last before CNI STATUS fails. The `starling-ipam` plugin allows an unresponsive
@@ -369,34 +395,34 @@ const pluginMs = 2_000
  */
 const toleratedOutageMs = 60_000
 
-const unfinished = new CniFailure(
+const pendingDelFailure = new CniFailure(
   'tryLater',
   'an earlier DEL of this container and interface is not finished: the agent waits for its disk',
 )
 
-const failed = (failure: CniFailure, call: RawCniCall): PluginResponse => ({
+const failureResponse = (failure: CniFailure, call: RawCniCall): PluginResponse => ({
   exitCode: 1,
   text: formatCniFailure(failure, cniVersionForResponse(call.config)),
 })
 
-const answerOf = (failure: CniFailure | undefined, call: RawCniCall): PluginResponse =>
-  failure ? failed(failure, call) : done
+const responseFor = (failure: CniFailure | undefined, call: RawCniCall): PluginResponse =>
+  failure ? failureResponse(failure, call) : emptySuccessResponse
 
 /** Runs tasks with the same key one after the other, in order. */
 export class KeyedMutex {
-  readonly #last = new Map<string, Promise<unknown>>()
+  readonly #lastTaskByKey = new Map<string, Promise<unknown>>()
 
   /**
    * Queues `work` behind all earlier tasks with the same `key`. It runs once they have finished, even if they failed.
    */
-  take<T>(key: string, work: () => Promise<T>): Promise<T> {
-    const mine = (this.#last.get(key) ?? Promise.resolve()).then(work)
-    const ended = mine
+  runExclusive<T>(key: string, work: () => Promise<T>): Promise<T> {
+    const result = (this.#lastTaskByKey.get(key) ?? Promise.resolve()).then(work)
+    const ended = result
       .catch(() => undefined)
       .then(() => {
-        if (this.#last.get(key) === ended) this.#last.delete(key)
+        if (this.#lastTaskByKey.get(key) === ended) this.#lastTaskByKey.delete(key)
       })
-    this.#last.set(key, ended)
-    return mine
+    this.#lastTaskByKey.set(key, ended)
+    return result
   }
 }

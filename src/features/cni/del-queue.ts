@@ -13,7 +13,7 @@ import { cniCallBytesMax } from './wire/call.ts'
 export class QueuedCniDelCalls {
   readonly #directory: string
   readonly #execute: (body: Buffer) => Promise<string | undefined>
-  readonly #executeAll = coalesceRuns(() => this.#all())
+  readonly #executeAll = coalesceRuns(() => this.#executeQueuedFiles())
 
   /**
    * `execute` runs one CNI DEL call. It resolves with undefined when the call is done, or with the container
@@ -31,17 +31,19 @@ export class QueuedCniDelCalls {
   async drain(): Promise<ReadonlySet<string>> {
     // Return at once if the queue directory is empty. No queued DEL can still be running then, because a DEL's file is
     // removed only after the DEL has finished.
-    if (isEmpty(this.#directory)) return nothing
+    if (isMissingOrEmpty(this.#directory)) return noKeys
     // If a pass over the queue is already running, it may have missed the newest files. `#executeAll` therefore waits
     // for a fresh pass.
     return this.#executeAll()
   }
 
-  async #all(): Promise<ReadonlySet<string>> {
+  async #executeQueuedFiles(): Promise<ReadonlySet<string>> {
     const names = (await readdir(this.#directory).catch(ignoreMissingFile)) ?? []
     // Run the queued CNI DEL commands concurrently, so that their disk writes are batched.
     const left = await Promise.all(
-      names.map((name) => (name.startsWith('.') ? this.#sweep(name) : this.#one(name))),
+      names.map((name) =>
+        name.startsWith('.') ? this.#removeStaleTempFile(name) : this.#executeQueuedFile(name),
+      ),
     )
     return new Set(left.filter((key) => key !== undefined))
   }
@@ -50,37 +52,37 @@ export class QueuedCniDelCalls {
    * Executes one queued DEL. Renames its file first, because the plugin may meanwhile queue a newer DEL under the same
    * name. Without the rename, removing the finished DEL's file would delete the newer one.
    */
-  async #one(name: string): Promise<string | undefined> {
-    const taken = name.endsWith(takenSuffix) ? name : `${name}${takenSuffix}`
+  async #executeQueuedFile(name: string): Promise<string | undefined> {
+    const taken = name.endsWith(inProgressSuffix) ? name : `${name}${inProgressSuffix}`
     if (taken !== name) await rename(join(this.#directory, name), join(this.#directory, taken))
     const path = join(this.#directory, taken)
     const { size } = await stat(path)
-    const later = size > cniCallBytesMax ? undefined : await this.#execute(await readFile(path))
-    if (later === undefined) await unlink(path)
-    return later
+    const retryKey = size > cniCallBytesMax ? undefined : await this.#execute(await readFile(path))
+    if (retryKey === undefined) await unlink(path)
+    return retryKey
   }
 
   /**
    * Removes a temporary file that a killed plugin left behind. A recent file is kept, because a plugin may still be
    * writing it.
    */
-  async #sweep(name: string): Promise<undefined> {
+  async #removeStaleTempFile(name: string): Promise<undefined> {
     const path = join(this.#directory, name)
     const stats = await stat(path).catch(ignoreMissingFile)
-    if (stats && Date.now() - stats.mtimeMs > leftAfterMs)
+    if (stats && Date.now() - stats.mtimeMs > staleTempFileAgeMs)
       await unlink(path).catch(ignoreMissingFile)
     return undefined
   }
 }
 
-const nothing: ReadonlySet<string> = new Set()
+const noKeys: ReadonlySet<string> = new Set()
 
 /**
  * True if the queue directory is missing or empty. Synchronous I/O is fast enough here, because the directory sits
  * next to the agent's sockets, normally on tmpfs.
  */
-const isEmpty = (directory: string): boolean =>
+const isMissingOrEmpty = (directory: string): boolean =>
   !statSync(directory, { throwIfNoEntry: false }) || readdirSync(directory).length === 0
 
-const takenSuffix = '.taken'
-const leftAfterMs = 60_000
+const inProgressSuffix = '.taken'
+const staleTempFileAgeMs = 60_000

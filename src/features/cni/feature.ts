@@ -26,7 +26,7 @@ export type CniSettings = typeof settings
 export const cni = defineFeature({
   title: 'CNI',
   settings,
-  check(parsed, refuse) {
+  validateSettings(parsed, refuse) {
     if (parsed.cniConfDir !== undefined && parsed.bridge === 'none') {
       refuse(
         'cniConfDir',

@@ -68,11 +68,13 @@ export async function installCniPluginAndNetworks(
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
   if (wanted.binDir !== undefined)
-    await addMissingPlugins(wanted.binDir, { launcher: pluginFile() })
+    await addMissingPlugins(wanted.binDir, { launcher: bundledPluginPath() })
   const { directory, versions, further, failsAtCheck } = await findStandardPlugins(wanted.binDir)
   for (const name of optionalPlugins) {
     if (further.includes(name)) continue
-    warnings.push(`there is no CNI plugin ${name}: containers get no ${purposes[name]}`)
+    warnings.push(
+      `there is no CNI plugin ${name}: containers get no ${optionalPluginPurposes[name]}`,
+    )
   }
   if (failsAtCheck) {
     const message =
@@ -88,7 +90,7 @@ export async function installCniPluginAndNetworks(
   for (const name of networks) {
     const path = join(confDir, conflistFileName(name))
     const network = { name, bridge, mtu, further, dns, failsAtCheck, versions }
-    await refuseForeign(path)
+    await assertNotForeignFile(path)
     await replaceIfChanged(path, formatConflist(network), 0o644)
     conflists.push(path)
   }
@@ -104,14 +106,15 @@ export async function installPlugin(
   cniSocket: string | undefined,
   name: string = ipamPluginName,
 ): Promise<string> {
-  const source = pluginFile()
+  const source = bundledPluginPath()
   if (!existsSync(source)) {
     const message = `${source} is missing: this starling was built without a C compiler; build it with one (gcc)`
     throw new InstallationError('no-plugin', message)
   }
-  const beside = join(directory, socketFileOf(name))
-  if (cniSocket === undefined) await rethrowAsInstallationError(() => rm(beside, { force: true }))
-  else await replaceIfChanged(beside, `${cniSocket}\n`, 0o644)
+  const socketFile = join(directory, socketFileOf(name))
+  if (cniSocket === undefined)
+    await rethrowAsInstallationError(() => rm(socketFile, { force: true }))
+  else await replaceIfChanged(socketFile, `${cniSocket}\n`, 0o644)
   const path = join(directory, name)
   await replaceIfChanged(path, await readFile(source), 0o755)
   return path
@@ -129,7 +132,7 @@ export function socketsOfInstalledPlugins(
   directory: string | undefined,
   name: string = ipamPluginName,
 ): Promise<(string | undefined)[]> {
-  const plugins = (directory === undefined ? usualDirs : [directory])
+  const plugins = (directory === undefined ? defaultPluginDirectories : [directory])
     .map((each) => join(each, name))
     .filter(existsSync)
   return Promise.all(
@@ -142,9 +145,9 @@ export function socketsOfInstalledPlugins(
 
 /** Removes starling's CNI plugins and network files, and returns their paths. */
 export async function uninstallCniPluginAndNetworks(
-  places: CniDirectories,
+  directories: CniDirectories,
 ): Promise<readonly string[]> {
-  const ours = await installedFiles(places)
+  const ours = await installedFiles(directories)
   await rethrowAsInstallationError(async () => {
     for (const path of ours) await rm(path, { recursive: true })
   })
@@ -157,12 +160,12 @@ export async function installedFiles({
   confDir,
 }: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
-  for (const path of await networkFiles(confDir)) {
+  for (const path of await listNetworkFiles(confDir)) {
     const name = networkNameIfConflistIsOurs(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
-  const binDirs = binDir === undefined ? usualDirs : [binDir]
+  const binDirs = binDir === undefined ? defaultPluginDirectories : [binDir]
   for (const directory of [confDir, ...binDirs]) {
     const names = existsSync(directory) ? await readdir(directory) : []
     const named = directory === confDir ? [] : [ipamPluginName, socketFileOf(ipamPluginName)]
@@ -173,7 +176,7 @@ export async function installedFiles({
   return ours
 }
 
-interface Unread {
+interface UnreadableFile {
   readonly path: string
   readonly why: string
 }
@@ -182,11 +185,11 @@ export interface CniInstallationState {
   /** All CNI network configuration files, in the order in which container runtimes read them. */
   readonly files: readonly string[]
   /** The entries of `files` that define starling networks. */
-  readonly ours: readonly string[]
-  readonly unread: readonly Unread[]
-  /** The CNI spec versions that all plugins support, in ascending order. If there are none, `lack` explains why. */
+  readonly starlingFiles: readonly string[]
+  readonly unreadableFiles: readonly UnreadableFile[]
+  /** The CNI spec versions that all plugins support, in ascending order. If there are none, `noVersionsReason` explains why. */
   readonly versions: readonly CniVersion[]
-  readonly lack?: string
+  readonly noVersionsReason?: string
   /**
    * How the installed plugin compares to the bundled one. `other` is a different version, and `unknown` means that no
    * comparison was possible.
@@ -201,22 +204,29 @@ export async function inspectCniInstallation({
   binDir,
   confDir,
 }: CniDirectories): Promise<CniInstallationState> {
-  const files = await networkFiles(confDir)
-  const ours: string[] = []
-  const unread: Unread[] = []
+  const files = await listNetworkFiles(confDir)
+  const starlingFiles: string[] = []
+  const unreadableFiles: UnreadableFile[] = []
   for (const path of files) {
     const file = await readFile(path)
     const why = whyConflistIsUnreadable(file)
-    if (why !== undefined) unread.push({ path, why })
-    else if (networkNameIfConflistIsOurs(decodeText(file)) !== undefined) ours.push(path)
+    if (why !== undefined) unreadableFiles.push({ path, why })
+    else if (networkNameIfConflistIsOurs(decodeText(file)) !== undefined) starlingFiles.push(path)
   }
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
     const plugin = await compareWithBundledPlugin(join(directory, ipamPluginName))
-    return { files, ours, unread, versions, plugin, directory }
+    return { files, starlingFiles, unreadableFiles, versions, plugin, directory }
   } catch (thrown) {
     if (!(thrown instanceof InstallationError)) throw thrown
-    return { files, ours, unread, versions: [], lack: thrown.message, plugin: 'unknown' }
+    return {
+      files,
+      starlingFiles,
+      unreadableFiles,
+      versions: [],
+      noVersionsReason: thrown.message,
+      plugin: 'unknown',
+    }
   }
 }
 
@@ -241,26 +251,26 @@ export async function compareWithBundledPlugin(
   path: string,
 ): Promise<CniInstallationState['plugin']> {
   if (!existsSync(path)) return 'absent'
-  if (!existsSync(pluginFile())) return 'unknown'
-  return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
+  if (!existsSync(bundledPluginPath())) return 'unknown'
+  return (await readFile(path)).equals(await readFile(bundledPluginPath())) ? 'same' : 'other'
 }
 
 /** Returns the network files that sort before `conflist` in its directory. Most runtimes use only the first file. */
 export async function networkFilesTakingPrecedence(conflist: string): Promise<readonly string[]> {
-  return (await networkFiles(dirname(conflist))).filter((path) => path < conflist)
+  return (await listNetworkFiles(dirname(conflist))).filter((path) => path < conflist)
 }
 
-const usualDirs = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
+const defaultPluginDirectories = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
 
 /** The CNI versions assumed for a plugin that cannot be run. Every release since 2019 supports them. */
-const safeVersions: readonly CniVersion[] = ['0.3.1', '0.4.0']
+const assumedCniVersions: readonly CniVersion[] = ['0.3.1', '0.4.0']
 
-const purposes: Readonly<Record<OptionalPlugin, string>> = {
+const optionalPluginPurposes: Readonly<Record<OptionalPlugin, string>> = {
   portmap: 'published ports',
   bandwidth: 'limits of bandwidth',
 }
 
-interface Survey {
+interface StandardPlugins {
   readonly directory: string
   readonly versions: readonly CniVersion[]
   readonly further: readonly OptionalPlugin[]
@@ -271,8 +281,8 @@ interface Survey {
  * Finds the standard CNI plugins, such as `bridge`. Rejects with an InstallationError if the installed ones are not
  * enough to attach a container.
  */
-export async function findStandardPlugins(binDir: string | undefined): Promise<Survey> {
-  const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...usualDirs]
+export async function findStandardPlugins(binDir: string | undefined): Promise<StandardPlugins> {
+  const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...defaultPluginDirectories]
   const bridge = await findPlugin('bridge', dirs)
   if (!bridge) {
     const message = `there is no CNI plugin bridge in ${dirs.join(', ')}: install containernetworking-plugins, or name the directory of the plugins`
@@ -288,7 +298,7 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     known.push(plugin.versions)
     failsAtCheck ||=
       name === 'bandwidth' &&
-      bandwidthPluginCrashesOnCheck(await printed(plugin.path, '', 'stderr'))
+      bandwidthPluginCrashesOnCheck(await readProgramOutput(plugin.path, '', 'stderr'))
   }
   const versions = commonCniVersions(known)
   if (versions.length === 0) {
@@ -310,19 +320,23 @@ async function findPlugin(
   for (const directory of directories) {
     const path = join(directory, name)
     const versions = isSymlinkDanglingInContainer(path)
-      ? safeVersions
-      : parseSupportedVersions(await printed(path, 'VERSION', 'stdout'))
+      ? assumedCniVersions
+      : parseSupportedVersions(await readProgramOutput(path, 'VERSION', 'stdout'))
     if (versions.length > 0) return { directory, path, versions }
   }
   return undefined
 }
 
 /** Returns the program's output, or an empty string if it cannot be run, fails or hangs. */
-function printed(program: string, command: string, to: 'stdout' | 'stderr'): Promise<string> {
+function readProgramOutput(
+  program: string,
+  command: string,
+  stream: 'stdout' | 'stderr',
+): Promise<string> {
   const env = { CNI_COMMAND: command }
   return new Promise((answered) => {
     const child = execFile(program, { env, timeout: 5_000 }, (error, stdout, stderr) =>
-      answered(error ? '' : to === 'stdout' ? stdout : stderr),
+      answered(error ? '' : stream === 'stdout' ? stdout : stderr),
     )
     // Ignore EPIPE: the program may exit without reading its input.
     child.stdin?.on('error', () => {})
@@ -333,24 +347,26 @@ function printed(program: string, command: string, to: 'stdout' | 'stderr'): Pro
 const socketFileOf = (plugin: string): string => `${plugin}.socket`
 
 /** Returns the path of the bundled plugin binary. */
-const pluginFile = (): string => {
+const bundledPluginPath = (): string => {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const platform = `linux-${process.arch}`
   return join(import.meta.dirname, dist, 'native', platform, ipamPluginName)
 }
 
-async function refuseForeign(path: string): Promise<void> {
+async function assertNotForeignFile(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = decodeText(await readFile(path))
   if (networkNameIfConflistIsOurs(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
-    'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"
+    'errorPosition' in parsed
+      ? `is not JSON (${parsed.errorPosition})`
+      : "is not a network of starling's"
   throw new InstallationError('foreign', `${path} ${fault}: rename or remove it`)
 }
 
 /** Returns the CNI network files in a directory, in the order in which runtimes read them. */
-async function networkFiles(directory: string): Promise<readonly string[]> {
+async function listNetworkFiles(directory: string): Promise<readonly string[]> {
   const names = existsSync(directory) ? await readdir(directory) : []
   return names
     .filter((name) => ['.conf', '.conflist', '.json'].includes(extname(name)))

@@ -24,7 +24,7 @@ export function replaceIfChanged(
       const isSame = (await readFile(path)).equals(Buffer.from(contents))
       if (isSame && ((await stat(path)).mode & 0o777) === mode) return
     }
-    await replaceFile(path, contents, mode, await draftFor(path))
+    await replaceFile(path, contents, mode, await temporaryPathFor(path))
   })
 }
 
@@ -33,7 +33,7 @@ export function replaceIfChanged(
  */
 export const createIfMissing = (path: string, contents: Buffer, mode: number): Promise<void> =>
   rethrowAsInstallationError(async () =>
-    createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {
+    createFile(path, contents, mode, await temporaryPathFor(path)).catch((thrown) => {
       if (errorCodeOf(thrown) !== 'EEXIST') throw thrown
     }),
   )
@@ -51,7 +51,7 @@ export const isTemporaryFile = (name: string): boolean =>
   /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPluginName
 
 /** Returns a temporary path next to `path`, with a name that runtimes ignore. */
-async function draftFor(path: string): Promise<string> {
+async function temporaryPathFor(path: string): Promise<string> {
   await mkdir(dirname(path), { recursive: true })
   return join(dirname(path), `.${randomUUID()}.${ipamPluginName}`)
 }

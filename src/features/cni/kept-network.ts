@@ -21,69 +21,78 @@ import {
  */
 export function maintainCniNetworkFile(options: {
   readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket'>
-  readonly operator: Pick<AgentControl, 'view'>
+  readonly agentControl: Pick<AgentControl, 'view'>
   readonly clock: Clock
   readonly reportProblem: (report: ProblemReport) => void
 }): ClosableListener {
-  const { places, operator, clock } = options
+  const { places, agentControl, clock } = options
   const subject = places.confDir
-  const unwritten = createProblemReporter(options.reportProblem, {
+  const reportWriteFailure = createProblemReporter(options.reportProblem, {
     code: 'network-unwritten',
     subject,
   })
-  const preceded = createProblemReporter(options.reportProblem, {
+  const reportPrecedingFiles = createProblemReporter(options.reportProblem, {
     code: 'network-preceded',
     subject,
   })
-  let written: Written | undefined
+  let written: InstallationSnapshot | undefined
 
   const check = async (): Promise<void> => {
-    const view = operator.view()
+    const view = agentControl.view()
     if (view.phase === 'left') return
     // Do not reinstall files that the operator has removed with `cni uninstall` after purging starling from the host.
     // On Kubernetes the agent is still running at that point.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !isFullyReady(view)) return
     try {
-      if (written === undefined || !(await isAsWritten(written))) {
+      if (written === undefined || !(await isInstallationIntact(written))) {
         const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
-        written = await asWritten(
+        written = await snapshotInstallation(
           await installCniPluginAndNetworks({ ...places, ...host, networks: ['starling'] }),
         )
       }
-      unwritten(undefined)
+      reportWriteFailure(undefined)
       const earlier = await networkFilesTakingPrecedence(written.conflist)
-      preceded(earlier.length > 0 ? earlier.join(', ') : undefined)
+      reportPrecedingFiles(earlier.length > 0 ? earlier.join(', ') : undefined)
     } catch (thrown) {
-      unwritten(thrown)
+      reportWriteFailure(thrown)
     }
   }
   const { stop } = runRepeatedly(clock, async () => {
     await check()
-    return written === undefined && !isFullyReady(operator.view()) ? readinessPollMs : repairPollMs
+    return written === undefined && !isFullyReady(agentControl.view())
+      ? readinessPollMs
+      : repairPollMs
   })
   return { close: stop }
 }
 
-interface Written {
+interface InstallationSnapshot {
   readonly binary: string
   readonly conflist: string
   readonly text: string
 }
 
-async function asWritten({ binary, conflists }: CniInstallResult): Promise<Written> {
+async function snapshotInstallation({
+  binary,
+  conflists,
+}: CniInstallResult): Promise<InstallationSnapshot> {
   const [conflist = ''] = conflists
   return { binary, conflist, text: await readFile(conflist, 'utf8') }
 }
 
-const isUninstalled = ({ binary, conflist }: Written): boolean =>
+const isUninstalled = ({ binary, conflist }: InstallationSnapshot): boolean =>
   !existsSync(binary) && !existsSync(conflist)
 
 /**
  * True if the plugin binary still exists and the network's configuration file is unchanged. The binary can vanish when
  * an upgrade of another package empties the plugin directory.
  */
-const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean> =>
+const isInstallationIntact = async ({
+  binary,
+  conflist,
+  text,
+}: InstallationSnapshot): Promise<boolean> =>
   // Treat an unreadable file as changed, so that it is reinstalled. If the error persists, the reinstall fails and
   // reports it.
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text

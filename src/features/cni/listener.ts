@@ -20,7 +20,7 @@ export async function listenForCni(
   options: Pick<DaemonContext, 'bootId' | 'wallMs' | 'reportProblem'> &
     Omit<CniCallHandlerDeps, 'now'> & { readonly listen: (server: Server) => Promise<void> },
 ): Promise<ClosableListener> {
-  const { listen, queue, clock, reportProblem, bootId, wallMs } = options
+  const { listen, delQueueDirectory, clock, reportProblem, bootId, wallMs } = options
   const now = () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })
   const handler = new CniCallHandler({ ...options, now })
   const report = createProblemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
@@ -28,8 +28,8 @@ export async function listenForCni(
   const serve = async (socket: Socket): Promise<void> => {
     const caller = new PluginConnection(socket)
     try {
-      const body = await caller.call(clock)
-      if (body) await handler.serve(body, caller)
+      const body = await caller.readCall(clock)
+      if (body) await handler.handleRequest(body, caller)
     } catch (thrown) {
       report(thrown)
     }
@@ -38,29 +38,29 @@ export async function listenForCni(
   const server = createServer((socket) => void serve(socket))
   const { close } = withGracefulClose(server, clock)
   // Connections beyond this limit are refused. The plugin then behaves as if no agent were running.
-  server.maxConnections = callersMax
+  server.maxConnections = connectionsMax
 
-  const attending = runRepeatedly(clock, async () => {
+  const maintenanceLoop = runRepeatedly(clock, async () => {
     try {
       // Before accepting new calls, execute the DELs that the CNI plugin has queued on disk.
-      await handler.sweep()
+      await handler.runPendingCleanups()
       if (!server.listening) await listen(server)
       // Remove the outage marker, now that the agent is listening. The CNI plugin creates this file when no agent
       // answers, and uses its age to tell how long the agent has been down.
-      await rm(join(dirname(queue), 'unanswered'), { force: true })
+      await rm(join(dirname(delQueueDirectory), 'unanswered'), { force: true })
       report(undefined)
     } catch (thrown) {
       report(thrown)
     }
-    return attendMs
+    return maintenanceIntervalMs
   })
-  await attending.first
+  await maintenanceLoop.firstRun
 
-  // Close the server both before and after the loop above has stopped. The loop may be inside `handler.sweep()`,
+  // Close the server both before and after the loop above has stopped. The loop may be inside `handler.runPendingCleanups()`,
   // waiting for plugin calls, and the first close ends those calls. The loop may then reopen the socket, hence the
   // second close.
-  return { close: () => Promise.all([close(), attending.stop()]).then(close) }
+  return { close: () => Promise.all([close(), maintenanceLoop.stop()]).then(close) }
 }
 
-const callersMax = 1_024
-const attendMs = 30_000
+const connectionsMax = 1_024
+const maintenanceIntervalMs = 30_000

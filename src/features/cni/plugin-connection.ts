@@ -13,20 +13,20 @@ export interface PluginResponse {
 
 export class PluginConnection {
   readonly #socket: Socket
-  readonly #gone = Promise.withResolvers<false>()
-  readonly #receipt = Promise.withResolvers<true>()
-  #read: (chunk: Buffer) => void = () => undefined
+  readonly #disconnection = Promise.withResolvers<false>()
+  readonly #acknowledgement = Promise.withResolvers<true>()
+  #onData: (chunk: Buffer) => void = () => undefined
   #isGone = false
 
   constructor(socket: Socket) {
     this.#socket = socket
-    socket.on('data', (chunk) => this.#read(chunk))
+    socket.on('data', (chunk) => this.#onData(chunk))
     // Just destroy the socket on an error. That emits 'close', and the handler below marks the plugin as gone.
     socket.on('error', () => socket.destroy())
     for (const event of ['end', 'close'] as const) {
       socket.on(event, () => {
         this.#isGone = true
-        this.#gone.resolve(false)
+        this.#disconnection.resolve(false)
       })
     }
   }
@@ -37,24 +37,24 @@ export class PluginConnection {
   }
 
   /** Returns the body of the call, or undefined if it is incomplete, late or too long. */
-  async call(clock: Clock): Promise<Buffer | undefined> {
+  async readCall(clock: Clock): Promise<Buffer | undefined> {
     const body = Promise.withResolvers<Buffer | undefined>()
-    const cancel = clock.schedule(clock.now() + callMs, () => body.resolve(undefined))
+    const cancel = clock.schedule(clock.now() + requestTimeoutMs, () => body.resolve(undefined))
     const chunks: Buffer[] = []
     let length = 0
-    this.#read = (chunk) => {
+    this.#onData = (chunk) => {
       chunks.push(chunk)
       length += chunk.length
-      if (length < headBytes) return
+      if (length < requestHeaderBytes) return
       const all = chunks.length === 1 ? chunk : Buffer.concat(chunks)
       chunks.splice(0, chunks.length, all)
-      const end = headBytes + all.readUInt32BE()
-      if (end > headBytes + cniCallBytesMax || length > end) body.resolve(undefined)
-      else if (length === end) body.resolve(all.subarray(headBytes))
+      const end = requestHeaderBytes + all.readUInt32BE()
+      if (end > requestHeaderBytes + cniCallBytesMax || length > end) body.resolve(undefined)
+      else if (length === end) body.resolve(all.subarray(requestHeaderBytes))
     }
-    const whole = await Promise.race([body.promise, this.#gone.promise])
+    const whole = await Promise.race([body.promise, this.#disconnection.promise])
     cancel()
-    this.#read = () => this.#receipt.resolve(true)
+    this.#onData = () => this.#acknowledgement.resolve(true)
     return whole || undefined
   }
 
@@ -62,16 +62,16 @@ export class PluginConnection {
    * Sends the response. Resolves with true once the plugin confirms passing it to the runtime, or with false if the
    * plugin exits first.
    */
-  answer({ exitCode, text }: PluginResponse): Promise<boolean> {
+  sendResponse({ exitCode, text }: PluginResponse): Promise<boolean> {
     const length = Buffer.byteLength(text)
-    const frame = Buffer.alloc(answerHeadBytes + length)
+    const frame = Buffer.alloc(responseHeaderBytes + length)
     frame.writeUInt8(exitCode)
     frame.writeUInt32BE(length, 1)
-    frame.write(text, answerHeadBytes)
+    frame.write(text, responseHeaderBytes)
     this.#socket.write(frame)
     // Wait until the plugin acknowledges the response or exits. An exit counts as a failure only if it comes first,
     // because the plugin normally exits right after acknowledging.
-    return Promise.race([this.#receipt.promise, this.#gone.promise])
+    return Promise.race([this.#acknowledgement.promise, this.#disconnection.promise])
   }
 }
 
@@ -79,6 +79,6 @@ export class PluginConnection {
  * How long the agent waits for the CNI plugin to send its request. This is longer than the plugin's own timeout of 2
  * s.
  */
-const callMs = 5_000
-const headBytes = 4
-const answerHeadBytes = 5
+const requestTimeoutMs = 5_000
+const requestHeaderBytes = 4
+const responseHeaderBytes = 5

@@ -11,22 +11,22 @@ import {
   parseObjectOrEmpty,
 } from '../../wire/files/foreign-json.ts'
 
-const storageConf = '/etc/containers/storage.conf'
-const usualRoot = '/var/lib/containers/storage'
+const storageConfPath = '/etc/containers/storage.conf'
+const defaultGraphRoot = '/var/lib/containers/storage'
 /**
  * How to retry while podman has its database locked. All tries together must fit within the CNI plugin's 2 s timeout.
  */
-const busy = { tries: 30, pauseMs: 10 }
-const sqlite = { unknownTable: 1, busy: 5 }
+const retryWhileLocked = { tries: 30, pauseMs: 10 }
+const sqliteErrorCodes = { unknownTable: 1, busy: 5 }
 
 export class PodmanReadFailure {
   /** The error message, which names the database file and the cause. */
-  readonly text: string
+  readonly message: string
   readonly isLocked: boolean
 
   constructor(file: string, thrown: unknown) {
-    this.text = `${file} (${errorMessageOf(thrown)})`
-    this.isLocked = objectOrEmpty(thrown).errcode === sqlite.busy
+    this.message = `${file} (${errorMessageOf(thrown)})`
+    this.isLocked = objectOrEmpty(thrown).errcode === sqliteErrorCodes.busy
   }
 }
 
@@ -36,7 +36,7 @@ export async function readPodmanRows(
   ids: readonly string[],
 ): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
-  const file = join(await graphRoot(), 'db.sql')
+  const file = join(await readGraphRoot(), 'db.sql')
   // The SQLite file may not exist. podman used another database before 4.8, and upgraded installations keep using that
   // one.
   if (!existsSync(file)) return new Map()
@@ -52,15 +52,15 @@ export async function readPodmanRows(
       return new Map(rows.map(({ ID, text }) => [String(ID), parseObjectOrEmpty(String(text))]))
     } catch (thrown) {
       const { errcode } = objectOrEmpty(thrown)
-      if (errcode === sqlite.unknownTable) return new Map()
-      if (errcode !== sqlite.busy || tries === busy.tries)
+      if (errcode === sqliteErrorCodes.unknownTable) return new Map()
+      if (errcode !== sqliteErrorCodes.busy || tries === retryWhileLocked.tries)
         return new PodmanReadFailure(file, thrown)
     }
-    await sleep(busy.pauseMs)
+    await sleep(retryWhileLocked.pauseMs)
   }
 }
 
-async function graphRoot(): Promise<string> {
-  const text = await readFile(storageConf, 'utf8').catch(() => '')
-  return /^\s*graphroot\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? usualRoot
+async function readGraphRoot(): Promise<string> {
+  const text = await readFile(storageConfPath, 'utf8').catch(() => '')
+  return /^\s*graphroot\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? defaultGraphRoot
 }

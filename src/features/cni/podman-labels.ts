@@ -11,21 +11,21 @@ import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import type { ContainerDescription } from './wire/description.ts'
 import { CniFailure } from './wire/failure.ts'
 
-type Details = Pick<ContainerDescription, 'workload' | 'naming'>
+type ContainerDetails = Pick<ContainerDescription, 'workload' | 'naming'>
 
 /**
  * Adds a container's labels from podman's database. If network policy is on (`isolates`), the labels are needed before
  * the container starts, so an unreadable database fails the CNI call. Otherwise they can be read later.
  */
 export async function withPodmanLabels<T extends ContainerDescription>(
-  described: T,
+  description: T,
   { id, isolates }: { readonly id: string; readonly isolates: boolean },
 ): Promise<T | CniFailure> {
   const read = await readPodmanRows('ContainerConfig', [id])
-  const { workload } = described
+  const { workload } = description
   if (!(read instanceof PodmanReadFailure))
     return {
-      ...described,
+      ...description,
       ...(isolates ? containerDetailsFromPodman : serviceDetailsFromPodman)(
         read.get(id) ?? {},
         workload,
@@ -34,13 +34,18 @@ export async function withPodmanLabels<T extends ContainerDescription>(
   if (isolates)
     return new CniFailure(
       'tryLater',
-      `network policy cannot read the container's labels in ${read.text}: start it again, or let the agent read that file`,
+      `network policy cannot read the container's labels in ${read.message}: start it again, or let the agent read that file`,
     )
-  return read.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
+  return read.isLocked
+    ? { ...description, workload: { ...workload, state: 'unread' } }
+    : description
 }
 
 /** Like `containerDetailsFromPodman`, but returns undefined for a container that belongs to no service. */
-export function serviceDetailsFromPodman(config: JsonObject, given: Workload): Details | undefined {
+export function serviceDetailsFromPodman(
+  config: JsonObject,
+  given: Workload,
+): ContainerDetails | undefined {
   const details = containerDetailsFromPodman(config, given)
   return mayBeServiceBackend(details.workload) ? details : undefined
 }
@@ -49,14 +54,14 @@ export function serviceDetailsFromPodman(config: JsonObject, given: Workload): D
  * Adds the details in podman's container config to `given`, the description of the container so far. An empty config
  * adds nothing.
  */
-export function containerDetailsFromPodman(config: JsonObject, given: Workload): Details {
+export function containerDetailsFromPodman(config: JsonObject, given: Workload): ContainerDetails {
   // podman stores image labels and command-line labels together, so use the create command to tell them apart.
   const command = asStrings(config.CreateCommand) ?? []
   const all = Object.entries(objectOrEmpty(config.labels)).map(
     ([key, value]) => [key, String(value)] as const,
   )
   const own = new Map(
-    all.filter(([key, value]) => command.some((word) => isLabel(word, key, value))),
+    all.filter(([key, value]) => command.some((word) => isLabelArgument(word, key, value))),
   )
   const project = own.get('com.docker.compose.project')?.toLowerCase()
   const workload = createWorkload({
@@ -72,5 +77,7 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
   }
 }
 
-const isLabel = (word: string, key: string, value: string): boolean =>
-  [`${key}=${value}`, ...(value === '' ? [key] : [])].includes(word.replace(/^(--label=|-l=?)/, ''))
+const isLabelArgument = (argument: string, key: string, value: string): boolean =>
+  [`${key}=${value}`, ...(value === '' ? [key] : [])].includes(
+    argument.replace(/^(--label=|-l=?)/, ''),
+  )

@@ -26,35 +26,35 @@ import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import { containerDetailsFromPodman, serviceDetailsFromPodman } from './podman-labels.ts'
 
 /** A container's state, or false if it could not be read from podman. */
-type Found = ContainerNotReadyReason | 'running' | false
+type PolledState = ContainerNotReadyReason | 'running' | false
 
 const pollMs = 200
 /** Maps podman's numeric container states to ours. */
-const states = new Map<unknown, ContainerNotReadyReason | 'running'>([
+const statesByPodmanCode = new Map<unknown, ContainerNotReadyReason | 'running'>([
   [3, 'running'],
   [5, 'paused'],
   ...[4, 6, 7, 8].map((number) => [number, 'stopping'] as const),
 ])
 
 export function pollPodmanStates({
-  operator,
+  agentControl,
   clock,
   effects,
-}: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): ClosableListener {
-  const { ipam } = operator.view()
+}: Pick<DaemonContext, 'agentControl' | 'clock' | 'effects'>): ClosableListener {
+  const { ipam } = agentControl.view()
   /** podman's config of each polled container, by id. A container that podman does not know has an empty object. */
   const configs = new Map<string, JsonObject>()
   /** Leases that are known to belong to other runtimes. */
-  const foreign = new WeakSet<Lease>()
+  const otherRuntimeLeases = new WeakSet<Lease>()
   let polling: ReturnType<typeof runRepeatedly> | undefined
-  let isWanted = false
+  let shouldKeepPolling = false
 
   /**
    * True until the labels of existing containers have been read from podman. Project isolation needs these labels, and
    * the leases may lack them: no labels or project are stored for a container that starts while isolation is off.
    */
-  let lacksLabels = operator.view().isolate === 'projects'
-  const completeLabels = async (): Promise<void> => {
+  let lacksLabels = agentControl.view().isolate === 'projects'
+  const backfillLabels = async (): Promise<void> => {
     const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
     const read = await readPodmanRows(
       'ContainerConfig',
@@ -71,14 +71,16 @@ export function pollPodmanStates({
         workload: createWorkload({ ...found.workload, state: workload.state }),
       }
       if (!isEqual(details.workload, workload))
-        await operator.command({ type: 'describe', attachment, address, details })
+        await agentControl.command({ type: 'describe', attachment, address, details })
     }
   }
 
   const poll = async (): Promise<number | undefined> => {
-    if (lacksLabels) await completeLabels()
-    isWanted = lacksLabels
-    const followed = ipam.leases().filter((lease) => !foreign.has(lease) && isFollowed(lease))
+    if (lacksLabels) await backfillLabels()
+    shouldKeepPolling = lacksLabels
+    const followed = ipam
+      .leases()
+      .filter((lease) => !otherRuntimeLeases.has(lease) && needsStatePolling(lease))
     const leases = Map.groupBy(followed, ({ attachment }) => attachment.id)
     for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
     const unread = [...leases.keys()].filter((id) => !configs.has(id))
@@ -86,23 +88,24 @@ export function pollPodmanStates({
     if (!(read instanceof PodmanReadFailure))
       for (const id of unread) configs.set(id, read.get(id) ?? {})
     const ofPodman = [...configs].flatMap(([id, config]) => ('id' in config ? id : []))
-    isWanted ||= read instanceof PodmanReadFailure || ofPodman.length > 0
+    shouldKeepPolling ||= read instanceof PodmanReadFailure || ofPodman.length > 0
     const stored = await readPodmanRows('ContainerState', ofPodman)
     for (const [id, config] of configs) {
       const isKnown = 'id' in config && !(stored instanceof PodmanReadFailure)
-      const found = isKnown && (await stateOf(id, { config, stored: stored.get(id) ?? {} }))
+      const found =
+        isKnown && (await readContainerState(id, { config, stored: stored.get(id) ?? {} }))
       for (const lease of leases.get(id) ?? []) {
         const { attachment, address, workload = {} } = lease
-        const details = changeOf(workload, config, found)
-        if (details) await operator.command({ type: 'describe', attachment, address, details })
-        else if (!('id' in config)) foreign.add(lease)
+        const details = updatedLeaseDetails(workload, config, found)
+        if (details) await agentControl.command({ type: 'describe', attachment, address, details })
+        else if (!('id' in config)) otherRuntimeLeases.add(lease)
       }
     }
-    if (!isWanted) polling = undefined
-    return isWanted ? pollMs : undefined
+    if (!shouldKeepPolling) polling = undefined
+    return shouldKeepPolling ? pollMs : undefined
   }
   const start = (): void => {
-    isWanted = true
+    shouldKeepPolling = true
     polling ??= runRepeatedly(clock, () => Promise.resolve().then(poll))
   }
   start()
@@ -115,10 +118,14 @@ export function pollPodmanStates({
   }
 }
 
-const isFollowed = ({ attachment, workload }: Lease): boolean =>
+const needsStatePolling = ({ attachment, workload }: Lease): boolean =>
   attachment.door === 'cni' && (mayBeServiceBackend(workload) || workload?.state === 'unread')
 
-function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDetails | undefined {
+function updatedLeaseDetails(
+  workload: Workload,
+  config: JsonObject,
+  found: PolledState,
+): LeaseDetails | undefined {
   const state = found === 'running' ? undefined : found
   if (workload.state === 'unread')
     return (
@@ -130,16 +137,16 @@ function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDe
   return { workload: createWorkload({ ...workload, state }) }
 }
 
-async function stateOf(
+async function readContainerState(
   id: string,
   { config, stored }: Record<'config' | 'stored', JsonObject>,
-): Promise<Found> {
-  const state = states.get(stored.state) ?? 'starting'
+): Promise<PolledState> {
+  const state = statesByPodmanCode.get(stored.state) ?? 'starting'
   const [test = 'NONE'] = asStrings(objectOrEmpty(config.healthcheck).Test) ?? []
   if (state !== 'running' || test.toUpperCase() === 'NONE') return state
-  const place = String(config.healthLogDestination)
-  const file = place.startsWith('/')
-    ? join(place, `${id}-healthcheck.log`)
+  const logDirectory = String(config.healthLogDestination)
+  const file = logDirectory.startsWith('/')
+    ? join(logDirectory, `${id}-healthcheck.log`)
     : join(dirname(String(stored.runDir)), 'healthcheck.log')
   const text = await readFile(file, 'utf8').catch(() => '{"Status": "starting"}')
   const { Status } = parseObjectOrEmpty(text)

@@ -15,10 +15,10 @@ import { optionalPlugins } from './wire/conflist.ts'
  * The plugins to install. `loopback` is included because containerd calls it for every Pod, even if the network file
  * does not mention it.
  */
-const names = ['bridge', 'loopback', ...optionalPlugins] as const
-const folder = 'starling-plugins'
+const standardPluginNames = ['bridge', 'loopback', ...optionalPlugins] as const
+const pluginFolderName = 'starling-plugins'
 /** The directory from which the standard CNI plugins are installed. It exists only in starling's container image. */
-const imagePlugins = '/opt/starling/cni-plugins'
+const imagePluginDirectory = '/opt/starling/cni-plugins'
 
 /**
  * Installs the missing plugins. `launcher` is the path of starling's own plugin. Rejects with an InstallationError on
@@ -26,37 +26,45 @@ const imagePlugins = '/opt/starling/cni-plugins'
  */
 export async function addMissingPlugins(
   binDir: string,
-  { launcher, source = imagePlugins }: { readonly launcher: string; readonly source?: string },
+  {
+    launcher,
+    source = imagePluginDirectory,
+  }: { readonly launcher: string; readonly source?: string },
 ): Promise<void> {
   if (!existsSync(source)) return
-  const missing = names.filter((name) => !entryAt(join(binDir, name)))
-  const wanted = [...missing, ...(await addedPlugins(binDir))]
+  const missing = standardPluginNames.filter((name) => !lstatIfExists(join(binDir, name)))
+  const wanted = [...missing, ...(await pluginsWeInstalled(binDir))]
   if (wanted.length === 0) return
   const libraries = (await readdir(source)).filter((file) => file.includes('.so'))
   for (const file of [...libraries, ...wanted])
-    await replaceIfChanged(join(binDir, folder, file), await readFile(join(source, file)), 0o755)
+    await replaceIfChanged(
+      join(binDir, pluginFolderName, file),
+      await readFile(join(source, file)),
+      0o755,
+    )
   for (const name of missing)
     await createIfMissing(join(binDir, name), await readFile(launcher), 0o755)
 }
 
 /** Lists what `addMissingPlugins` installed, except for plugins that have been replaced since. */
 export async function listPluginFilesWeInstalled(binDir: string): Promise<readonly string[]> {
-  return [...(await addedPlugins(binDir)), folder]
+  return [...(await pluginsWeInstalled(binDir)), pluginFolderName]
     .map((name) => join(binDir, name))
     .filter((path) => existsSync(path))
 }
 
 /** True for a symbolic link that is dangling inside this container but may resolve on the node. */
 export const isSymlinkDanglingInContainer = (path: string): boolean =>
-  existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
+  existsSync(imagePluginDirectory) && lstatIfExists(path) !== undefined && !existsSync(path)
 
-async function addedPlugins(binDir: string): Promise<readonly string[]> {
+async function pluginsWeInstalled(binDir: string): Promise<readonly string[]> {
   const added: string[] = []
-  for (const name of names) {
+  for (const name of standardPluginNames) {
     const path = join(binDir, name)
-    if (entryAt(path)?.isFile() && (await readFile(path)).includes(folder)) added.push(name)
+    if (lstatIfExists(path)?.isFile() && (await readFile(path)).includes(pluginFolderName))
+      added.push(name)
   }
   return added
 }
 
-const entryAt = (path: string) => lstatSync(path, { throwIfNoEntry: false })
+const lstatIfExists = (path: string) => lstatSync(path, { throwIfNoEntry: false })

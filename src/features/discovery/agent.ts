@@ -3,6 +3,6 @@
 import type { Discovery, DiscoveryOptions } from '../../ports/discovery.ts'
 import { MdnsDiscovery } from './discovery.ts'
 
-export const coreConfigOverrides = { discovers: true }
+export const coreConfigOverrides = { isDiscoveryEnabled: true }
 
 export const discovery = (options: DiscoveryOptions): Discovery => new MdnsDiscovery(options)

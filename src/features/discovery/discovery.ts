@@ -24,44 +24,46 @@ export interface MdnsOptions extends DiscoveryOptions {
 }
 
 /** The intervals between queries, as in RFC 6762, 5.2. */
-const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
+const queryBackoff: Backoff = { minMs: 1_000, maxMs: 120_000 }
 /** Random delay, so that hosts do not answer at the same moment (RFC 6762, 6). */
-const answerMs = { least: 20, spread: 100 }
+const responseDelayMs = { min: 20, jitter: 100 }
 /** The minimum time between two of our mDNS responses. It limits the load that other hosts' queries can cause. */
-const answerAgainMs = 1_000
+const responseIntervalMsMin = 1_000
 /**
- * The limit on received packets per second. Above it, the socket is closed for `floodedMs`, so that a flood costs no
+ * The limit on received packets per second. Above it, the socket is closed for `floodPauseMs`, so that a flood costs no
  * CPU time.
  */
-const packetsMax = 250
-const floodedMs = 10_000
+const packetsPerSecondMax = 250
+const floodPauseMs = 10_000
 /**
  * The delay before reopening a failed socket. Opening can fail for 1 to 2 s while a new IPv6 address undergoes
  * duplicate address detection. The retry must come soon, because a joining node waits only 3 s to discover others.
  */
-const retryMs = 1_000
+const reopenDelayMs = 1_000
 
-type Uplink = Parameters<Discovery['follow']>[0]
+type Uplink = Parameters<Discovery['setUplink']>[0]
 
 export class MdnsDiscovery implements Discovery {
   readonly #options: MdnsOptions
   /** Caches the mDNS names derived from the cluster keys, so that the keys are not hashed again for each packet. */
-  #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
+  #cachedServiceNames:
+    | { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] }
+    | undefined
   readonly #instance = randomInstanceName()
   readonly #neighbours = new DiscoveredNeighbours()
   readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
   #deliver: ((event: DiscoveryEvent) => void) | undefined
   #uplink: Uplink = { link: '', nextHops: [] }
   /** The interface and address that the multicast socket uses. Undefined while no socket is open. */
-  #place: MulticastLink | undefined
+  #multicastLink: MulticastLink | undefined
   #socket: MulticastSocket | undefined
-  #questions = 0
-  #askAt: Millis = Number.POSITIVE_INFINITY
-  #answerAt: Millis = Number.POSITIVE_INFINITY
-  #answeredAt: Millis = Number.NEGATIVE_INFINITY
+  #queriesSent = 0
+  #nextQueryAt: Millis = Number.POSITIVE_INFINITY
+  #nextResponseAt: Millis = Number.POSITIVE_INFINITY
+  #lastResponseAt: Millis = Number.NEGATIVE_INFINITY
   /** How many announcements remain to be sent. A node announces itself twice on a new socket. */
-  #announces = 0
-  #cancel: (() => void) | undefined
+  #announcementsLeft = 0
+  #cancelTimer: (() => void) | undefined
   #failure: { readonly link: string; readonly reason: string } | undefined
 
   constructor(options: MdnsOptions) {
@@ -69,105 +71,108 @@ export class MdnsDiscovery implements Discovery {
   }
 
   /** The cluster's mDNS names, which change when the key is rotated. */
-  get #names(): readonly string[] {
+  get #serviceNames(): readonly string[] {
     const keys = this.#options.clusterKeys()
-    const before = this.#named
+    const before = this.#cachedServiceNames
     if (before?.keys.length === keys.length && keys.every((key, at) => key === before.keys[at]))
       return before.names
-    this.#named = { keys, names: mdnsServiceNames(this.#options.cluster, keys) }
-    return this.#named.names
+    this.#cachedServiceNames = { keys, names: mdnsServiceNames(this.#options.cluster, keys) }
+    return this.#cachedServiceNames.names
   }
 
   start(deliver: (event: DiscoveryEvent) => void): void {
     this.#deliver = deliver
   }
 
-  follow(uplink: Uplink): void {
+  setUplink(uplink: Uplink): void {
     this.#uplink = uplink
-    this.#settle()
-    this.#arm()
+    this.#reopenSocketIfNeeded()
+    this.#armTimer()
   }
 
   async stop(): Promise<void> {
     this.#deliver = undefined
-    this.#cancel?.()
-    if (this.#answeredAt > Number.NEGATIVE_INFINITY) await this.#announce(0)
+    this.#cancelTimer?.()
+    if (this.#lastResponseAt > Number.NEGATIVE_INFINITY) await this.#announce(0)
     await this.#close()
   }
 
   /** Reopens the socket if the uplink or its addresses have changed. */
-  #settle(): void {
+  #reopenSocketIfNeeded(): void {
     const { link, nextHops } = this.#uplink
     const { findLink: find = findMulticastLink, clock } = this.#options
-    const place = link === '' ? undefined : find(link, nextHops)
-    if (this.#socket && placeText(place) === placeText(this.#place)) return
+    const multicastLink = link === '' ? undefined : find(link, nextHops)
+    if (this.#socket && multicastLinkKey(multicastLink) === multicastLinkKey(this.#multicastLink))
+      return
     void this.#close()
-    const isOtherLink = this.#place?.link !== place?.link
-    if (isOtherLink && this.#neighbours.forget(Number.POSITIVE_INFINITY)) this.#report()
-    this.#place = place
-    if (!place) return this.#reportFailure(undefined)
-    this.#open(place)
-    this.#questions = 0
-    this.#askAt = this.#soon(clock.now())
-    this.#announces = 2
-    this.#answerAt = this.#askAt
+    const isOtherLink = this.#multicastLink?.link !== multicastLink?.link
+    if (isOtherLink && this.#neighbours.removeExpired(Number.POSITIVE_INFINITY))
+      this.#reportNeighbours()
+    this.#multicastLink = multicastLink
+    if (!multicastLink) return this.#reportFailure(undefined)
+    this.#open(multicastLink)
+    this.#queriesSent = 0
+    this.#nextQueryAt = this.#jitteredSendTime(clock.now())
+    this.#announcementsLeft = 2
+    this.#nextResponseAt = this.#nextQueryAt
   }
 
-  #open(place: MulticastLink): void {
+  #open(multicastLink: MulticastLink): void {
     const { open = openSocket, clock } = this.#options
-    const socket = open(place, {
-      received: (bytes, sender, from) => {
+    const socket = open(multicastLink, {
+      onPacket: (bytes, sender, from) => {
         if (this.#socket === socket) this.#receive(bytes, sender, from)
       },
-      failed: (reason) => {
+      onError: (reason) => {
         if (this.#socket !== socket) return
-        this.#reportFailure({ link: place.link, reason })
-        this.#pause(clock.now() + retryMs)
+        this.#reportFailure({ link: multicastLink.link, reason })
+        this.#closeSocketUntil(clock.now() + reopenDelayMs)
       },
     })
     this.#socket = socket
   }
 
   /** Closes the socket, and reopens it at `until`. */
-  #pause(until: Millis): void {
+  #closeSocketUntil(until: Millis): void {
     void this.#close()
-    this.#askAt = until
-    this.#arm()
+    this.#nextQueryAt = until
+    this.#armTimer()
   }
 
   async #close(): Promise<void> {
     const socket = this.#socket
     this.#socket = undefined
-    this.#askAt = Number.POSITIVE_INFINITY
-    this.#answerAt = Number.POSITIVE_INFINITY
+    this.#nextQueryAt = Number.POSITIVE_INFINITY
+    this.#nextResponseAt = Number.POSITIVE_INFINITY
     await socket?.close()
   }
 
   #receive(bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port'): void {
     const now = this.#options.clock.now()
     if (this.#isFlooded(now)) return
-    const packet = decodePacket(bytes, this.#names)
+    const packet = decodePacket(bytes, this.#serviceNames)
     if (!packet) return
-    const { announcement, asks } = packet
+    const { announcement, queriesAllNames } = packet
     if (announcement) {
       if (announcement.instance === this.#instance || from === 'another-port') return
       if (isLinkLocalAddressString(sender)) return
       if (
-        this.#neighbours.add({ address: sender, port: announcement.port }, announcement.forMs, now)
+        this.#neighbours.add({ address: sender, port: announcement.port }, announcement.ttlMs, now)
       )
-        this.#report()
+        this.#reportNeighbours()
       return
     }
     // Another node has just sent the query that we would send, so postpone ours (RFC 6762, 7.3). Responses are
     // multicast, so one query serves the whole cluster.
-    if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
-    this.#answerSoon(now)
-    this.#arm()
+    if (queriesAllNames && this.#queryIntervalMs >= queryBackoff.maxMs)
+      this.#nextQueryAt = now + this.#addJitter(this.#queryIntervalMs)
+    this.#scheduleResponse(now)
+    this.#armTimer()
   }
 
-  #answerSoon(now: Millis): void {
-    const at = Math.max(this.#soon(now), this.#answeredAt + answerAgainMs)
-    if (this.#options.port !== undefined) this.#answerAt = Math.min(this.#answerAt, at)
+  #scheduleResponse(now: Millis): void {
+    const at = Math.max(this.#jitteredSendTime(now), this.#lastResponseAt + responseIntervalMsMin)
+    if (this.#options.port !== undefined) this.#nextResponseAt = Math.min(this.#nextResponseAt, at)
   }
 
   #isFlooded(now: Millis): boolean {
@@ -176,66 +181,71 @@ export class MdnsDiscovery implements Discovery {
       this.#packets.count = 0
     }
     this.#packets.count += 1
-    if (this.#packets.count <= packetsMax) return false
+    if (this.#packets.count <= packetsPerSecondMax) return false
     const link = this.#uplink.link
-    this.#reportFailure({ link, reason: `more than ${packetsMax} packets came in a second` })
-    this.#pause(now + floodedMs)
+    this.#reportFailure({
+      link,
+      reason: `more than ${packetsPerSecondMax} packets came in a second`,
+    })
+    this.#closeSocketUntil(now + floodPauseMs)
     return true
   }
 
-  #arm(): void {
-    this.#cancel?.()
-    const at = Math.min(this.#askAt, this.#answerAt)
+  #armTimer(): void {
+    this.#cancelTimer?.()
+    const at = Math.min(this.#nextQueryAt, this.#nextResponseAt)
     if (!Number.isFinite(at) || !this.#deliver) return
-    this.#cancel = this.#options.clock.schedule(at, () => this.#wake())
+    this.#cancelTimer = this.#options.clock.schedule(at, () => this.#handleTimer())
   }
 
-  #wake(): void {
+  #handleTimer(): void {
     const now = this.#options.clock.now()
-    if (this.#neighbours.forget(now)) this.#report()
+    if (this.#neighbours.removeExpired(now)) this.#reportNeighbours()
     // Before each query, reopen the socket if it has been closed or the interface's addresses have changed.
-    if (this.#askAt <= now) this.#settle()
-    if (this.#askAt <= now) this.#ask(now)
-    if (this.#answerAt <= now) this.#answer(now)
-    this.#arm()
+    if (this.#nextQueryAt <= now) this.#reopenSocketIfNeeded()
+    if (this.#nextQueryAt <= now) this.#sendQuery(now)
+    if (this.#nextResponseAt <= now) this.#sendResponse(now)
+    this.#armTimer()
   }
 
-  #ask(now: Millis): void {
-    void this.#socket?.send(encodeQuery(this.#names))
+  #sendQuery(now: Millis): void {
+    void this.#socket?.send(encodeQuery(this.#serviceNames))
     // If the socket has stayed open since an earlier query, it is working, so clear any reported failure.
-    if (this.#questions > 0) this.#reportFailure(undefined)
-    this.#askAt = now + this.#spread(this.#pauseMs)
-    this.#questions += 1
+    if (this.#queriesSent > 0) this.#reportFailure(undefined)
+    this.#nextQueryAt = now + this.#addJitter(this.#queryIntervalMs)
+    this.#queriesSent += 1
   }
 
-  #answer(now: Millis): void {
-    this.#answerAt = Number.POSITIVE_INFINITY
+  #sendResponse(now: Millis): void {
+    this.#nextResponseAt = Number.POSITIVE_INFINITY
     if (this.#options.port === undefined) return
     void this.#announce(responseTtlMs)
-    this.#answeredAt = now
-    this.#announces -= 1
-    if (this.#announces > 0) this.#answerAt = now + answerAgainMs
+    this.#lastResponseAt = now
+    this.#announcementsLeft -= 1
+    if (this.#announcementsLeft > 0) this.#nextResponseAt = now + responseIntervalMsMin
   }
 
-  async #announce(forMs: number): Promise<void> {
+  async #announce(ttlMs: number): Promise<void> {
     const { port } = this.#options
     if (port === undefined) return
-    await this.#socket?.send(encodeResponse(this.#names, { instance: this.#instance, port, forMs }))
+    await this.#socket?.send(
+      encodeResponse(this.#serviceNames, { instance: this.#instance, port, ttlMs }),
+    )
   }
 
-  #soon(now: Millis): Millis {
-    return now + answerMs.least + answerMs.spread * this.#options.rng()
+  #jitteredSendTime(now: Millis): Millis {
+    return now + responseDelayMs.min + responseDelayMs.jitter * this.#options.rng()
   }
 
-  get #pauseMs(): number {
-    return backoffMs(pauses, this.#questions + 1)
+  get #queryIntervalMs(): number {
+    return backoffMs(queryBackoff, this.#queriesSent + 1)
   }
 
-  #spread(pauseMs: number): number {
+  #addJitter(pauseMs: number): number {
     return pauseMs * (1 + this.#options.rng() / 4)
   }
 
-  #report(): void {
+  #reportNeighbours(): void {
     this.#deliver?.({ type: 'neighbours-found', neighbours: this.#neighbours.all })
   }
 
@@ -253,5 +263,5 @@ export class MdnsDiscovery implements Discovery {
   }
 }
 
-const placeText = (at: MulticastLink | undefined): string =>
+const multicastLinkKey = (at: MulticastLink | undefined): string =>
   at ? [at.link, at.interface, at.source, ...at.networks.map(({ text }) => text)].join(' ') : ''

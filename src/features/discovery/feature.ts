@@ -20,10 +20,10 @@ const settings = assignSettingsToGroup('Cluster', {
     default: ['auto'],
     about:
       'Finds nodes on the LAN by multicast DNS. auto: if there is a cluster key. The flag alone means on.',
-    trade: "Without a cluster key, all agents on the LAN with this cluster's name join.",
+    tradeOffs: "Without a cluster key, all agents on the LAN with this cluster's name join.",
     bounds: 'on, off or auto',
     isSwitch: true,
-    shared: 'optional',
+    sharedViaInvitation: 'optional',
   }),
 })
 
@@ -31,7 +31,7 @@ export const discovery = defineFeature({
   title: 'Discovery',
   settings,
   codes,
-  isOn: ({ discover, clusterKey }) =>
+  isEnabled: ({ discover, clusterKey }) =>
     discover === 'on' || (discover === 'auto' && clusterKey !== undefined),
   agent: () => import('./agent.ts'),
 })

@@ -27,8 +27,8 @@ export function findMulticastLink(
   nextHops: readonly Address[],
   interfaces = networkInterfaces(),
 ): MulticastLink | undefined {
-  const held = interfaces[link] ?? []
-  const ofFamily = (family: string) => held.filter((each) => each.family === family)
+  const addresses = interfaces[link] ?? []
+  const ofFamily = (family: string) => addresses.filter((each) => each.family === family)
   const v4 = ofFamily('IPv4')
   const v6 = ofFamily('IPv6')
   const isNextHop = ({ address }: NetworkInterfaceInfo) =>

@@ -14,10 +14,10 @@ export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {
   /** True if the packet is an mDNS query for every service name that this node uses, rather than just some of them. */
-  readonly asks: boolean
+  readonly queriesAllNames: boolean
   /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:
-    | { readonly instance: string; readonly port: number; readonly forMs: number }
+    | { readonly instance: string; readonly port: number; readonly ttlMs: number }
     | undefined
 }
 
@@ -27,9 +27,9 @@ export const encodeQuery = (names: readonly string[]): Uint8Array =>
 /** Encodes a response. It has no address records, because receivers use the packet's source address. */
 export function encodeResponse(
   names: readonly string[],
-  { instance, port, forMs }: NonNullable<DiscoveryPacket['announcement']>,
+  { instance, port, ttlMs }: NonNullable<DiscoveryPacket['announcement']>,
 ): Uint8Array {
-  const ttl = Math.round(forMs / 1_000)
+  const ttl = Math.round(ttlMs / 1_000)
   const [host] = instance.split('.')
   const answers: Answer[] = [
     ...names.map((name) => ({ type: 'PTR', name, ttl, data: instance }) as const),
@@ -63,15 +63,18 @@ export function decodePacket(
     if (type === 'query') {
       const queried = questions.filter((each) => each.type === 'PTR').map(({ name }) => name)
       return queried.some((name) => names.includes(name))
-        ? { asks: names.every((name) => queried.includes(name)), announcement: undefined }
+        ? {
+            queriesAllNames: names.every((name) => queried.includes(name)),
+            announcement: undefined,
+          }
         : undefined
     }
     const pointer = answers.find((each) => each.type === 'PTR' && names.includes(each.name))
     const instance = pointer?.type === 'PTR' ? pointer.data : ''
-    const place = answers.find((each) => each.type === 'SRV' && each.name === instance)
-    if (place?.type !== 'SRV' || place.data.port === 0) return undefined
-    const forMs = Math.min((place.ttl ?? 0) * 1_000, responseTtlMs)
-    return { asks: false, announcement: { instance, port: place.data.port, forMs } }
+    const srvRecord = answers.find((each) => each.type === 'SRV' && each.name === instance)
+    if (srvRecord?.type !== 'SRV' || srvRecord.data.port === 0) return undefined
+    const ttlMs = Math.min((srvRecord.ttl ?? 0) * 1_000, responseTtlMs)
+    return { queriesAllNames: false, announcement: { instance, port: srvRecord.data.port, ttlMs } }
   } catch {
     // Ignore the packet silently: malformed packets from other programs are normal.
     return undefined
@@ -79,7 +82,7 @@ export function decodePacket(
 }
 
 /** The DNS-SD service type of all starling agents. Each cluster advertises its own subtype (RFC 6763, 7.1). */
-const service = '_starling._tcp.local'
+const serviceType = '_starling._tcp.local'
 
 /**
  * Returns the mDNS names under which the cluster's nodes advertise themselves: one per cluster key, or a single name if
@@ -89,8 +92,8 @@ export function mdnsServiceNames(cluster: string, keys: readonly Uint8Array[]): 
   const hashes = (keys.length > 0 ? keys : [new Uint8Array()]).map((key) =>
     createHmac('sha256', key).update(`starling discovery 1\n${cluster}`).digest('hex').slice(0, 32),
   )
-  return hashes.map((hash) => `_${hash}._sub.${service}`)
+  return hashes.map((hash) => `_${hash}._sub.${serviceType}`)
 }
 
 /** Returns a random instance name, which only serves to recognize this agent's own packets. */
-export const randomInstanceName = (): string => `${randomBytes(8).toString('hex')}.${service}`
+export const randomInstanceName = (): string => `${randomBytes(8).toString('hex')}.${serviceType}`

@@ -12,7 +12,7 @@ import { DockerEventWatcher } from './watch.ts'
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
-  const silent: UnresponsiveAddressFinder = async (queries) =>
+  const findUnresponsive: UnresponsiveAddressFinder = async (queries) =>
     (await context.kernel.probeNeighbours(queries)).silent
   const watch =
     dockerSocket === undefined
@@ -20,16 +20,16 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
       : new DockerEventWatcher({
           ...context,
           stateDir,
-          silent,
+          findUnresponsive,
           engine: createDockerClient(`unix://${dockerSocket}`),
-          instance: readDockerdInstanceId,
+          identifyDockerd: readDockerdInstanceId,
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
   // If the plugin socket cannot be opened, the listener reports the failure and retries. The agent keeps running.
   const listener = await serveDockerIpamPlugin({
     ...context,
-    silent,
+    findUnresponsive,
     startGate: context.offers.startGate,
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })

@@ -8,26 +8,26 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainerView } from '../offers.ts'
 import type { DockerEndpoint, InspectedContainer } from './engine.ts'
 
-const commonAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
+const clusterNameserverAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
 
-interface Tables {
+interface LookupTables {
   readonly byAddress: Map<string, DockerContainerView>
   /** Container addresses by network and name. The key is the network's id, a space and the name. */
   readonly byName: Map<string, Address[]>
 }
 
 export class ContainerIndex {
-  readonly #leased: (endpoint: DockerEndpoint) => Address | undefined
+  readonly #leasedAddressOf: (endpoint: DockerEndpoint) => Address | undefined
   readonly #containers = new Map<string, InspectedContainer>()
   /**
    * The lookup tables over `#containers`. They are discarded when a container changes, and rebuilt at the next lookup.
    */
-  #tables: Tables | undefined
+  #tables: LookupTables | undefined
   #revision = 0
 
-  /** `leased` returns an endpoint's address if the endpoint is on starling's network. */
-  constructor(leased: (endpoint: DockerEndpoint) => Address | undefined) {
-    this.#leased = leased
+  /** `leasedAddressOf` returns an endpoint's address if the endpoint is on starling's network. */
+  constructor(leasedAddressOf: (endpoint: DockerEndpoint) => Address | undefined) {
+    this.#leasedAddressOf = leasedAddressOf
   }
 
   get revision(): number {
@@ -35,18 +35,20 @@ export class ContainerIndex {
   }
 
   at(address: string): DockerContainerView | undefined {
-    this.#tables ??= this.#build()
+    this.#tables ??= this.#buildTables()
     return this.#tables.byAddress.get(address)
   }
 
-  of(id: string): InspectedContainer | undefined {
+  byId(id: string): InspectedContainer | undefined {
     return this.#containers.get(id)
   }
 
   otherAddresses(): Address[] {
     return [...this.#containers.values()]
-      .filter(({ resolvers }) => resolvers.some((text) => commonAddresses.includes(text)))
-      .flatMap(({ endpoints }) => endpoints.filter((each) => !this.#leased(each)))
+      .filter(({ resolvers }) =>
+        resolvers.some((text) => clusterNameserverAddresses.includes(text)),
+      )
+      .flatMap(({ endpoints }) => endpoints.filter((each) => !this.#leasedAddressOf(each)))
       .flatMap(addressesOf)
   }
 
@@ -54,7 +56,7 @@ export class ContainerIndex {
     const endpoints = container.endpoints.filter((each) => addressesOf(each).length > 0)
     if (endpoints.length > 0) this.#containers.set(container.id, { ...container, endpoints })
     else this.#containers.delete(container.id)
-    this.#changed()
+    this.#invalidateTables()
   }
 
   /** Removes a container's endpoint on a network, and returns the updated container. */
@@ -67,26 +69,26 @@ export class ContainerIndex {
   }
 
   remove(id: string): void {
-    if (this.#containers.delete(id)) this.#changed()
+    if (this.#containers.delete(id)) this.#invalidateTables()
   }
 
   keepOnly(ids: readonly string[]): void {
     const kept = new Set(ids)
     for (const id of this.#containers.keys()) if (!kept.has(id)) this.#containers.delete(id)
-    this.#changed()
+    this.#invalidateTables()
   }
 
-  #changed(): void {
+  #invalidateTables(): void {
     this.#tables = undefined
     this.#revision += 1
   }
 
-  #build(): Tables {
-    const { byAddress, byName }: Tables = { byAddress: new Map(), byName: new Map() }
+  #buildTables(): LookupTables {
+    const { byAddress, byName }: LookupTables = { byAddress: new Map(), byName: new Map() }
     for (const { name, endpoints } of this.#containers.values()) {
       // Leave two networks out of the name index: starling's own, and Docker's default network, on which Docker
       // resolves no names.
-      const others = endpoints.filter((each) => !each.isDefault && !this.#leased(each))
+      const others = endpoints.filter((each) => !each.isDefault && !this.#leasedAddressOf(each))
       for (const endpoint of others) {
         for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {
           const key = `${endpoint.network} ${each}`
@@ -95,7 +97,7 @@ export class ContainerIndex {
       }
       const networks = others.map(({ network }) => network)
       const container: DockerContainerView = {
-        leased: endpoints.map(this.#leased).find(Boolean),
+        leased: endpoints.map(this.#leasedAddressOf).find(Boolean),
         resolve: (query) => networks.map((id) => byName.get(`${id} ${query}`)).find(Boolean) ?? [],
       }
       for (const { text } of endpoints.flatMap(addressesOf)) byAddress.set(text, container)

@@ -26,11 +26,11 @@ import {
 } from './workload.ts'
 
 export interface ContainerMetadataSyncDeps
-  extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
-  readonly engine: Pick<DockerEngine, 'containers' | 'container' | 'imageLabels'>
+  extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock'> {
+  readonly engine: Pick<DockerEngine, 'runningContainers' | 'inspectContainer' | 'imageLabels'>
   readonly stateDir: string
   /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
-  readonly described: (address: string) => void
+  readonly onMetadataStored: (address: string) => void
 }
 
 const sigkill = 9
@@ -38,57 +38,59 @@ const sigkill = 9
  * A container that is still running this long after its stop timeout is assumed to have ignored the signal. The margin
  * is wide, because `docker stop -t` can extend the timeout.
  */
-const ignoredSignalMs = 3_600_000
+const stopSignalIgnoredAfterMs = 3_600_000
 
 export class ContainerMetadataSync {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
-  readonly refused = new Set<string>()
+  readonly containersToRetry = new Set<string>()
   readonly #deps: ContainerMetadataSyncDeps
-  readonly #origins: LabelOriginStore
+  readonly #labelOrigins: LabelOriginStore
   /**
    * For each container that was sent a stop signal, the time until which it counts as stopping. This has to be
    * remembered, because Docker reports the signal only as an event, not in the container's state.
    */
-  readonly #stopping = new Map<string, Millis>()
+  readonly #stoppingUntil = new Map<string, Millis>()
   /**
    * For each container that we are currently asking Docker about, the state changes that have arrived since we sent
    * the request.
    */
-  readonly #news = new Map<string, Partial<InspectedContainer>>()
+  readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
   /**
    * Warns about starling labels on a container that shares another container's network namespace. Undefined unless the
    * `isolate` setting is `projects`.
    */
-  readonly #shared: SharedNamespaceWarnings | undefined
+  readonly #sharedNamespaceWarnings: SharedNamespaceWarnings | undefined
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
-    this.#origins = new LabelOriginStore(pathOfLabelOriginsFile(deps.stateDir))
-    const isolates = deps.operator.view().isolate === 'projects'
-    this.#shared = isolates
+    this.#labelOrigins = new LabelOriginStore(pathOfLabelOriginsFile(deps.stateDir))
+    const isolates = deps.agentControl.view().isolate === 'projects'
+    this.#sharedNamespaceWarnings = isolates
       ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
       : undefined
   }
 
-  async readAll(): Promise<void> {
-    const { engine, operator } = this.#deps
-    const running = await engine.containers()
+  async syncAllContainers(): Promise<void> {
+    const { engine, agentControl } = this.#deps
+    const running = await engine.runningContainers()
     const ids = running.map(({ id }) => id)
     this.index.keepOnly(ids)
-    this.#shared?.keepOnly(ids)
-    this.refused.clear()
+    this.#sharedNamespaceWarnings?.keepOnly(ids)
+    this.containersToRetry.clear()
     for (const { id, endpoints, networkOwner } of running) {
       const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
-      if (isOurs || operator.view().names || (networkOwner && this.#shared)) await this.read(id)
+      if (isOurs || agentControl.view().names || (networkOwner && this.#sharedNamespaceWarnings))
+        await this.syncContainer(id)
     }
   }
 
   /** Deletes the stored labels of containers that were removed while the agent was not watching Docker's events. */
-  async prune(): Promise<void> {
-    for (const id of this.#origins.ids.filter((each) => !this.index.of(each))) {
+  async pruneStoredLabels(): Promise<void> {
+    for (const id of this.#labelOrigins.ids.filter((each) => !this.index.byId(each))) {
       try {
-        if (!(await ignoreNotFound(this.#deps.engine.container(id)))) this.#origins.delete(id)
+        if (!(await ignoreNotFound(this.#deps.engine.inspectContainer(id))))
+          this.#labelOrigins.delete(id)
       } catch (thrown) {
         if (!isDockerErrorResponse(thrown)) throw thrown
       }
@@ -97,94 +99,97 @@ export class ContainerMetadataSync {
 
   /** Resolves once all pending state has been written to disk. */
   close(): Promise<void> {
-    return this.#origins.written
+    return this.#labelOrigins.lastWrite
   }
 
   /** Inspects a container and updates its leases. Resolves with true if it is running. */
-  async read(id: string): Promise<boolean> {
-    this.refused.delete(id)
-    const news = {}
-    this.#news.set(id, news)
+  async syncContainer(id: string): Promise<boolean> {
+    this.containersToRetry.delete(id)
+    const changes = {}
+    this.#changesDuringInspect.set(id, changes)
     try {
-      return await this.#read(id, news)
+      return await this.#inspectAndUpdateLeases(id, changes)
     } catch (thrown) {
       if (!isDockerErrorResponse(thrown)) throw thrown
-      this.refused.add(id)
+      this.containersToRetry.add(id)
       return false
     } finally {
-      if (this.#news.get(id) === news) this.#news.delete(id)
+      if (this.#changesDuringInspect.get(id) === changes) this.#changesDuringInspect.delete(id)
     }
   }
 
-  async disconnected(id: string, network: string): Promise<void> {
+  async handleNetworkDisconnect(id: string, network: string): Promise<void> {
     const container = this.index.disconnect(id, network)
-    const labelled = container && this.#storedFor(container)
-    if (labelled) await this.#describe(container, labelled)
+    const labelled = container && this.#storedWorkloadOf(container)
+    if (labelled) await this.#storeMetadataInLeases(container, labelled)
   }
 
   /**
    * Marks a container as stopped without querying Docker. If dockerd is shutting down, a query would make systemd start
    * it again.
    */
-  async stopped(id: string): Promise<void> {
-    this.refused.delete(id)
-    this.#stopping.delete(id)
-    this.#shared?.set(id, undefined)
-    await this.changed(id, { isRunning: false })
+  async markStopped(id: string): Promise<void> {
+    this.containersToRetry.delete(id)
+    this.#stoppingUntil.delete(id)
+    this.#sharedNamespaceWarnings?.set(id, undefined)
+    await this.handleStateChange(id, { isRunning: false })
   }
 
-  async removed(id: string): Promise<void> {
+  async handleContainerRemoved(id: string): Promise<void> {
     this.index.remove(id)
-    await this.stopped(id)
-    this.#origins.delete(id)
+    await this.markStopped(id)
+    this.#labelOrigins.delete(id)
   }
 
-  async changed(id: string, state: Partial<InspectedContainer>): Promise<void> {
-    Object.assign(this.#news.get(id) ?? {}, state)
-    const before = this.index.of(id)
-    const labelled = before && this.#storedFor(before)
+  async handleStateChange(id: string, state: Partial<InspectedContainer>): Promise<void> {
+    Object.assign(this.#changesDuringInspect.get(id) ?? {}, state)
+    const before = this.index.byId(id)
+    const labelled = before && this.#storedWorkloadOf(before)
     if (!labelled || !mayBeServiceBackend(labelled)) return
     const container = { ...before, ...state }
     this.index.set(container)
-    await this.#describe(container, labelled)
+    await this.#storeMetadataInLeases(container, labelled)
   }
 
-  async signalled(id: string, signal: number): Promise<void> {
-    const container = this.index.of(id)
+  async handleSignal(id: string, signal: number): Promise<void> {
+    const container = this.index.byId(id)
     if (!container || (signal !== container.stop.signal && signal !== sigkill)) return
     this.#markStopping(container)
-    await this.changed(id, {})
+    await this.handleStateChange(id, {})
   }
 
-  async expireStops(): Promise<void> {
-    for (const [id, until] of this.#stopping) {
+  async expireStopSignals(): Promise<void> {
+    for (const [id, until] of this.#stoppingUntil) {
       if (this.#deps.clock.now() < until) continue
-      this.#stopping.delete(id)
-      await this.changed(id, {})
+      this.#stoppingUntil.delete(id)
+      await this.handleStateChange(id, {})
     }
   }
 
   #markStopping({ id, stop }: InspectedContainer): void {
-    this.#stopping.set(id, this.#deps.clock.now() + stop.timeoutMs + ignoredSignalMs)
+    this.#stoppingUntil.set(id, this.#deps.clock.now() + stop.timeoutMs + stopSignalIgnoredAfterMs)
   }
 
-  async #read(id: string, news: Partial<InspectedContainer>): Promise<boolean> {
-    const answer = await ignoreNotFound(this.#deps.engine.container(id))
+  async #inspectAndUpdateLeases(
+    id: string,
+    changes: Partial<InspectedContainer>,
+  ): Promise<boolean> {
+    const answer = await ignoreNotFound(this.#deps.engine.inspectContainer(id))
     if (!answer) return false
-    const isOutdated = () => this.#news.get(id) !== news
+    const isOutdated = () => this.#changesDuringInspect.get(id) !== changes
     if (isOutdated()) return answer.isRunning
     const container = this.#withKnownState(answer)
     this.index.set(container)
     const { name, networkOwner, isRunning, endpoints } = container
     if (endpoints.some((each) => this.#leasesOf(each).length > 0)) {
-      const labelled = await this.#labelled(container)
+      const labelled = await this.#separateLabelsByOrigin(container)
       if (isOutdated()) return isRunning
-      const latest = { ...container, ...news }
+      const latest = { ...container, ...changes }
       this.index.set(latest)
-      await this.#describe(latest, labelled)
-    } else if (networkOwner && this.#shared) {
-      const { labels = [] } = await this.#labelled(container)
-      this.#shared.set(id, isRunning ? { name, networkOwner, labels } : undefined)
+      await this.#storeMetadataInLeases(latest, labelled)
+    } else if (networkOwner && this.#sharedNamespaceWarnings) {
+      const { labels = [] } = await this.#separateLabelsByOrigin(container)
+      this.#sharedNamespaceWarnings.set(id, isRunning ? { name, networkOwner, labels } : undefined)
     }
     return isRunning
   }
@@ -195,9 +200,9 @@ export class ContainerMetadataSync {
    */
   #withKnownState(container: InspectedContainer): InspectedContainer {
     const { id, startedAt, health } = container
-    const indexed = this.index.of(id)
-    if (indexed?.startedAt !== startedAt) this.#stopping.delete(id)
-    const stored = this.#storedFor(container)
+    const indexed = this.index.byId(id)
+    if (indexed?.startedAt !== startedAt) this.#stoppingUntil.delete(id)
+    const stored = this.#storedWorkloadOf(container)
     if (!stored || (stored.startedAt ?? '') !== startedAt) return container
     if (!indexed && stored.state === 'stopping') this.#markStopping(container)
     // With live-restore, a restart of dockerd resets the health of running containers to `starting`. Keep treating a
@@ -211,24 +216,27 @@ export class ContainerMetadataSync {
    * been deleted, returns the result stored earlier for this container. Docker allows deleting an image that is in
    * use.
    */
-  async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
+  async #separateLabelsByOrigin(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]
     if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
     const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
     const known = image
       ? workloadLabelsOf(container, image)
-      : (this.#origins.of(container.id) ?? this.#storedFor(container))
-    if (known) this.#origins.set(container.id, known)
+      : (this.#labelOrigins.labelsOf(container.id) ?? this.#storedWorkloadOf(container))
+    if (known) this.#labelOrigins.set(container.id, known)
     return known ?? workloadLabelsOf(container, undefined)
   }
 
-  async #describe(container: InspectedContainer, labelled: WorkloadLabels): Promise<void> {
-    const { operator, described } = this.#deps
+  async #storeMetadataInLeases(
+    container: InspectedContainer,
+    labelled: WorkloadLabels,
+  ): Promise<void> {
+    const { agentControl, onMetadataStored } = this.#deps
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
       const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
-      const isStopping = this.#stopping.has(container.id)
+      const isStopping = this.#stoppingUntil.has(container.id)
       const run = {
         state: notReadyReasonOf(container, { isStopping }),
         startedAt: container.startedAt,
@@ -236,20 +244,20 @@ export class ContainerMetadataSync {
       const workload = mayBeServiceBackend(facts) ? createWorkload({ ...facts, ...run }) : facts
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
-        await operator.command({ type: 'describe', attachment, address, details })
-        described(address.text)
+        await agentControl.command({ type: 'describe', attachment, address, details })
+        onMetadataStored(address.text)
       }
     }
-    this.#shared?.updateReport()
+    this.#sharedNamespaceWarnings?.updateReport()
   }
 
   #labelsOf(id: string): readonly Label[] | undefined {
-    const container = this.index.of(id)
-    const labelled = container && this.#storedFor(container)
+    const container = this.index.byId(id)
+    const labelled = container && this.#storedWorkloadOf(container)
     return labelled && (labelled.labels ?? [])
   }
 
-  #storedFor({ endpoints }: InspectedContainer): Workload | undefined {
+  #storedWorkloadOf({ endpoints }: InspectedContainer): Workload | undefined {
     return endpoints.flatMap((each) => this.#leasesOf(each)).find(({ workload }) => workload)
       ?.workload
   }
@@ -259,7 +267,7 @@ export class ContainerMetadataSync {
    * address.
    */
   #leasesOf({ addresses, mac }: DockerEndpoint): Lease[] {
-    const { ipam } = this.#deps.operator.view()
+    const { ipam } = this.#deps.agentControl.view()
     return addresses
       .flatMap((text) => parseAddress(text) ?? [])
       .flatMap((address) => ipam.at(address) ?? [])

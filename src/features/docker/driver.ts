@@ -15,15 +15,15 @@ import type { ContainerStartGate } from '../offers.ts'
 
 /** Probes addresses on the bridge, and returns those that do not respond. */
 export type UnresponsiveAddressFinder = (
-  questions: readonly NeighbourQuery[],
+  queries: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
 /** Handles one request from Docker. Rejects with an `IpamDriverError` on failure. */
 export type IpamDriverHandler = (body: JsonObject) => Promise<object>
 
 export interface IpamDriverDeps {
-  readonly operator: AgentControl
-  readonly silent: UnresponsiveAddressFinder
+  readonly agentControl: AgentControl
+  readonly findUnresponsive: UnresponsiveAddressFinder
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: ContainerStartGate | undefined
@@ -57,7 +57,7 @@ export function createIpamDriverHandlers(
   ])
 }
 
-const option = {
+const dockerOptions = {
   type: 'RequestAddressType',
   gateway: 'com.docker.network.gateway',
   mac: 'com.docker.network.endpoint.macaddress',
@@ -67,35 +67,35 @@ const option = {
 
 /** True for a call that dockerd retries after a broken connection. Such retries have an empty body. */
 const isEmptyRetry = (body: JsonObject): boolean => Object.keys(body).length === 0
-const again = 'a restart of the agent cut the call off: start the container again'
+const interruptedCallMessage = 'a restart of the agent cut the call off: start the container again'
 
-const instead = 'create the network with: starling docker network NAME'
+const createNetworkAdvice = 'create the network with: starling docker network NAME'
 
 /** How long a request from Docker waits for a newly started agent to claim its subnet. */
-const claimMsMax = 10_000
+const subnetClaimTimeoutMs = 10_000
 const pollMs = 100
 
 class Driver {
   readonly #deps: IpamDriverDeps
-  readonly #operator: AgentControl
+  readonly #agentControl: AgentControl
 
   constructor(deps: IpamDriverDeps) {
     this.#deps = deps
-    this.#operator = deps.operator
+    this.#agentControl = deps.agentControl
   }
 
   async requestPool(body: JsonObject): Promise<object> {
-    const pool = textIn(body, 'Pool')
+    const pool = readStringField(body, 'Pool')
     if (pool === '') {
       // Require an explicit subnet. If the driver chose the subnet, Docker would reject it for overlapping the bridge's
       // network, and keep asking for another.
-      const message = `this driver needs --subnet with the host's subnet: ${instead}`
+      const message = `this driver needs --subnet with the host's subnet: ${createNetworkAdvice}`
       throw new IpamDriverError(message)
     }
-    if (textIn(body, 'SubPool') !== '') {
+    if (readStringField(body, 'SubPool') !== '') {
       throw new IpamDriverError('addresses come from the whole subnet: leave --ip-range out')
     }
-    const { prefix, gateway } = await this.#served(pool)
+    const { prefix, gateway } = await this.#findSubnetForPool(pool)
     const family = body.V6 === true ? 6 : 4
     if (prefix.family !== family)
       throw new IpamDriverError(`${pool} is not a subnet of IPv${family}`)
@@ -103,38 +103,38 @@ class Driver {
       // The id is the subnet itself, so it remains valid after the agent restarts.
       PoolID: prefix.text,
       Pool: prefix.text,
-      Data: { [option.gateway]: `${gateway.text}/${prefix.length}` },
+      Data: { [dockerOptions.gateway]: `${gateway.text}/${prefix.length}` },
     }
   }
 
   async requestAddress(body: JsonObject): Promise<object> {
-    if (isEmptyRetry(body)) throw new IpamDriverError(again)
-    const options = checkedObject(body.Options ?? {}, 'Options')
-    const { prefix, gateway } = await this.#served(textIn(body, 'PoolID'))
-    const requested = addressIn(body)
-    if (textIn(options, option.type) === option.gateway) {
+    if (isEmptyRetry(body)) throw new IpamDriverError(interruptedCallMessage)
+    const options = requireObject(body.Options ?? {}, 'Options')
+    const { prefix, gateway } = await this.#findSubnetForPool(readStringField(body, 'PoolID'))
+    const requested = parseAddressField(body)
+    if (readStringField(options, dockerOptions.type) === dockerOptions.gateway) {
       if (requested && requested.text !== gateway.text) {
         throw new IpamDriverError(
           `the gateway of ${prefix.text} is ${gateway.text}: leave --gateway out`,
         )
       }
-      return granted(gateway, prefix)
+      return addressResponse(gateway, prefix)
     }
-    const mac = macIn(options)
+    const mac = parseMacOption(options)
     if (mac === '' && !requested)
       throw new IpamDriverError('neither a MAC address nor an address is given')
-    const held = mac === '' && requested && this.#leaseAt(requested, prefix)
+    const existingLease = mac === '' && requested && this.#dockerLeaseAt(requested, prefix)
     // When Docker replays requests at start-up, it may omit the MAC address. Answer with the existing lease on the
     // requested address.
-    if (held) return granted(held.address, prefix)
+    if (existingLease) return addressResponse(existingLease.address, prefix)
     const attachment: ContainerAttachment = {
       door: 'docker',
       network: prefix.text,
       id: mac === '' ? (requested?.text ?? '') : mac,
       ifname: '',
     }
-    const name = textIn(options, option.name)
-    const isRepeated = this.#operator.view().ipam.of(attachment).length > 0
+    const name = readStringField(options, dockerOptions.name)
+    const isRepeated = this.#agentControl.view().ipam.of(attachment).length > 0
     const lease = await this.#allocate(requested, {
       attachment,
       name,
@@ -144,16 +144,16 @@ class Driver {
     })
     // Check that the address is in the subnet that Docker asked for. This node may have lost that subnet to another
     // node during the request.
-    const isServed = containsAddress(prefix, lease.address)
-    const refusal = isServed
+    const isInRequestedSubnet = containsAddress(prefix, lease.address)
+    const refusal = isInRequestedSubnet
       ? await this.#deps.startGate?.([lease])
-      : notServed(prefix.text, [lease.subnet])
-    if (!refusal) return granted(lease.address, prefix)
+      : wrongSubnetMessage(prefix.text, [lease.subnet])
+    if (!refusal) return addressResponse(lease.address, prefix)
     // Release the lease, because we are refusing the request. But keep it if it existed before this request and is in
     // the requested subnet. A running container may be using that lease, since Docker replays old requests at
     // start-up.
-    if (!isServed || !isRepeated)
-      await this.#operator.command({ type: 'release', attachment, address: lease.address })
+    if (!isInRequestedSubnet || !isRepeated)
+      await this.#agentControl.command({ type: 'release', attachment, address: lease.address })
     throw new IpamDriverError(refusal)
   }
 
@@ -161,10 +161,10 @@ class Driver {
     // Docker retries an interrupted call with an empty body, so the address to release is unknown. Report success: the
     // agent probes the bridge, and finds the leaked lease within minutes.
     if (isEmptyRetry(body)) return {}
-    const network = textIn(body, 'PoolID')
-    const address = addressIn(body)
+    const network = readStringField(body, 'PoolID')
+    const address = parseAddressField(body)
     if (!address) throw new IpamDriverError('no address is given')
-    const { ipam } = this.#operator.view()
+    const { ipam } = this.#agentControl.view()
     const lease = ipam.at(address)
     // There is nothing to release if the address:
     // - has no lease, because an earlier request released it, or
@@ -176,7 +176,7 @@ class Driver {
         `${address.text} is not Docker's: it was granted by ${attachment.door}`,
       )
     }
-    leasesOf(await this.#operator.command({ type: 'release', attachment, address }))
+    leasesOrThrow(await this.#agentControl.command({ type: 'release', attachment, address }))
     return {}
   }
 
@@ -188,11 +188,12 @@ class Driver {
     // container.
     const witness = { bootId: '', path: '', inode: '' }
     const request = { ...wanted, addresses: requested ? [requested] : [], witness }
-    const allocate = () => this.#operator.command({ type: 'allocate', request })
+    const allocate = () => this.#agentControl.command({ type: 'allocate', request })
     let result = await allocate()
     const isTaken = !result.ok && result.code === 'address-taken'
-    if (isTaken && requested && (await this.#reclaim(requested))) result = await allocate()
-    const [lease] = leasesOf(result)
+    if (isTaken && requested && (await this.#releaseIfUnresponsive(requested)))
+      result = await allocate()
+    const [lease] = leasesOrThrow(result)
     if (!lease) throw new IpamDriverError('the agent granted nothing')
     return lease
   }
@@ -201,18 +202,18 @@ class Driver {
    * Frees a leased address if no container answers at it. The lease can be stale if Docker's release request was lost.
    * It would then block a restarted container that asks for the same address.
    */
-  async #reclaim(address: Address): Promise<boolean> {
-    const { ipam } = this.#operator.view()
+  async #releaseIfUnresponsive(address: Address): Promise<boolean> {
+    const { ipam } = this.#agentControl.view()
     const lease = ipam.at(address)
     const from = ipam.subnets.find(({ prefix }) => containsAddress(prefix, address))?.gateway
     if (lease?.attachment.door !== 'docker' || !from) return false
-    if ((await this.#deps.silent([{ address, from }])).length === 0) return false
+    if ((await this.#deps.findUnresponsive([{ address, from }])).length === 0) return false
     const { attachment } = lease
-    return (await this.#operator.command({ type: 'release', attachment, address })).ok
+    return (await this.#agentControl.command({ type: 'release', attachment, address })).ok
   }
 
-  #leaseAt(address: Address, { text }: Prefix): Lease | undefined {
-    const lease = this.#operator.view().ipam.at(address)
+  #dockerLeaseAt(address: Address, { text }: Prefix): Lease | undefined {
+    const lease = this.#agentControl.view().ipam.at(address)
     const isDockers = lease?.attachment.door === 'docker' && lease.attachment.network === text
     return isDockers ? lease : undefined
   }
@@ -221,57 +222,58 @@ class Driver {
    * Returns the subnet of this host that equals Docker's `pool`. If the agent has just started, first waits for it to
    * claim a subnet.
    */
-  async #served(pool: string): Promise<SubnetView> {
+  async #findSubnetForPool(pool: string): Promise<SubnetView> {
     const wanted = parsePrefix(pool)
-    if (!wanted) throw new IpamDriverError(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
-    await this.#claimed(wanted.family)
-    const { subnets } = this.#operator.view().ipam
+    if (!wanted)
+      throw new IpamDriverError(`${JSON.stringify(pool)} is not a subnet: ${createNetworkAdvice}`)
+    await this.#waitForSubnetClaim(wanted.family)
+    const { subnets } = this.#agentControl.view().ipam
     const found = subnets.find(({ prefix }) => prefix.text === wanted.text)
     if (found) return found
     const own = subnets.map(({ prefix }) => prefix)
-    throw new IpamDriverError(notServed(pool, own))
+    throw new IpamDriverError(wrongSubnetMessage(pool, own))
   }
 
-  async #claimed(family: Family): Promise<void> {
+  async #waitForSubnetClaim(family: Family): Promise<void> {
     const isClaimed = () =>
-      this.#operator.view().ipam.subnets.some(({ prefix }) => prefix.family === family)
+      this.#agentControl.view().ipam.subnets.some(({ prefix }) => prefix.family === family)
     const { clock, closing } = this.#deps
     await pollUntil(clock, () => isClaimed() || closing.aborted, {
       everyMs: pollMs,
-      withinMs: claimMsMax,
+      withinMs: subnetClaimTimeoutMs,
     })
-    if (!isClaimed() && closing.aborted) throw new IpamDriverError(again)
+    if (!isClaimed() && closing.aborted) throw new IpamDriverError(interruptedCallMessage)
   }
 }
 
-const granted = (address: Address, { length }: Prefix): object => ({
+const addressResponse = (address: Address, { length }: Prefix): object => ({
   Address: `${address.text}/${length}`,
   Data: {},
 })
 
-function notServed(pool: string, own: readonly Prefix[]): string {
+function wrongSubnetMessage(pool: string, own: readonly Prefix[]): string {
   const texts = own.map(({ text }) => text).join(', ')
   return texts === ''
     ? `this host has no subnet yet, not ${pool}: starling status says why`
-    : `${pool} is not this host's subnet, which is ${texts}: ${instead}`
+    : `${pool} is not this host's subnet, which is ${texts}: ${createNetworkAdvice}`
 }
 
-function addressIn(body: JsonObject): Address | undefined {
+function parseAddressField(body: JsonObject): Address | undefined {
   // Strip any prefix length. Docker omits it when requesting an address, but may include it when releasing one.
-  const [text = ''] = textIn(body, 'Address').split('/')
+  const [text = ''] = readStringField(body, 'Address').split('/')
   if (text === '') return undefined
   const address = parseAddress(text)
   if (!address) throw new IpamDriverError(`${JSON.stringify(text)} is not an address`)
   return address
 }
 
-function macIn(options: JsonObject): string {
-  const mac = textIn(options, option.mac).toLowerCase()
+function parseMacOption(options: JsonObject): string {
+  const mac = readStringField(options, dockerOptions.mac).toLowerCase()
   if (mac === '' || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return mac
   throw new IpamDriverError(`${JSON.stringify(mac)} is not a MAC address`)
 }
 
-function leasesOf(result: CommandResult): readonly Lease[] {
+function leasesOrThrow(result: CommandResult): readonly Lease[] {
   if (result.ok) return result.leases ?? []
   throw new IpamDriverError(result.message)
 }
@@ -283,12 +285,12 @@ export class IpamDriverError extends Error {}
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)
-  if ('faultAt' in parsed) throw new IpamDriverError('the request is not JSON')
-  return checkedObject(parsed.value, 'the request')
+  if ('errorPosition' in parsed) throw new IpamDriverError('the request is not JSON')
+  return requireObject(parsed.value, 'the request')
 }
 
 /** Returns a string field, or an empty string if it is missing. Throws an `IpamDriverError` on invalid input. */
-function textIn(body: JsonObject, name: string): string {
+function readStringField(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
   if (typeof value !== 'string') throw new IpamDriverError(`${name} is not text`)
   if (value.length > textLengthMax)
@@ -298,7 +300,7 @@ function textIn(body: JsonObject, name: string): string {
 
 const textLengthMax = 256
 
-function checkedObject(value: unknown, name: string): JsonObject {
+function requireObject(value: unknown, name: string): JsonObject {
   const object = asObject(value)
   if (!object) throw new IpamDriverError(`${name} is not a JSON object`)
   return object

@@ -11,7 +11,7 @@ export class DockerEngineError extends CodedError<
 > {}
 
 /** A 404 from Docker. Only this error proves that an object does not exist. */
-class NotFound extends DockerEngineError {}
+class DockerNotFoundError extends DockerEngineError {}
 
 export type DockerLabels = ReadonlyMap<string, string>
 
@@ -46,7 +46,7 @@ export interface InspectedContainer {
   /** The container's stop signal, and the grace period after it. */
   readonly stop: { readonly signal: number; readonly timeoutMs: number }
   /** True if the container has a restart policy. */
-  readonly restarts: boolean
+  readonly hasRestartPolicy: boolean
   /** The error of the container's last start, or an empty string. */
   readonly error: string
 }
@@ -78,7 +78,7 @@ export type DockerEngine = ReturnType<typeof createDockerClient>
 /** Turns a "not found" error from Docker into undefined. */
 export const ignoreNotFound = <T>(answer: Promise<T>): Promise<T | undefined> =>
   answer.catch((thrown) => {
-    if (thrown instanceof NotFound) return undefined
+    if (thrown instanceof DockerNotFoundError) return undefined
     throw thrown
   })
 
@@ -90,44 +90,53 @@ export const isDockerErrorResponse = (thrown: unknown): boolean =>
  * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws a DockerEngineError if it is not a unix
  * socket.
  */
-export function createDockerClient(host: string, withinMs = answerMs) {
+export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]
   if (path === undefined) {
     const message = `Docker at ${JSON.stringify(host)} is not on this host: write --docker-host unix:///var/run/docker.sock`
     throw new DockerEngineError('usage', message)
   }
   const call = (method: 'GET' | 'POST' | 'DELETE', url: string, body?: object) =>
-    exchange({ socketPath: path, method, path: url, signal: AbortSignal.timeout(withinMs) }, body)
+    requestJson(
+      { socketPath: path, method, path: url, signal: AbortSignal.timeout(timeoutMs) },
+      body,
+    )
   return {
-    version: async () => textOf(objectOrEmpty(await call('GET', '/version')).Version),
+    version: async () => stringOrEmpty(objectOrEmpty(await call('GET', '/version')).Version),
     isRootless: async () =>
-      listOf(objectOrEmpty(await ignoreNotFound(call('GET', '/info'))).SecurityOptions).includes(
-        'name=rootless',
-      ),
-    networks: async () => listOf(await call('GET', '/networks')).map(networkOf),
-    nameOf: async (id: string) => networkOf(await call('GET', `/networks/${id}`)).name,
-    create: (network: DockerNetwork) => call('POST', '/networks/create', bodyOf(network)),
-    remove: (network: string) => call('DELETE', `/networks/${network}`),
+      arrayOrEmpty(
+        objectOrEmpty(await ignoreNotFound(call('GET', '/info'))).SecurityOptions,
+      ).includes('name=rootless'),
+    networks: async () => arrayOrEmpty(await call('GET', '/networks')).map(parseNetwork),
+    networkNameOf: async (id: string) => parseNetwork(await call('GET', `/networks/${id}`)).name,
+    createNetwork: (network: DockerNetwork) =>
+      call('POST', '/networks/create', createNetworkRequestBody(network)),
+    removeNetwork: (network: string) => call('DELETE', `/networks/${network}`),
     /** The network's containers, including those that are still starting. */
-    attached: async (network: string) => attachedTo(await call('GET', `/networks/${network}`)),
+    attachedContainers: async (network: string) =>
+      parseAttachedContainers(await call('GET', `/networks/${network}`)),
     /** The ids of the network's containers that have exited or were never started. */
-    stopped: async (network: string) => {
+    stoppedContainerIds: async (network: string) => {
       const filters = JSON.stringify({ network: [network], status: ['created', 'exited'] })
       const listed = await call('GET', `/containers/json?${new URLSearchParams({ filters })}`)
-      return listOf(listed).map((each) => containerOf(each).id)
+      return arrayOrEmpty(listed).map((each) => parseContainer(each).id)
     },
     /** Lists the running containers. Docker omits their network aliases from this list. */
-    containers: async (): Promise<
+    runningContainers: async (): Promise<
       Pick<InspectedContainer, 'id' | 'endpoints' | 'networkOwner'>[]
-    > => listOf(await call('GET', '/containers/json')).map(containerOf),
-    container: async (id: string) => containerOf(await call('GET', `/containers/${id}/json`)),
+    > => arrayOrEmpty(await call('GET', '/containers/json')).map(parseContainer),
+    inspectContainer: async (id: string) =>
+      parseContainer(await call('GET', `/containers/${id}/json`)),
     imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
     /** Streams Docker's container and network events, beginning with those of the last few seconds. */
-    changes: (signal: AbortSignal) => changes(path, signal),
+    streamEvents: (signal: AbortSignal) => openEventStream(path, signal),
   }
 }
 
-async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
+async function openEventStream(
+  path: string,
+  signal: AbortSignal,
+): Promise<AsyncIterable<DockerEvent>> {
   const query = new URLSearchParams({
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
@@ -151,44 +160,49 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
       'docker-refused',
       `Docker refuses to send events: status ${answer.statusCode}`,
     )
-  return changedIn(answer.setEncoding('utf8'))
+  return parseEventStream(answer.setEncoding('utf8'))
 }
 
-async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<DockerEvent> {
-  for await (const line of splitLines(events, answerBytesMax))
-    yield* [changeOf(parse(line)) ?? []].flat()
+async function* parseEventStream(events: AsyncIterable<string>): AsyncGenerator<DockerEvent> {
+  for await (const line of splitLines(events, maxResponseBytes))
+    yield* [parseEvent(parse(line)) ?? []].flat()
 }
 
-function changeOf(event: unknown): DockerEvent | undefined {
+function parseEvent(event: unknown): DockerEvent | undefined {
   const { Type, Action, Actor } = objectOrEmpty(event)
   const { ID, Attributes } = objectOrEmpty(Actor)
-  if (Type === 'container' && Action === 'die') return { type: 'stopped', id: textOf(ID) }
-  const [action, health = ''] = textOf(Action).split(': ')
+  if (Type === 'container' && Action === 'die') return { type: 'stopped', id: stringOrEmpty(ID) }
+  const [action, health = ''] = stringOrEmpty(Action).split(': ')
   if (action === 'kill')
-    return { type: 'signalled', id: textOf(ID), signal: Number(objectOrEmpty(Attributes).signal) }
-  if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
+    return {
+      type: 'signalled',
+      id: stringOrEmpty(ID),
+      signal: Number(objectOrEmpty(Attributes).signal),
+    }
+  if (action === 'health_status') return { type: 'state', id: stringOrEmpty(ID), state: { health } }
   // Report a paused container as unhealthy. Docker marks it unhealthy too, but sends no health event until a check
   // passes again.
   if (action === 'pause')
-    return { type: 'state', id: textOf(ID), state: { isPaused: true, health: 'unhealthy' } }
-  if (action === 'unpause') return { type: 'state', id: textOf(ID), state: { isPaused: false } }
+    return { type: 'state', id: stringOrEmpty(ID), state: { isPaused: true, health: 'unhealthy' } }
+  if (action === 'unpause')
+    return { type: 'state', id: stringOrEmpty(ID), state: { isPaused: false } }
   if (Type === 'container' && Action !== 'create')
-    return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
+    return { type: Action === 'destroy' ? 'removed' : 'container', id: stringOrEmpty(ID) }
   if (Type !== 'network') return undefined
-  const id = textOf(objectOrEmpty(Attributes).container)
-  if (Action === 'disconnect') return { type: 'disconnected', id, network: textOf(ID) }
+  const id = stringOrEmpty(objectOrEmpty(Attributes).container)
+  if (Action === 'disconnect') return { type: 'disconnected', id, network: stringOrEmpty(ID) }
   return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
 }
 
 /** The timeout for a request to dockerd. It is a little longer than dockerd's own wait for a missing driver plugin. */
-const answerMs = 45_000
-const answerBytesMax = 16 * 1_048_576
+const requestTimeoutMs = 45_000
+const maxResponseBytes = 16 * 1_048_576
 
 type Target = RequestOptions & { readonly socketPath: string }
 
-async function exchange(target: Target, body?: object): Promise<unknown> {
+async function requestJson(target: Target, body?: object): Promise<unknown> {
   const read = async (message: IncomingMessage) => {
-    const text = await readBody(message, answerBytesMax)
+    const text = await readBody(message, maxResponseBytes)
     if (text === undefined) throw new Error('its answer is too long')
     return { status: message.statusCode ?? 0, text }
   }
@@ -196,8 +210,8 @@ async function exchange(target: Target, body?: object): Promise<unknown> {
   const { status, text } = await send({ ...target, headers }, read, body)
   const answer = parse(text)
   if (status < 300) return answer
-  const message = textOf(objectOrEmpty(answer).message) || `status ${status}`
-  throw new (status === 404 ? NotFound : DockerEngineError)('docker-refused', message)
+  const message = stringOrEmpty(objectOrEmpty(answer).message) || `status ${status}`
+  throw new (status === 404 ? DockerNotFoundError : DockerEngineError)('docker-refused', message)
 }
 
 /**
@@ -210,7 +224,7 @@ const send = <T>(
   body?: object,
 ): Promise<T> =>
   new Promise((resolve, reject) => {
-    const fail = (error: Error) => reject(unreachable(error, target.socketPath))
+    const fail = (error: Error) => reject(toUnreachableError(error, target.socketPath))
     request(target, (answer) => read(answer).then(resolve, fail))
       .on('error', fail)
       .end(JSON.stringify(body))
@@ -231,7 +245,7 @@ export async function readBody(
   return Buffer.concat(chunks).toString('utf8')
 }
 
-function unreachable(
+function toUnreachableError(
   { code = '', message }: NodeJS.ErrnoException,
   path: string,
 ): DockerEngineError {
@@ -239,7 +253,7 @@ function unreachable(
     ENOENT: `no Docker runs on ${path}: start it, or name its socket (--docker-host unix://PATH)`,
     ECONNREFUSED: `Docker at ${path} is gone: start it again`,
     EACCES: `no permission to use ${path}: be root or in its group`,
-    ABORT_ERR: `Docker at ${path} does not answer within ${answerMs / 1_000} s`,
+    ABORT_ERR: `Docker at ${path} does not answer within ${requestTimeoutMs / 1_000} s`,
   }
   const text = texts[code] ?? `cannot talk to Docker at ${path}: ${message}`
   return new DockerEngineError('docker-unreachable', text)
@@ -256,74 +270,77 @@ function parse(text: string): unknown {
   }
 }
 
-function networkOf(value: unknown): DockerNetwork {
+function parseNetwork(value: unknown): DockerNetwork {
   const network = objectOrEmpty(value)
   const ipam = objectOrEmpty(network.IPAM)
   const options = Object.entries(objectOrEmpty(network.Options))
-  const subnets = listOf(ipam.Config ?? []).map((config) => textOf(objectOrEmpty(config).Subnet))
+  const subnets = arrayOrEmpty(ipam.Config ?? []).map((config) =>
+    stringOrEmpty(objectOrEmpty(config).Subnet),
+  )
   return {
-    name: textOf(network.Name),
-    driver: textOf(network.Driver),
-    ipamDriver: textOf(ipam.Driver),
+    name: stringOrEmpty(network.Name),
+    driver: stringOrEmpty(network.Driver),
+    ipamDriver: stringOrEmpty(ipam.Driver),
     subnets: subnets.filter((subnet) => subnet !== ''),
     families: [
       ...(network.EnableIPv4 === false ? [] : [4 as const]),
       ...(network.EnableIPv6 === true ? [6 as const] : []),
     ],
-    options: new Map(options.map(([name, text]) => [name, textOf(text)])),
+    options: new Map(options.map(([name, text]) => [name, stringOrEmpty(text)])),
   }
 }
 
-const attachedTo = (network: unknown) =>
+const parseAttachedContainers = (network: unknown) =>
   Object.values(objectOrEmpty(objectOrEmpty(network).Containers))
     .map(objectOrEmpty)
     .map(({ Name, IPv4Address, IPv6Address }) => ({
-      name: textOf(Name),
-      addresses: [IPv4Address, IPv6Address].map((each) => textOf(each).replace(/\/.*/, '')),
+      name: stringOrEmpty(Name),
+      addresses: [IPv4Address, IPv6Address].map((each) => stringOrEmpty(each).replace(/\/.*/, '')),
     }))
 
-function containerOf(value: unknown): InspectedContainer {
+function parseContainer(value: unknown): InspectedContainer {
   const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOrEmpty(value)
   const { StopSignal, StopTimeout } = objectOrEmpty(Config)
-  const health = textOf(objectOrEmpty(objectOrEmpty(State).Health).Status)
+  const health = stringOrEmpty(objectOrEmpty(objectOrEmpty(State).Health).Status)
   const stopSeconds = typeof StopTimeout === 'number' ? StopTimeout : 10
   const networks = Object.entries(objectOrEmpty(objectOrEmpty(NetworkSettings).Networks))
   return {
-    id: textOf(Id),
-    name: textOf(Name).replace(/^\//, ''),
-    image: textOf(Image),
+    id: stringOrEmpty(Id),
+    name: stringOrEmpty(Name).replace(/^\//, ''),
+    image: stringOrEmpty(Image),
     labels: labelsOf(value),
-    networkOwner: /^container:(.*)/.exec(textOf(objectOrEmpty(HostConfig).NetworkMode))?.[1] ?? '',
+    networkOwner:
+      /^container:(.*)/.exec(stringOrEmpty(objectOrEmpty(HostConfig).NetworkMode))?.[1] ?? '',
     endpoints: networks.map(([name, endpoint]) => {
       const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } =
         objectOrEmpty(endpoint)
       return {
-        network: textOf(NetworkID),
+        network: stringOrEmpty(NetworkID),
         isDefault: name === 'bridge',
-        addresses: [IPAddress, GlobalIPv6Address].map(textOf),
-        mac: textOf(MacAddress).toLowerCase(),
-        aliases: listOf(Aliases).map(textOf),
+        addresses: [IPAddress, GlobalIPv6Address].map(stringOrEmpty),
+        mac: stringOrEmpty(MacAddress).toLowerCase(),
+        aliases: arrayOrEmpty(Aliases).map(stringOrEmpty),
       }
     }),
-    resolvers: listOf(objectOrEmpty(HostConfig).Dns).map(textOf),
+    resolvers: arrayOrEmpty(objectOrEmpty(HostConfig).Dns).map(stringOrEmpty),
     isRunning: objectOrEmpty(State).Running === true,
     isPaused: objectOrEmpty(State).Paused === true,
-    startedAt: textOf(objectOrEmpty(State).StartedAt),
+    startedAt: stringOrEmpty(objectOrEmpty(State).StartedAt),
     hasHealthCheck: health !== '',
     health,
     stop: {
-      signal: signalOf(textOf(StopSignal) || 'SIGTERM'),
+      signal: parseSignal(stringOrEmpty(StopSignal) || 'SIGTERM'),
       timeoutMs: stopSeconds < 0 ? Number.POSITIVE_INFINITY : 1_000 * stopSeconds,
     },
-    restarts: !['', 'no'].includes(
-      textOf(objectOrEmpty(objectOrEmpty(HostConfig).RestartPolicy).Name),
+    hasRestartPolicy: !['', 'no'].includes(
+      stringOrEmpty(objectOrEmpty(objectOrEmpty(HostConfig).RestartPolicy).Name),
     ),
-    error: textOf(objectOrEmpty(State).Error),
+    error: stringOrEmpty(objectOrEmpty(State).Error),
   }
 }
 
 /** Parses a signal as Docker does: a number, or a name with or without SIG. Real-time signals use glibc's numbers. */
-function signalOf(text: string): number {
+function parseSignal(text: string): number {
   const [name = '', offset = 0] = text
     .toUpperCase()
     .replace(/^SIG/, '')
@@ -336,10 +353,10 @@ function labelsOf(inspected: unknown): DockerLabels {
   const labels = Object.entries(
     objectOrEmpty(objectOrEmpty(objectOrEmpty(inspected).Config).Labels),
   )
-  return new Map(labels.map(([key, value]) => [key, textOf(value)]))
+  return new Map(labels.map(([key, value]) => [key, stringOrEmpty(value)]))
 }
 
-const bodyOf = (network: DockerNetwork): object => ({
+const createNetworkRequestBody = (network: DockerNetwork): object => ({
   Name: network.name,
   Driver: network.driver,
   // Make Docker reject a duplicate network name. Before version 25, it allows duplicates by default.
@@ -353,6 +370,6 @@ const bodyOf = (network: DockerNetwork): object => ({
   Options: Object.fromEntries(network.options),
 })
 
-const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : [])
+const arrayOrEmpty = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : [])
 
-const textOf = (value: unknown): string => (typeof value === 'string' ? value : '')
+const stringOrEmpty = (value: unknown): string => (typeof value === 'string' ? value : '')

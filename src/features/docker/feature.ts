@@ -7,12 +7,12 @@ import { codes } from './codes.ts'
 
 /** Accepts a path that ends in .sock, which Docker requires of plugin sockets. `none` becomes undefined. */
 const socketOrNone =
-  (usual: string): SettingParser<string | undefined> =>
+  (suggestedPath: string): SettingParser<string | undefined> =>
   (written) => {
     if (written.toLowerCase() === 'none') return { value: undefined }
     const path = absolutePathParser(107)(written)
     if ('fix' in path || /[^/]\.sock$/.test(path.value)) return path
-    return makeParseError('does not end in .sock', `write ${usual}`)
+    return makeParseError('does not end in .sock', `write ${suggestedPath}`)
   }
 
 const settings = assignSettingsToGroup('Process', {
@@ -20,17 +20,17 @@ const settings = assignSettingsToGroup('Process', {
     value: 'path',
     default: ['none'],
     about: 'Socket where Docker asks for addresses. Its file name is the name of the IPAM driver.',
-    trade: 'Docker finds `/run/docker/plugins/starling.sock` by itself.',
+    tradeOffs: 'Docker finds `/run/docker/plugins/starling.sock` by itself.',
     bounds: 'absolute path of at most 107 bytes that ends in .sock, or `none`',
-    suggested: '/run/docker/plugins/starling.sock',
-    isPlace: true,
+    valueForNewHost: '/run/docker/plugins/starling.sock',
+    isResourceLocation: true,
   }),
   dockerSocket: defineScalarSetting(socketOrNone('/run/docker.sock'), {
     value: 'path',
     default: ['/run/docker.sock'],
     about: "Socket of Docker's API, where the agent reads the names and the state of containers.",
     bounds: 'as dockerPlugin',
-    isPlace: true,
+    isResourceLocation: true,
   }),
 })
 
@@ -39,7 +39,7 @@ export type DockerSettings = typeof settings
 export const docker = defineFeature({
   title: 'Docker',
   settings,
-  check(parsed, refuse) {
+  validateSettings(parsed, refuse) {
     if (parsed.dockerPlugin !== undefined && parsed.dockerPlugin === parsed.socket) {
       refuse(
         'dockerPlugin',
@@ -49,7 +49,7 @@ export const docker = defineFeature({
     }
   },
   codes,
-  isOn: ({ dockerPlugin }) => dockerPlugin !== undefined,
+  isEnabled: ({ dockerPlugin }) => dockerPlugin !== undefined,
   agent: () => import('./agent.ts'),
   commands: () => import('./cli/commands.ts'),
   runtime: () => import('./cli/runtime.ts'),

@@ -8,10 +8,10 @@ import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFile } from './do
 import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
 export interface DockerHealthDeps {
-  readonly engine: Pick<DockerEngine, 'networks' | 'stopped' | 'container'>
+  readonly engine: Pick<DockerEngine, 'networks' | 'stoppedContainerIds' | 'inspectContainer'>
   readonly driver: string
   readonly stateDir: string
-  readonly operator: Pick<AgentControl, 'view'>
+  readonly agentControl: Pick<AgentControl, 'view'>
   readonly reportProblem: (report: ProblemReport) => void
 }
 
@@ -26,9 +26,9 @@ export class DockerHealthMonitor {
    * Maps container id to name, for each container that Docker failed to restart because it got no address. Docker does
    * not try again.
    */
-  readonly #down = new Map<string, string>()
+  readonly #downContainers = new Map<string, string>()
   /** The last known name of starling's Docker network. Empty if the network never existed. */
-  #name = ''
+  #networkName = ''
   /** The Docker networks that use starling's IPAM driver. Undefined while they are unknown. */
   #networks: readonly DockerNetwork[] | undefined
 
@@ -49,69 +49,74 @@ export class DockerHealthMonitor {
    * Runs the Docker health checks, once per connection to dockerd. They need no repeating: by the time dockerd serves
    * its API, it has already read its settings and restarted its containers.
    */
-  async connected(): Promise<void> {
-    const { engine, operator, stateDir, driver } = this.#deps
-    const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
+  async handleConnected(): Promise<void> {
+    const { engine, agentControl, stateDir, driver } = this.#deps
+    const gateways = agentControl.view().ipam.subnets.map(({ gateway }) => gateway.text)
     this.#reportDns(await findDaemonWideDnsSettings(gateways))
     // Load the saved name of starling's Docker network. Ignore read errors: at worst, the agent fails to report that
     // the network was removed.
-    this.#rename((await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#name)).trim())
+    this.#setNetworkName(
+      (await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#networkName)).trim(),
+    )
     await this.readNetworks()
-    for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {
+    for (const id of this.#networkName === ''
+      ? []
+      : await engine.stoppedContainerIds(this.#networkName)) {
       // Skip a stopped container that Docker cannot inspect, so that it does not block the others.
-      const container = await engine.container(id).catch((thrown) => {
+      const container = await engine.inspectContainer(id).catch((thrown) => {
         if (!isDockerErrorResponse(thrown)) throw thrown
       })
-      const { name = '', restarts, error = '' } = container ?? {}
-      if (restarts && (error.includes(driver) || /ipam/i.test(error))) this.#down.set(id, name)
+      const { name = '', hasRestartPolicy, error = '' } = container ?? {}
+      if (hasRestartPolicy && (error.includes(driver) || /ipam/i.test(error)))
+        this.#downContainers.set(id, name)
     }
     this.#updateDownReport()
   }
 
-  disconnected(): void {
+  handleDisconnected(): void {
     this.#networks = undefined
-    this.#down.clear()
+    this.#downContainers.clear()
     this.#updateDownReport()
     this.checkNetwork()
   }
 
   /** Stops reporting a container as down. Called when it is running again or has been removed. */
-  recovered(id: string): void {
-    if (this.#down.delete(id)) this.#updateDownReport()
+  clearContainerDown(id: string): void {
+    if (this.#downContainers.delete(id)) this.#updateDownReport()
   }
 
   async readNetworks(): Promise<void> {
     const { engine, driver, stateDir } = this.#deps
     this.#networks = (await engine.networks()).filter(({ ipamDriver }) => ipamDriver === driver)
-    const [{ name } = { name: this.#name }] = this.#networks
-    const isNew = name !== this.#name
-    this.#rename(name)
+    const [{ name } = { name: this.#networkName }] = this.#networks
+    const isNew = name !== this.#networkName
+    this.#setNetworkName(name)
     this.checkNetwork()
     // Ignore write errors. Disk problems are reported elsewhere, and the agent still has the network's name in memory.
     if (isNew) await writeFile(networkNameFile(stateDir), `${name}\n`).catch(() => undefined)
   }
 
   checkNetwork(): void {
-    const own = this.#deps.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+    const own = this.#deps.agentControl.view().ipam.subnets.map(({ prefix }) => prefix)
     const [network] = this.#networks ?? []
     const isOutdated = (subnet: string) =>
       own.some(({ family, text }) => (family === 6) === subnet.includes(':') && text !== subnet)
     const outdated = network?.subnets.filter(isOutdated) ?? []
     if (outdated.length > 0) this.#reportNetwork(outdated.join(' and '))
-    else if (!network && this.#networks && this.#name) this.#reportNetwork('removed')
+    else if (!network && this.#networks && this.#networkName) this.#reportNetwork('removed')
     else this.#reportNetwork(undefined)
   }
 
-  #rename(name: string): void {
-    if (name === this.#name) return
-    this.#name = name
+  #setNetworkName(networkName: string): void {
+    if (networkName === this.#networkName) return
+    this.#networkName = networkName
     this.#reportNetwork(undefined)
-    const condition = { code: 'docker-network-missing', subject: name } as const
+    const condition = { code: 'docker-network-missing', subject: networkName } as const
     this.#reportNetwork = createProblemReporter(this.#deps.reportProblem, condition)
   }
 
   #updateDownReport(): void {
-    const names = [...this.#down.values()].sort()
+    const names = [...this.#downContainers.values()].sort()
     this.#reportDown(names.length > 0 ? names.join(' ') : undefined)
   }
 }

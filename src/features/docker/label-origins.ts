@@ -14,7 +14,7 @@ import type { WorkloadLabels } from './workload.ts'
 
 export class LabelOriginStore {
   /** Resolves once the latest change to the stored labels has been written to disk. */
-  written = Promise.resolve()
+  lastWrite = Promise.resolve()
   readonly #byId: Map<string, WorkloadLabels>
   readonly #write: () => Promise<void>
 
@@ -28,19 +28,19 @@ export class LabelOriginStore {
     return [...this.#byId.keys()]
   }
 
-  of(id: string): WorkloadLabels | undefined {
+  labelsOf(id: string): WorkloadLabels | undefined {
     return this.#byId.get(id)
   }
 
   set(id: string, { project, service, labels, imageLabels }: WorkloadLabels): void {
     const labelled = createWorkload({ project, service, labels, imageLabels })
-    if (isEqual(labelled, this.of(id))) return
+    if (isEqual(labelled, this.labelsOf(id))) return
     this.#byId.set(id, labelled)
-    this.written = this.#write()
+    this.lastWrite = this.#write()
   }
 
   delete(id: string): void {
-    if (this.#byId.delete(id)) this.written = this.#write()
+    if (this.#byId.delete(id)) this.lastWrite = this.#write()
   }
 }
 

@@ -30,12 +30,12 @@ export async function serveDockerIpamPlugin(
 ): Promise<ClosableListener> {
   const { listen, clock, reportProblem } = options
   const closing = new AbortController()
-  const calls = createIpamDriverHandlers({ ...options, closing: closing.signal })
+  const handlers = createIpamDriverHandlers({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
   const server = createServer(
     // Disconnects clients that send nothing.
     { requestTimeout: requestMsMax, headersTimeout: requestMsMax, maxHeaderSize: 16_384 },
-    (request, response) => void answerCall(calls, request, response),
+    (request, response) => void handleRequest(handlers, request, response),
   )
   // Never close idle connections: dockerd reuses them, and cannot retry a request that races with the close.
   server.keepAliveTimeout = 0
@@ -51,7 +51,7 @@ export async function serveDockerIpamPlugin(
       return retryMs
     }
   })
-  await opening.first
+  await opening.firstRun
   return {
     close: async () => {
       closing.abort()
@@ -67,7 +67,7 @@ const requestMsMax = 10_000
 const bodyBytesMax = 65_536
 const contentType = 'application/vnd.docker.plugins.v1.1+json'
 
-async function answerCall(
+async function handleRequest(
   calls: ReadonlyMap<string, IpamDriverHandler>,
   request: IncomingMessage,
   response: ServerResponse,
@@ -76,21 +76,21 @@ async function answerCall(
   response.on('error', () => {})
   try {
     const call = calls.get((request.url ?? '').slice(1))
-    if (!call) return answer(response, 404, { Err: `there is no call ${request.url}` })
+    if (!call) return sendJson(response, 404, { Err: `there is no call ${request.url}` })
     // Do not destroy the request if it is too long, so that the client still receives the error.
     const text = await readBody(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
     if (text === undefined)
       throw new IpamDriverError(`the request has more than ${bodyBytesMax} bytes`)
-    answer(response, 200, await call(parseBody(text)))
+    sendJson(response, 200, await call(parseBody(text)))
   } catch (thrown) {
-    answer(response, 500, { Err: `starling: ${textOf(thrown)}` })
+    sendJson(response, 500, { Err: `starling: ${formatError(thrown)}` })
     request.resume()
   }
 }
 
-function answer(response: ServerResponse, status: number, body: object): void {
+function sendJson(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': contentType }).end(JSON.stringify(body))
 }
 
-const textOf = (thrown: unknown): string =>
+const formatError = (thrown: unknown): string =>
   thrown instanceof IpamDriverError ? thrown.message : `internal error: ${errorMessageOf(thrown)}`

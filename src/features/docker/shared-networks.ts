@@ -8,7 +8,7 @@ import type { ProblemReport } from '../../core/event.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 
-interface Sharer {
+interface ContainerSharingNamespace {
   readonly name: string
   readonly networkOwner: string
   readonly labels: readonly Label[]
@@ -16,7 +16,7 @@ interface Sharer {
 
 export class SharedNamespaceWarnings {
   /** The running containers that use another container's network namespace, by container id. */
-  readonly #sharers = new Map<string, Sharer>()
+  readonly #sharingContainers = new Map<string, ContainerSharingNamespace>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
   readonly #report: (reason: string | undefined) => void
 
@@ -35,23 +35,26 @@ export class SharedNamespaceWarnings {
     })
   }
 
-  set(id: string, sharer: Sharer | undefined): void {
-    if (sharer) this.#sharers.set(id, sharer)
-    else this.#sharers.delete(id)
+  set(id: string, sharer: ContainerSharingNamespace | undefined): void {
+    if (sharer) this.#sharingContainers.set(id, sharer)
+    else this.#sharingContainers.delete(id)
     this.updateReport()
   }
 
   keepOnly(ids: readonly string[]): void {
-    for (const id of this.#sharers.keys()) if (!ids.includes(id)) this.#sharers.delete(id)
+    for (const id of this.#sharingContainers.keys())
+      if (!ids.includes(id)) this.#sharingContainers.delete(id)
     this.updateReport()
   }
 
   updateReport(): void {
-    const names = [...this.#sharers.values()].flatMap(({ name, networkOwner, labels }) => {
-      const counting = this.#labelsOf(networkOwner)
-      const counts = (label: Label) => counting?.some((each) => isEqual(each, label))
-      return counting && !labels.every(counts) ? name : []
-    })
+    const names = [...this.#sharingContainers.values()].flatMap(
+      ({ name, networkOwner, labels }) => {
+        const ownerLabels = this.#labelsOf(networkOwner)
+        const isAlsoOnOwner = (label: Label) => ownerLabels?.some((each) => isEqual(each, label))
+        return ownerLabels && !labels.every(isAlsoOnOwner) ? name : []
+      },
+    )
     this.#report(names.length > 0 ? names.sort().join(' ') : undefined)
   }
 }

@@ -8,9 +8,9 @@ import type { UnresponsiveAddressFinder } from './driver.ts'
 import { type DockerEngine, ignoreNotFound } from './engine.ts'
 
 export interface StaleLeaseDeps {
-  readonly engine: Pick<DockerEngine, 'networks' | 'attached'>
-  readonly operator: AgentControl
-  readonly silent: UnresponsiveAddressFinder
+  readonly engine: Pick<DockerEngine, 'networks' | 'attachedContainers'>
+  readonly agentControl: AgentControl
+  readonly findUnresponsive: UnresponsiveAddressFinder
   readonly signal: AbortSignal
 }
 
@@ -20,27 +20,27 @@ export interface StaleLeaseDeps {
  * lists again. It releases a lease only if all three steps find nothing.
  */
 export async function releaseStaleLeases(deps: StaleLeaseDeps): Promise<void> {
-  const { engine, operator, silent, signal } = deps
-  const { ipam } = operator.view()
+  const { engine, agentControl, findUnresponsive, signal } = deps
+  const { ipam } = agentControl.view()
   // Skip leases without a MAC address, which are `--aux-address` reservations.
   const all = ipam.leases().filter(({ attachment, mac }) => attachment.door === 'docker' && mac)
-  const unlisted = await unlistedOf(all, engine)
+  const unlisted = await findUnlistedLeases(all, engine)
   if (unlisted.length === 0) return
-  const unanswered = await silent(
+  const unanswered = await findUnresponsive(
     unlisted.map(({ address, subnet }) => ({ address, from: gatewayOf(subnet) })),
   )
   if (signal.aborted) return
   const stale = unlisted.filter(({ address }) => includesAddress(unanswered, address))
-  const releases = (await unlistedOf(stale, engine)).flatMap((lease) => {
+  const releases = (await findUnlistedLeases(stale, engine)).flatMap((lease) => {
     const { attachment, address } = lease
     return ipam.at(address) === lease
-      ? operator.command({ type: 'release', attachment, address })
+      ? agentControl.command({ type: 'release', attachment, address })
       : []
   })
   await Promise.all(releases)
 }
 
-async function unlistedOf(
+async function findUnlistedLeases(
   leases: readonly Lease[],
   engine: StaleLeaseDeps['engine'],
 ): Promise<readonly Lease[]> {
@@ -49,7 +49,8 @@ async function unlistedOf(
   const listed = new Set<string>()
   for (const network of await engine.networks()) {
     if (!network.subnets.some((subnet) => subnets.has(subnet))) continue
-    for (const { addresses } of (await ignoreNotFound(engine.attached(network.name))) ?? [])
+    for (const { addresses } of (await ignoreNotFound(engine.attachedContainers(network.name))) ??
+      [])
       for (const address of addresses) listed.add(address)
   }
   return leases.filter(({ address }) => !listed.has(address.text))

@@ -20,14 +20,14 @@ import { DockerHealthMonitor } from './health.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
 
 export interface DockerWatchDeps
-  extends Pick<DaemonContext, 'operator' | 'effects' | 'clock' | 'reportProblem'> {
+  extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem'> {
   readonly engine: DockerEngine
   /** Returns an identifier of the running dockerd, or an empty string if none is running. */
-  readonly instance: () => Promise<string>
+  readonly identifyDockerd: () => Promise<string>
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
   readonly stateDir: string
-  readonly silent: UnresponsiveAddressFinder
+  readonly findUnresponsive: UnresponsiveAddressFinder
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -36,12 +36,12 @@ const pollMs = 2_000
  * How long to wait before reconnecting after dockerd has closed the connection. dockerd is probably shutting down, so
  * this gives it time to finish.
  */
-const stoppingMs = 30_000
+const reconnectAfterCloseMs = 30_000
 /**
  * The longest time that a new container's DNS queries are delayed while the agent waits for its names and labels from
  * Docker.
  */
-const describeTimeoutMs = 10_000
+const metadataTimeoutMs = 10_000
 
 /**
  * Follows Docker's events.
@@ -51,17 +51,17 @@ const describeTimeoutMs = 10_000
  */
 export class DockerEventWatcher implements ClosableListener, DockerContainersView {
   readonly #deps: DockerWatchDeps
-  readonly #descriptions: ContainerMetadataSync
+  readonly #metadata: ContainerMetadataSync
   readonly #index: ContainerIndex
   readonly #health: DockerHealthMonitor
   readonly #reportProblem: (thrown: unknown) => void
   readonly #unsubscribe: () => void
-  readonly #checking: ReturnType<typeof runRepeatedly>
+  readonly #pollLoop: ReturnType<typeof runRepeatedly>
   /**
    * The leased addresses for which Docker has not yet reported a container, each with a deadline. A DNS query from one
    * of these addresses waits until Docker reports the container or the deadline passes.
    */
-  readonly #unnamed = new Map<string, Millis>()
+  readonly #awaitingMetadata = new Map<string, Millis>()
   /**
    * The requests to Docker that are in flight. A DNS query from an unknown address waits for them, because a response
    * may reveal which container sent the query. `until` is the deadline for that wait.
@@ -70,44 +70,44 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   #connection: AbortController | undefined
   #hasListed = false
   /** Which dockerd process we last tried to connect to, and the earliest time to try again. */
-  #tried = { instance: '', againAt: 0 }
+  #lastAttempt = { instance: '', retryAt: 0 }
   /** True if Docker has requested an address but has not yet reported which container uses it. */
-  #isExpected = false
+  #isContainerExpected = false
   #failures = 0
   #isClosed = false
 
   constructor(deps: DockerWatchDeps) {
-    const { operator, clock, reportProblem } = deps
+    const { agentControl, clock, reportProblem } = deps
     this.#deps = deps
-    this.#descriptions = new ContainerMetadataSync({
+    this.#metadata = new ContainerMetadataSync({
       ...deps,
-      described: (address) => this.#unnamed.delete(address),
+      onMetadataStored: (address) => this.#awaitingMetadata.delete(address),
     })
-    this.#index = this.#descriptions.index
+    this.#index = this.#metadata.index
     this.#health = new DockerHealthMonitor(deps)
     // Report missing container names only if the agent serves DNS. Otherwise the names are only used for display.
     this.#reportProblem = createProblemReporter(
-      operator.view().names ? reportProblem : () => undefined,
+      agentControl.view().names ? reportProblem : () => undefined,
       {
         code: 'docker-names-missing',
         subject: 'Docker',
       },
     )
     this.#unsubscribe = deps.effects.subscribe({
-      'lease-granted': ({ lease }) => this.#granted(lease),
-      'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),
+      'lease-granted': ({ lease }) => this.#handleLeaseGranted(lease),
+      'lease-released': ({ lease }) => this.#awaitingMetadata.delete(lease.address.text),
       'bridge-configured': () => this.#health.checkNetwork(),
     })
-    const leases = operator.view().ipam.leases().filter(mayBeDockerLease)
-    for (const lease of leases) if (!lease.naming) this.#expect(lease)
-    this.#checking = runRepeatedly(clock, () => this.#check().then(() => pollMs))
+    const leases = agentControl.view().ipam.leases().filter(mayBeDockerLease)
+    for (const lease of leases) if (!lease.naming) this.#holdDnsQueries(lease)
+    this.#pollLoop = runRepeatedly(clock, () => this.#poll().then(() => pollMs))
   }
 
   get revision(): number {
     return this.#index.revision
   }
 
-  at(address: string): DockerContainerView | undefined {
+  containerAt(address: string): DockerContainerView | undefined {
     return this.#index.at(address)
   }
 
@@ -116,116 +116,124 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   }
 
   isPending(text: string): boolean {
-    if (this.#failures > 0 || this.#unnamed.size + this.#pendingRequests.size === 0) return false
-    const { clock, operator } = this.#deps
+    if (this.#failures > 0 || this.#awaitingMetadata.size + this.#pendingRequests.size === 0)
+      return false
+    const { clock, agentControl } = this.#deps
     const now = clock.now()
     const address = parseAddress(text)
-    if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
+    if (address && agentControl.view().ipam.at(address))
+      return now < (this.#awaitingMetadata.get(text) ?? 0)
     // The address has no lease, but it may belong to a container that is starting on another Docker network. While we
     // await Docker's details of any container, treat every unknown address as pending, so that its DNS queries are
     // held back.
-    const untils = [
-      ...this.#unnamed.values(),
+    const deadlines = [
+      ...this.#awaitingMetadata.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),
     ]
-    return !this.#index.at(text) && untils.some((until) => now < until)
+    return !this.#index.at(text) && deadlines.some((until) => now < until)
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     this.#unsubscribe()
     this.#connection?.abort()
-    await this.#checking.stop()
-    await this.#descriptions.close()
+    await this.#pollLoop.stop()
+    await this.#metadata.close()
   }
 
-  #granted({ address, attachment }: Lease): void {
+  #handleLeaseGranted({ address, attachment }: Lease): void {
     if (!mayBeDockerLease({ attachment })) return
-    const lease = this.#deps.operator.view().ipam.at(address)
-    if (lease) this.#expect(lease)
-    if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
+    const lease = this.#deps.agentControl.view().ipam.at(address)
+    if (lease) this.#holdDnsQueries(lease)
+    if (attachment.door === 'docker') this.#isContainerExpected ||= !this.#isConnected
     // Docker did not request this lease: the agent merely found the address in use on its bridge. No Docker event will
     // therefore tell us which container has the address. To find out, force a reconnection to Docker, which lists all
     // containers again.
     else if (this.#isConnected) this.#connection?.abort()
-    this.#tried.againAt = 0
-    void this.#check()
+    this.#lastAttempt.retryAt = 0
+    void this.#poll()
   }
 
   /**
    * Holds back DNS queries from a leased address until Docker reports which container has the address. Skips a lease
    * without a MAC address, because it may not belong to a container.
    */
-  #expect({ address, mac }: Lease): void {
-    if (mac !== '') this.#unnamed.set(address.text, this.#deps.clock.now() + describeTimeoutMs)
+  #holdDnsQueries({ address, mac }: Lease): void {
+    if (mac !== '')
+      this.#awaitingMetadata.set(address.text, this.#deps.clock.now() + metadataTimeoutMs)
   }
 
   get #isConnected(): boolean {
     return this.#connection?.signal.aborted === false
   }
 
-  async #check(): Promise<void> {
+  async #poll(): Promise<void> {
     if (this.#isConnected) return this.#retryFailedReads()
-    const instance = await this.#deps.instance()
-    if (this.#unnamed.size === 0) {
-      this.#isExpected = false
+    const instance = await this.#deps.identifyDockerd()
+    if (this.#awaitingMetadata.size === 0) {
+      this.#isContainerExpected = false
       this.#reportProblem(undefined)
     }
-    if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isExpected)) return
-    if (instance === this.#tried.instance && this.#deps.clock.now() < this.#tried.againAt) return
+    if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isContainerExpected))
+      return
+    if (
+      instance === this.#lastAttempt.instance &&
+      this.#deps.clock.now() < this.#lastAttempt.retryAt
+    )
+      return
     const connection = new AbortController()
     this.#connection = connection
-    this.#tried = { instance, againAt: 0 }
+    this.#lastAttempt = { instance, retryAt: 0 }
     this.#hasListed = false
-    this.#follow(connection).catch((thrown) => this.#failed(connection, thrown))
+    this.#watchEvents(connection).catch((thrown) => this.#handleFailure(connection, thrown))
   }
 
   #retryFailedReads(): void {
     const connection = this.#connection
     if (!connection) return
-    void this.#descriptions.expireStops()
-    for (const id of [...this.#descriptions.refused])
-      this.#descriptions.read(id).catch((thrown) => this.#failed(connection, thrown))
+    void this.#metadata.expireStopSignals()
+    for (const id of [...this.#metadata.containersToRetry])
+      this.#metadata.syncContainer(id).catch((thrown) => this.#handleFailure(connection, thrown))
   }
 
-  async #follow(connection: AbortController): Promise<never> {
+  async #watchEvents(connection: AbortController): Promise<never> {
     const { signal } = connection
-    const failed = (thrown: unknown) => this.#failed(connection, thrown)
-    const changes = await this.#trackRequest(() => this.#list(signal))
+    const failed = (thrown: unknown) => this.#handleFailure(connection, thrown)
+    const changes = await this.#trackRequest(() => this.#subscribeAndList(signal))
     this.#hasListed = true
-    this.#isExpected = false
+    this.#isContainerExpected = false
     this.#failures = 0
     this.#reportProblem(undefined)
-    await this.#health.connected()
-    this.#descriptions.prune().catch(failed)
+    await this.#health.handleConnected()
+    this.#metadata.pruneStoredLabels().catch(failed)
     releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
     // Handle events concurrently, because inspecting a container blocks until it has started.
-    for await (const change of changes) this.#changed(change).catch(failed)
+    for await (const change of changes) this.#handleEvent(change).catch(failed)
     throw new Error('Docker closed the connection')
   }
 
   /** Reads the running containers, and returns a stream of Docker events for later changes. */
-  async #list(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
-    const changes = await this.#deps.engine.changes(signal)
-    await this.#descriptions.readAll()
+  async #subscribeAndList(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
+    const changes = await this.#deps.engine.streamEvents(signal)
+    await this.#metadata.syncAllContainers()
     return changes
   }
 
-  async #changed(change: DockerEvent): Promise<void> {
+  async #handleEvent(change: DockerEvent): Promise<void> {
     switch (change.type) {
       case 'container':
-        return this.#read(change.id)
+        return this.#readContainer(change.id)
       case 'disconnected':
-        return this.#descriptions.disconnected(change.id, change.network)
+        return this.#metadata.handleNetworkDisconnect(change.id, change.network)
       case 'stopped':
-        return this.#descriptions.stopped(change.id)
+        return this.#metadata.markStopped(change.id)
       case 'state':
-        return this.#descriptions.changed(change.id, change.state)
+        return this.#metadata.handleStateChange(change.id, change.state)
       case 'signalled':
-        return this.#descriptions.signalled(change.id, change.signal)
+        return this.#metadata.handleSignal(change.id, change.signal)
       case 'removed':
-        await this.#descriptions.removed(change.id)
-        return this.#health.recovered(change.id)
+        await this.#metadata.handleContainerRemoved(change.id)
+        return this.#health.clearContainerDown(change.id)
       case 'networks':
         return this.#health.readNetworks()
       default:
@@ -233,26 +241,26 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     }
   }
 
-  async #trackRequest<T>(ask: () => Promise<T>): Promise<T> {
-    const question = { until: this.#deps.clock.now() + describeTimeoutMs }
-    this.#pendingRequests.add(question)
-    return ask().finally(() => this.#pendingRequests.delete(question))
+  async #trackRequest<T>(sendRequest: () => Promise<T>): Promise<T> {
+    const request = { until: this.#deps.clock.now() + metadataTimeoutMs }
+    this.#pendingRequests.add(request)
+    return sendRequest().finally(() => this.#pendingRequests.delete(request))
   }
 
-  #failed(connection: AbortController, thrown: unknown): void {
+  #handleFailure(connection: AbortController, thrown: unknown): void {
     if (connection.signal.aborted) return
     connection.abort()
     // Count consecutive failures. A single failure is not reported, because Docker may be restarting.
     this.#failures = this.#hasListed ? 0 : this.#failures + 1
-    const waitMs = this.#hasListed ? stoppingMs : backoffMs(backoff, this.#failures)
-    this.#tried.againAt = this.#deps.clock.now() + waitMs
-    this.#health.disconnected()
-    if (this.#failures > 1 && this.#unnamed.size > 0) this.#reportProblem(thrown)
+    const waitMs = this.#hasListed ? reconnectAfterCloseMs : backoffMs(backoff, this.#failures)
+    this.#lastAttempt.retryAt = this.#deps.clock.now() + waitMs
+    this.#health.handleDisconnected()
+    if (this.#failures > 1 && this.#awaitingMetadata.size > 0) this.#reportProblem(thrown)
   }
 
-  #read(id: string): Promise<void> {
+  #readContainer(id: string): Promise<void> {
     return this.#trackRequest(async () => {
-      if (await this.#descriptions.read(id)) this.#health.recovered(id)
+      if (await this.#metadata.syncContainer(id)) this.#health.clearContainerDown(id)
     })
   }
 }

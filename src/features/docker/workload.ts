@@ -16,7 +16,7 @@ import type { DockerLabels, InspectedContainer } from './engine.ts'
 /** The facts about a container that are derived from its Docker labels. */
 export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
 
-const compose = (key: string): string => `com.docker.compose.${key}`
+const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
 
 /**
  * Separates a container's own labels from inherited ones. `image` holds the image's labels, or is undefined if the
@@ -30,12 +30,12 @@ export function workloadLabelsOf(
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
   // Decide whether Compose created this container. Its project and service labels prove nothing, because images built
   // by Compose carry them too. Look instead for labels that Compose sets only on containers.
-  const isOfCompose = image
-    ? ['config-hash', 'image', 'slug'].map(compose).some(isOwn)
+  const isCreatedByCompose = image
+    ? ['config-hash', 'image', 'slug'].map(composeLabelKey).some(isOwn)
     : isNamedByCompose(container)
   const [project, service] = ['project', 'service']
-    .map(compose)
-    .map((key) => (isOfCompose || isOwn(key) ? labels.get(key) : undefined))
+    .map(composeLabelKey)
+    .map((key) => (isCreatedByCompose || isOwn(key) ? labels.get(key) : undefined))
   return createWorkload({
     project,
     service: project && service,
@@ -49,7 +49,9 @@ export function workloadLabelsOf(
  * alone prove nothing, because a container inherits them from its image.
  */
 function isNamedByCompose({ name, labels, endpoints }: InspectedContainer): boolean {
-  const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))
+  const [project, service = ''] = ['project', 'service'].map((key) =>
+    labels.get(composeLabelKey(key)),
+  )
   return (
     ['-', '_'].some((mark) => name.startsWith([project, service, ''].join(mark))) ||
     endpoints.some(({ aliases }) => aliases.includes(service))
@@ -60,7 +62,7 @@ export function notReadyReasonOf(
   { labels, isRunning, isPaused, hasHealthCheck, health }: InspectedContainer,
   { isStopping }: { readonly isStopping: boolean },
 ): ContainerNotReadyReason | undefined {
-  if (labels.get(compose('oneoff'))?.toLowerCase() === 'true') return 'one-off'
+  if (labels.get(composeLabelKey('oneoff'))?.toLowerCase() === 'true') return 'one-off'
   if (isStopping || !isRunning) return 'stopping'
   if (isPaused) return 'paused'
   if (!hasHealthCheck) return undefined

@@ -28,18 +28,18 @@ export const coreConfigOverrides = { hasInventory: true }
 export async function start(context: DaemonContext): Promise<RunningFeature> {
   const { config, clock, deliver, reportProblem } = context
   const stop = new AbortController()
-  const changed = coalesced(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
+  const onChange = coalesceCalls(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
   const server = new KubernetesClient(stop.signal)
   const nodes: KubernetesNodes = new KubernetesNodes(server, {
     clock,
     rng: Math.random,
     reportProblem,
-    changed,
+    onChange,
   })
   const tasks = [
-    () => nodes.follow(),
-    markNode(nodes, context),
-    ...checkPolicies(server, context),
+    () => nodes.listAndWatch(),
+    markNetworkReadyTask(nodes, context),
+    ...warnOfUnenforcedPolicies(server, context),
     ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, reportProblem)),
   ].map((task) => runRepeatedly(clock, task))
   return {
@@ -50,7 +50,7 @@ export async function start(context: DaemonContext): Promise<RunningFeature> {
   }
 }
 
-function coalesced(clock: Clock, act: () => void): () => void {
+function coalesceCalls(clock: Clock, act: () => void): () => void {
   let isDue = false
   return () => {
     if (isDue) return
@@ -66,19 +66,22 @@ function coalesced(clock: Clock, act: () => void): () => void {
  * Clears this Node's NetworkUnavailable condition, which cloud providers set and which blocks scheduling. Other agents
  * also read the condition when choosing which Nodes to contact first.
  */
-function markNode(
+function markNetworkReadyTask(
   nodes: KubernetesNodes,
-  { config, operator, reportProblem }: DaemonContext,
+  { config, agentControl, reportProblem }: DaemonContext,
 ): Task {
   const retries = new KubernetesRetryBackoff('clear NetworkUnavailable', reportProblem, Math.random)
-  return () => retries.attempt(() => nodes.mark(config.name, () => isFullyReady(operator.view())))
+  return () =>
+    retries.attempt(() =>
+      nodes.markNetworkReady(config.name, () => isFullyReady(agentControl.view())),
+    )
 }
 
 /**
  * Warns about NetworkPolicies that nothing enforces, since Kubernetes accepts them silently. Skipped if the operator
  * has explicitly turned enforcement on or off with the setting `isolate`.
  */
-function checkPolicies(
+function warnOfUnenforcedPolicies(
   server: KubernetesClient,
   { settings, clock, reportProblem }: DaemonContext,
 ): Task[] {
@@ -90,20 +93,20 @@ function checkPolicies(
   const path = '/apis/networking.k8s.io/v1/networkpolicies'
   const policies: Reflector<object, true> = new Reflector(
     server,
-    { plural: 'NetworkPolicies', path, factsOf: () => true },
+    { plural: 'NetworkPolicies', path, extractFields: () => true },
     {
       clock,
       rng: Math.random,
       // Ignore failures. Older starling manifests grant no permission to list NetworkPolicies, and routing works
       // without it.
       reportProblem: () => undefined,
-      changed: () => {
+      onChange: () => {
         const names = [...policies.objects.keys()].sort()
         report(names.length > 0 ? formatShortList(names) : undefined)
       },
     },
   )
-  return [() => policies.round()]
+  return [() => policies.listAndWatch()]
 }
 
 function checkBridgeNetfilter(family: Family, reportProblem: DaemonContext['reportProblem']): Task {

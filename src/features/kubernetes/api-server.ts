@@ -17,20 +17,20 @@ export const requestTimeoutMs = 15_000
  * The timeout for a list request. It exceeds the server's own one-minute timeout, because the server sends nothing
  * until the list is ready.
  */
-const listMs = 60_000 + requestTimeoutMs
+const listTimeoutMs = 60_000 + requestTimeoutMs
 
 export interface KubernetesEndpoint {
   /** The address of the Service `kubernetes`. Empty outside a Pod. */
   readonly host: string
   readonly port: string | undefined
   /** The directory with `ca.crt`, `token` and `namespace`. */
-  readonly account: string
+  readonly serviceAccountDir: string
 }
 
-const inPod = (): KubernetesEndpoint => ({
+const inClusterEndpoint = (): KubernetesEndpoint => ({
   host: process.env.KUBERNETES_SERVICE_HOST ?? '',
   port: process.env.KUBERNETES_SERVICE_PORT,
-  account: '/var/run/secrets/kubernetes.io/serviceaccount',
+  serviceAccountDir: '/var/run/secrets/kubernetes.io/serviceaccount',
 })
 
 interface WatchEvent<T> {
@@ -70,7 +70,7 @@ export class KubernetesClient {
   /** Sequential requests reuse one connection, which is closed after being idle for `timeout`. */
   readonly #connections = new Agent({ keepAlive: true, timeout: requestTimeoutMs })
 
-  constructor(signal: AbortSignal, endpoint = inPod()) {
+  constructor(signal: AbortSignal, endpoint = inClusterEndpoint()) {
     this.#signal = signal
     this.#endpoint = endpoint
   }
@@ -80,7 +80,7 @@ export class KubernetesClient {
   }
 
   namespace(): Promise<string> {
-    return this.#read('namespace')
+    return this.#readServiceAccountFile('namespace')
   }
 
   async get<T>(path: string): Promise<T> {
@@ -95,9 +95,9 @@ export class KubernetesClient {
     await text(bodyOf(await this.#send(path, { changes })))
   }
 
-  /** Streams a list, calling `take` for each item as it arrives. */
-  async list<T>(path: string, take: (item: T) => void): Promise<ListMeta> {
-    return parseListStream(bodyOf(await this.#send(path, { silenceMs: listMs })), take)
+  /** Streams a list, calling `onItem` for each item as it arrives. */
+  async list<T>(path: string, onItem: (item: T) => void): Promise<ListMeta> {
+    return parseListStream(bodyOf(await this.#send(path, { idleTimeoutMs: listTimeoutMs })), onItem)
   }
 
   /**
@@ -107,20 +107,26 @@ export class KubernetesClient {
   async watch<T>(path: string): Promise<KubernetesWatch<T>> {
     const response = await this.#send(path)
     response.socket?.setTimeout(0)
-    return { events: eventsIn(bodyOf(response)), fail: (error) => response.destroy(error) }
+    return { events: parseWatchEvents(bodyOf(response)), fail: (error) => response.destroy(error) }
   }
 
-  #read(name: string): Promise<string> {
-    return readFile(`${this.#endpoint.account}/${name}`, 'utf8')
+  #readServiceAccountFile(name: string): Promise<string> {
+    return readFile(`${this.#endpoint.serviceAccountDir}/${name}`, 'utf8')
   }
 
-  /** Sends a request. `silenceMs` is the idle timeout once the request has been sent. */
+  /** Sends a request. `idleTimeoutMs` is the idle timeout once the request has been sent. */
   async #send(
     path: string,
-    { changes, silenceMs = requestTimeoutMs }: { changes?: object; silenceMs?: number } = {},
+    {
+      changes,
+      idleTimeoutMs = requestTimeoutMs,
+    }: { changes?: object; idleTimeoutMs?: number } = {},
   ): Promise<IncomingMessage> {
     // Read both files for each request, because kubelet replaces them while the Pod runs.
-    const [ca, token] = await Promise.all([this.#read('ca.crt'), this.#read('token')])
+    const [ca, token] = await Promise.all([
+      this.#readServiceAccountFile('ca.crt'),
+      this.#readServiceAccountFile('token'),
+    ])
     const sent = request({
       host: this.host,
       port: this.#endpoint.port,
@@ -137,7 +143,7 @@ export class KubernetesClient {
       timeout: requestTimeoutMs,
       signal: this.#signal,
     })
-    sent.on('finish', () => sent.setTimeout(silenceMs))
+    sent.on('finish', () => sent.setTimeout(idleTimeoutMs))
     sent.on('timeout', () => sent.destroy(new Error(`${this.host} does not answer`)))
     const [response] = (await once(sent.end(JSON.stringify(changes)), 'response')) as [
       IncomingMessage,
@@ -152,12 +158,12 @@ export class KubernetesClient {
 }
 
 function bodyOf(response: IncomingMessage): Readable {
-  const isPacked = response.headers['content-encoding'] === 'gzip'
+  const isGzipped = response.headers['content-encoding'] === 'gzip'
   // `pipeline` passes the errors of both streams to the reader, so its callback can ignore them.
-  return (isPacked ? pipeline(response, createGunzip(), () => {}) : response).setEncoding('utf8')
+  return (isGzipped ? pipeline(response, createGunzip(), () => {}) : response).setEncoding('utf8')
 }
 
-async function* eventsIn<T>(body: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
+async function* parseWatchEvents<T>(body: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
   for await (const line of splitLines(body)) {
     const event = JSON.parse(line)
     if (event.type === 'ERROR') throw new KubernetesStatusError(event.object)

@@ -6,6 +6,6 @@ import { codes } from './codes.ts'
 export const kubernetes = defineFeature({
   title: 'Kubernetes',
   codes,
-  isOn: (config) => config.kubernetes,
+  isEnabled: (config) => config.kubernetes,
   agent: () => import('./agent.ts'),
 })

@@ -21,10 +21,10 @@ export interface KubernetesNode extends InventoryHost {
    * True if the agent on this Node has marked its network as ready, by setting the NetworkUnavailable condition to
    * False.
    */
-  readonly isMarked: boolean
+  readonly isNetworkMarkedReady: boolean
 }
 
-const networkIsUp = {
+const networkReadyCondition = {
   type: 'NetworkUnavailable',
   status: 'False',
   reason: 'StarlingIsUp',
@@ -33,7 +33,7 @@ const networkIsUp = {
 export const nodeResourceKind: KubernetesResourceKind<Node, KubernetesNode> = {
   plural: 'Nodes',
   path: '/api/v1/nodes',
-  factsOf,
+  extractFields: extractNodeFields,
 }
 
 export class KubernetesNodes {
@@ -43,24 +43,27 @@ export class KubernetesNodes {
    * The names of Nodes that disappeared because etcd was restored from a backup. A name is removed when its Node
    * registers again.
    */
-  readonly #lost = new Set<string>()
+  readonly #lostInRestore = new Set<string>()
   /**
    * The resource version that our Node had when we last patched its status. It keeps us from repeating the patch while
    * our cached Node is out of date.
    */
-  #patched: string | undefined
+  #patchedVersion: string | undefined
 
-  constructor(server: KubernetesClient, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
+  constructor(
+    server: KubernetesClient,
+    options: Omit<ReflectorOptions<KubernetesNode>, 'onLostInRestore'>,
+  ) {
     this.#server = server
     this.#reflector = new Reflector(server, nodeResourceKind, {
       ...options,
-      lost: (nodes) => {
-        for (const { fullName } of nodes) this.#lost.add(fullName)
+      onLostInRestore: (nodes) => {
+        for (const { fullName } of nodes) this.#lostInRestore.add(fullName)
       },
-      changed: () => {
-        for (const name of this.#lost)
-          if (this.#reflector.objects.has(name)) this.#lost.delete(name)
-        options.changed()
+      onChange: () => {
+        for (const name of this.#lostInRestore)
+          if (this.#reflector.objects.has(name)) this.#lostInRestore.delete(name)
+        options.onChange()
       },
     })
   }
@@ -70,7 +73,7 @@ export class KubernetesNodes {
    * agent would evict them, as it does any host that drops off the list.
    */
   get hosts(): InventoryHost[] {
-    const lost = [...this.#lost].map(
+    const lost = [...this.#lostInRestore].map(
       (name): InventoryHost => ({
         name: shortenNodeName(name),
         addresses: [],
@@ -78,43 +81,49 @@ export class KubernetesNodes {
         state: 'unready',
       }),
     )
-    return [...this.#present.map(({ facts }) => facts), ...lost]
+    return [...this.#cachedNodes.map(({ facts }) => facts), ...lost]
   }
 
   /** Runs one round of list and watch. Returns the delay before the next round in ms. */
-  follow(): Promise<number> {
-    return this.#reflector.round()
+  listAndWatch(): Promise<number> {
+    return this.#reflector.listAndWatch()
   }
 
   /**
-   * Marks a Node's network as ready (NetworkUnavailable=False) if `serves` returns true. Patches each resource version
+   * Marks a Node's network as ready (NetworkUnavailable=False) if `isReady` returns true. Patches each resource version
    * only once. Our cached Node lags behind the API server, so we would otherwise send the same patch repeatedly.
    */
-  async mark(name: string, serves: () => boolean): Promise<void> {
-    const own = this.#present.find(({ facts }) => facts.name === name)
-    if (own?.facts.isMarked) this.#patched = undefined
-    if (!own || own.facts.isMarked || own.version === this.#patched || !serves()) return
+  async markNetworkReady(name: string, isReady: () => boolean): Promise<void> {
+    const own = this.#cachedNodes.find(({ facts }) => facts.name === name)
+    if (own?.facts.isNetworkMarkedReady) this.#patchedVersion = undefined
+    if (
+      !own ||
+      own.facts.isNetworkMarkedReady ||
+      own.version === this.#patchedVersion ||
+      !isReady()
+    )
+      return
     const now = new Date().toISOString()
     const message = 'starling gives Pods addresses and routes'
     const conditions = [
-      { ...networkIsUp, message, lastHeartbeatTime: now, lastTransitionTime: now },
+      { ...networkReadyCondition, message, lastHeartbeatTime: now, lastTransitionTime: now },
     ]
     const path = `${nodeResourceKind.path}/${own.facts.fullName}/status`
     await this.#server.patch(path, { status: { conditions } })
-    this.#patched = own.version
+    this.#patchedVersion = own.version
   }
 
-  get #present(): CachedKubernetesObject<KubernetesNode>[] {
+  get #cachedNodes(): CachedKubernetesObject<KubernetesNode>[] {
     return [...this.#reflector.objects.values()]
   }
 }
 
-function factsOf({ metadata, spec, status }: Node): KubernetesNode {
+function extractNodeFields({ metadata, spec, status }: Node): KubernetesNode {
   const { name: fullName = '' } = metadata ?? {}
   const { addresses = [], conditions = [], capacity } = status ?? {}
   const isReady = conditions.some(({ type, status }) => type === 'Ready' && status === 'True')
-  const isMarked = conditions.some(({ type, status, reason }) =>
-    isEqual({ type, status, reason }, networkIsUp),
+  const isNetworkMarkedReady = conditions.some(({ type, status, reason }) =>
+    isEqual({ type, status, reason }, networkReadyCondition),
   )
   return {
     name: shortenNodeName(fullName),
@@ -123,9 +132,9 @@ function factsOf({ metadata, spec, status }: Node): KubernetesNode {
       .flatMap((wanted) => addresses.filter(({ type }) => type === wanted))
       .flatMap(({ address }) => parseAddress(address)?.text ?? []),
     subnets: (spec?.podCIDRs ?? []).flatMap((text) => parsePrefix(text) ?? []),
-    state: !isReady ? 'unready' : isMarked ? 'serving' : 'ready',
+    state: !isReady ? 'unready' : isNetworkMarkedReady ? 'serving' : 'ready',
     // Expand the suffix `k`, because Kubernetes writes a capacity of 1000 as `1k`.
     podsMax: Number(capacity?.pods?.replace(/k$/, '000')) || 0,
-    isMarked,
+    isNetworkMarkedReady,
   }
 }

@@ -17,14 +17,14 @@ import type { KubernetesNode } from './nodes.ts'
 type NodeFacts = Pick<KubernetesNode, 'addresses' | 'subnets' | 'podsMax'>
 
 /** The places in kube-system that may declare the Pod network, as [ConfigMap name, field name] pairs. */
-const declarations = [
+const podNetworkSources = [
   ['kubeadm-config', 'podSubnet'],
   ['kube-proxy', 'clusterCIDR'],
 ] as const
 
 /** Returns the Pod network that kubeadm or kube-proxy declares, or an empty list if neither can be read. */
 export async function readDeclaredPodNetwork(server: KubernetesClient): Promise<Prefix[]> {
-  for (const [name, field] of declarations) {
+  for (const [name, field] of podNetworkSources) {
     try {
       const { data = {} } = await server.get<ConfigMap>(
         `/api/v1/namespaces/kube-system/configmaps/${name}`,
@@ -62,20 +62,20 @@ export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
 }
 
 /**
- * Chooses an address pool for Pods that contains neither a Node's address nor the Service address `service`. The
- * default pools in `usual` are tried first. If every candidate conflicts, returns `usual` anyway.
+ * Chooses an address pool for Pods that contains neither a Node's address nor the Service address `serviceAddress`. The
+ * default pools in `defaultPools` are tried first. If every candidate conflicts, returns `defaultPools` anyway.
  */
 export function chooseUnusedPodNetwork(
-  usual: readonly Prefix[],
+  defaultPools: readonly Prefix[],
   nodes: readonly NodeFacts[],
-  service: string,
+  serviceAddress: string,
 ): readonly Prefix[] {
-  const texts = [service, ...nodes.flatMap(({ addresses }) => addresses)]
+  const texts = [serviceAddress, ...nodes.flatMap(({ addresses }) => addresses)]
   const pool = findUnusedPool(
     texts.flatMap((text) => parseAddress(text) ?? []).map(singleAddressPrefix),
-    usual,
+    defaultPools,
   )
-  return pool ? [pool] : usual
+  return pool ? [pool] : defaultPools
 }
 
 /**
@@ -83,7 +83,7 @@ export function chooseUnusedPodNetwork(
  * else at least 256 addresses. Either way, it is enlarged to fit kubelet's maximum number of Pods.
  */
 export function sizeSubnetsForPods(
-  { prefix: pool, subnetLength: usual }: Pool,
+  { prefix: pool, subnetLength: defaultLength }: Pool,
   nodes: readonly NodeFacts[],
 ): Pool {
   const bits = addressBits(pool.family)
@@ -91,6 +91,6 @@ export function sizeSubnetsForPods(
   const pods = Math.max(0, ...nodes.map(({ podsMax }) => podsMax))
   // Add 3 for the network, gateway and broadcast addresses, which Pods cannot use.
   const needed = bits - Math.ceil(Math.log2(pods + 3))
-  const length = Math.min(assigned?.length ?? Math.min(usual, bits - 8), needed)
+  const length = Math.min(assigned?.length ?? Math.min(defaultLength, bits - 8), needed)
   return { prefix: pool, subnetLength: Math.max(length, pool.length + 1) }
 }

@@ -8,12 +8,12 @@ import type { ListMeta } from 'kubernetes-types/meta/v1.d.ts'
 /** The JSON nesting depth of a list item. In `{"items": [ITEM]}`, it is inside one object and one array. */
 const itemDepth = 2
 
-/** Calls `take` for each item, and returns the list's metadata. Rejects if the JSON is truncated. */
+/** Calls `onItem` for each item, and returns the list's metadata. Rejects if the JSON is truncated. */
 export async function parseListStream<T>(
   chunks: AsyncIterable<string> | Iterable<string>,
-  take: (item: T) => void,
+  onItem: (item: T) => void,
 ): Promise<ListMeta> {
-  const open: string[] = []
+  const openBrackets: string[] = []
   let isInString = false
   let isEscaped = false
   /** The JSON text of the Kubernetes list, without the elements of its `items` array. */
@@ -34,11 +34,12 @@ export async function parseListStream<T>(
       else if (char === '"') isInString = !isInString
       else if (isInString) isEscaped = char === '\\'
       else if (char === '{' || char === '[') {
-        if (open.length === itemDepth && open[1] === '[') cutAt(at)
-        if (open.push(char) === itemDepth && char === '[') envelope += cutAt(at + 1)
+        if (openBrackets.length === itemDepth && openBrackets[1] === '[') cutAt(at)
+        if (openBrackets.push(char) === itemDepth && char === '[') envelope += cutAt(at + 1)
       } else if (char === '}' || char === ']') {
-        open.pop()
-        if (open.length === itemDepth && open[1] === '[') take(JSON.parse(cutAt(at + 1)))
+        openBrackets.pop()
+        if (openBrackets.length === itemDepth && openBrackets[1] === '[')
+          onItem(JSON.parse(cutAt(at + 1)))
       }
     }
     pending += chunk.slice(from)

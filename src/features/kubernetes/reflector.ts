@@ -24,7 +24,7 @@ export interface KubernetesResourceKind<T extends ApiObject, Facts> {
   /** The path of the collection across all namespaces, such as `/api/v1/nodes`. */
   readonly path: string
   /** Extracts the fields to keep. Changes to other fields are not reported. */
-  readonly factsOf: (object: T) => Facts
+  readonly extractFields: (object: T) => Facts
 }
 
 export interface CachedKubernetesObject<Facts> {
@@ -41,14 +41,14 @@ export interface ReflectorOptions<Facts> {
    * Called after all objects have been listed from the API server, and whenever the cached fields (`Facts`) of an
    * object change.
    */
-  readonly changed: () => void
-  /** Called before `changed`, for each object that was added, changed or removed. */
-  readonly each?: (key: string, after: Facts | undefined) => void
+  readonly onChange: () => void
+  /** Called before `onChange`, for each object that was added, changed or removed. */
+  readonly onObjectChange?: (key: string, after: Facts | undefined) => void
   /**
    * Receives the objects that vanished because etcd was restored from a backup. Objects that were deleted normally are
-   * not included. Called before `changed`.
+   * not included. Called before `onChange`.
    */
-  readonly lost?: (objects: readonly Facts[]) => void
+  readonly onLostInRestore?: (objects: readonly Facts[]) => void
 }
 
 type Step =
@@ -72,16 +72,16 @@ type Step =
  * The minimum timeout that we ask the server to apply to a watch. Each watch picks a random timeout between this value
  * and twice this value. If a watch stays open beyond its timeout, the connection counts as dead.
  */
-const watchSecondsMin = 120
+const minWatchTimeoutSeconds = 120
 /** A watch that ends sooner than this counts as failed, even if it delivered events. */
-const openMs = 2_000
+const minWatchDurationMs = 2_000
 /** A watch that lasts this long resets the backoff. */
-const steadyMs = 30_000
+const backoffResetMs = 30_000
 /**
  * After an interrupted watch, all objects are listed again as a consistency check. That happens after a random delay of
  * one to two times this value.
  */
-const auditMsMin = 1_800_000
+const minAuditDelayMs = 1_800_000
 const pageSize = 500
 
 export class Reflector<T extends ApiObject, Facts> {
@@ -95,7 +95,7 @@ export class Reflector<T extends ApiObject, Facts> {
    * do.
    */
   #version = '0'
-  #next: Step = 'list'
+  #nextStep: Step = 'list'
   #auditAt: Millis | undefined
 
   constructor(
@@ -119,21 +119,21 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 
   /** Runs until a watch ends or a request fails. Returns the pause before the next round, in ms. */
-  round(): Promise<number> {
+  listAndWatch(): Promise<number> {
     return this.#retries.attempt(async () => {
       // If the API server rejects our resource version, as it may after a restart, list the objects again to get a new
       // version. Throw if the server rejects the new version too.
       for (let hasListed = false; ; ) {
-        const step = this.#next
+        const step = this.#nextStep
         try {
           if (step === 'watch') return await this.#watch()
-          if (step === 'verify') await this.#verify()
+          if (step === 'verify') await this.#verifyResourceVersion()
           else await this.#list(step)
           hasListed ||= step !== 'verify'
         } catch (thrown) {
-          const instead = stepAfter(step, thrown)
-          this.#next = instead ?? this.#next
-          if (!instead || hasListed || step === 'start-over') throw thrown
+          const recoveryStep = recoveryStepFor(step, thrown)
+          this.#nextStep = recoveryStep ?? this.#nextStep
+          if (!recoveryStep || hasListed || step === 'start-over') throw thrown
         }
       }
     })
@@ -141,78 +141,79 @@ export class Reflector<T extends ApiObject, Facts> {
 
   async #list(step: 'list' | 'audit' | 'start-over'): Promise<void> {
     const query = step === 'start-over' ? `limit=${pageSize}` : notOlderThan(this.#version)
-    const { objects, version } = await list(this.#server, this.#kind, query, this.#objects)
+    const { objects, version } = await listAllPages(this.#server, this.#kind, query, this.#objects)
     const missing = [...this.#objects].flatMap(([key, { facts }]) =>
       objects.has(key) ? [] : [facts],
     )
-    const { each } = this.#options
-    for (const key of this.#objects.keys()) if (!objects.has(key)) each?.(key, undefined)
+    const { onObjectChange } = this.#options
+    for (const key of this.#objects.keys()) if (!objects.has(key)) onObjectChange?.(key, undefined)
     for (const [key, { facts }] of objects)
-      if (this.#objects.get(key)?.facts !== facts) each?.(key, facts)
+      if (this.#objects.get(key)?.facts !== facts) onObjectChange?.(key, facts)
     this.#objects = objects
     this.#version = version
-    this.#next = 'watch'
+    this.#nextStep = 'watch'
     this.#auditAt = undefined
-    if (step !== 'list') this.#options.lost?.(missing)
-    this.#options.changed()
+    if (step !== 'list') this.#options.onLostInRestore?.(missing)
+    this.#options.onChange()
   }
 
   /**
    * Checks that the server is not behind our resource version, as it would be after an etcd restore. A list request
    * fails in that case, whereas a watch just stays silent. The request selects no objects, so it is cheap.
    */
-  async #verify(): Promise<void> {
+  async #verifyResourceVersion(): Promise<void> {
     const query = `${notOlderThan(this.#version)}&fieldSelector=metadata.name%3D-`
     await this.#server.get(`${this.#kind.path}?${query}`)
-    this.#next = 'watch'
+    this.#nextStep = 'watch'
   }
 
   async #watch(): Promise<void> {
     const { clock, rng } = this.#options
-    const seconds = Math.floor(watchSecondsMin * (1 + rng()))
+    const seconds = Math.floor(minWatchTimeoutSeconds * (1 + rng()))
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
     // An interrupted watch may mean that etcd was restored from a backup. The `verify` and `audit` steps detect a
     // restore, so schedule both in advance. They are cancelled below if the watch ends normally.
-    this.#next = 'verify'
-    this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
+    this.#nextStep = 'verify'
+    this.#auditAt ??= clock.now() + minAuditDelayMs * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)
     const openedAt = clock.now()
     const timers = [
-      clock.schedule(openedAt + openMs, () => this.#retries.clearProblem()),
-      clock.schedule(openedAt + steadyMs, () => this.#retries.succeeded()),
+      clock.schedule(openedAt + minWatchDurationMs, () => this.#retries.clearProblem()),
+      clock.schedule(openedAt + backoffResetMs, () => this.#retries.recordSuccess()),
       clock.schedule(openedAt + seconds * 1_000 + requestTimeoutMs, () =>
         fail(new Error(`${this.#server.host} does not answer`)),
       ),
     ]
     try {
-      for await (const { type, object } of events) this.#apply(type, object)
+      for await (const { type, object } of events) this.#applyWatchEvent(type, object)
     } finally {
       for (const cancel of timers) cancel()
     }
     const lastedMs = clock.now() - openedAt
-    if (lastedMs < openMs) throw new Error('the server ends each watch at once')
+    if (lastedMs < minWatchDurationMs) throw new Error('the server ends each watch at once')
     // Return early if the watch ended well before its timeout, even without an error. The server may have shut down
     // while etcd was restored from a backup. The lines below would cancel the checks that detect such a restore.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
-    if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'
-    else if (this.#version !== from) this.#next = 'watch'
+    if (auditAt !== undefined && clock.now() >= auditAt) this.#nextStep = 'audit'
+    else if (this.#version !== from) this.#nextStep = 'watch'
   }
 
-  #apply(type: string, object: T): void {
+  #applyWatchEvent(type: string, object: T): void {
     const version = object.metadata?.resourceVersion ?? this.#version
     this.#version = version
     if (type === 'BOOKMARK') return
     const key = keyOf(object)
     const before = this.#objects.get(key)?.facts
-    const facts = type === 'DELETED' ? undefined : unlessEqual(before, this.#kind.factsOf(object))
+    const facts =
+      type === 'DELETED' ? undefined : reuseIfEqual(before, this.#kind.extractFields(object))
     if (facts === undefined) this.#objects.delete(key)
     else this.#objects.set(key, { facts, version })
     if (facts === before) return
-    this.#options.each?.(key, facts)
-    this.#options.changed()
+    this.#options.onObjectChange?.(key, facts)
+    this.#options.onChange()
   }
 }
 
@@ -223,27 +224,30 @@ export async function listWithoutWatching<T extends ApiObject, Facts>(
   server: KubernetesClient,
   kind: KubernetesResourceKind<T, Facts>,
 ): Promise<Facts[]> {
-  const { objects } = await list(server, kind, notOlderThan('0'))
+  const { objects } = await listAllPages(server, kind, notOlderThan('0'))
   return [...objects.values()].map(({ facts }) => facts)
 }
 
 /** Fetches all pages of a list. Never returns a partial list, which would look like deletions. */
-async function list<T extends ApiObject, Facts>(
+async function listAllPages<T extends ApiObject, Facts>(
   server: KubernetesClient,
-  { path, factsOf }: KubernetesResourceKind<T, Facts>,
+  { path, extractFields }: KubernetesResourceKind<T, Facts>,
   query: string,
   known?: ReadonlyMap<string, CachedKubernetesObject<Facts>>,
 ): Promise<{ objects: Map<string, CachedKubernetesObject<Facts>>; version: string }> {
   const objects = new Map<string, CachedKubernetesObject<Facts>>()
-  const take = (object: T): void => {
+  const addObject = (object: T): void => {
     const version = object.metadata?.resourceVersion ?? ''
     const key = keyOf(object)
-    objects.set(key, { facts: unlessEqual(known?.get(key)?.facts, factsOf(object)), version })
+    objects.set(key, {
+      facts: reuseIfEqual(known?.get(key)?.facts, extractFields(object)),
+      version,
+    })
   }
-  let page = await server.list(`${path}?${query}`, take)
+  let page = await server.list(`${path}?${query}`, addObject)
   while (page.continue) {
     const next = encodeURIComponent(page.continue)
-    page = await server.list(`${path}?limit=${pageSize}&continue=${next}`, take)
+    page = await server.list(`${path}?limit=${pageSize}&continue=${next}`, addObject)
   }
   if (!page.resourceVersion) throw new Error(`the answer for ${path} is not a list`)
   return { objects, version: page.resourceVersion }
@@ -252,14 +256,14 @@ async function list<T extends ApiObject, Facts>(
 /**
  * Returns `known` if it deeply equals `fresh`, and otherwise `fresh`. An unchanged value thus stays the same object.
  */
-const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
+const reuseIfEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
   known !== undefined && isEqual(known, fresh) ? known : fresh
 
 /**
  * Decides how to recover when the API server rejects our resource version: list again or start over. Returns undefined
  * for any other error.
  */
-function stepAfter(step: Step, thrown: unknown): Step | undefined {
+function recoveryStepFor(step: Step, thrown: unknown): Step | undefined {
   if (!(thrown instanceof KubernetesStatusError)) return undefined
   if (thrown.isVersionTooLarge) return 'start-over'
   if (thrown.status !== 410) return undefined

@@ -9,7 +9,7 @@ import { KubernetesStatusError } from './api-server.ts'
 /** Backoff for failed requests, so that a thousand agents do not overload an API server that has just recovered. */
 const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
 /** A problem is reported after this many consecutive failures. Fewer are normal when an API server restarts. */
-const failuresMin = 4
+const failuresBeforeReport = 4
 /** The cap on Retry-After, so that a misconfigured proxy cannot stall the agent for a day. */
 const retryAfterMsMax = 300_000
 
@@ -28,11 +28,11 @@ export class KubernetesRetryBackoff {
   async attempt(work: () => Promise<void>): Promise<number> {
     try {
       await work()
-      this.succeeded()
+      this.recordSuccess()
       return backoffMs(backoff, 0, this.#rng)
     } catch (thrown) {
       this.#failures += 1
-      if (this.#failures >= failuresMin) this.#report(thrown)
+      if (this.#failures >= failuresBeforeReport) this.#report(thrown)
       return Math.max(
         backoffMs(backoff, this.#failures, this.#rng),
         retryAfterDelayMs(thrown, this.#rng),
@@ -45,7 +45,7 @@ export class KubernetesRetryBackoff {
     this.#report(undefined)
   }
 
-  succeeded(): void {
+  recordSuccess(): void {
     this.#failures = 0
     this.clearProblem()
   }

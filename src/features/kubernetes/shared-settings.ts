@@ -33,9 +33,12 @@ import { listWithoutWatching } from './reflector.ts'
 import { retryAfterDelayMs } from './retries.ts'
 
 /** The Kubernetes-specific default settings. They are applied to a new installation, but not to an existing one. */
-const newSettings = ({ keysWhere, fieldOf }: SettingsSchema): Shared =>
+const defaultsForNewInstall = ({ keysWhere, fieldOf }: SettingsSchema): SharedSettings =>
   Object.fromEntries(
-    keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
+    keysWhere(({ kubernetesDefault }) => kubernetesDefault).map((key) => [
+      key,
+      fieldOf(key).kubernetesDefault,
+    ]),
   )
 /**
  * The only settings that are shared through the Secret. The list is fixed, so that a node cannot use the Secret to
@@ -45,10 +48,10 @@ const sharedKeys = (schema: SettingsSchema): string[] => [
   'clusterKey',
   'pool',
   'prefixLength',
-  ...Object.keys(newSettings(schema)),
+  ...Object.keys(defaultsForNewInstall(schema)),
 ]
 /** Setting values by key. Lists are comma-separated. */
-type Shared = Readonly<Partial<Record<string, string>>>
+type SharedSettings = Readonly<Partial<Record<string, string>>>
 
 /**
  * How long to wait for the API server before starting with the cached settings. Applies only to a node that has run
@@ -76,7 +79,7 @@ export async function fetchClusterWideSettings(
       )
       return 2
     }
-    await updateCopy(loaded, log, stop)
+    await updateLocalCopy(loaded, log, stop)
     return stop.reason
   } catch (thrown) {
     log.error(errorMessageOf(thrown))
@@ -90,22 +93,26 @@ export async function fetchClusterWideSettings(
  * Updates the local copy of the shared settings. A node that has no settings from an earlier run keeps retrying until
  * it succeeds or `stop` aborts.
  */
-async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
+async function updateLocalCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
   const { schema } = loaded
   const place = { directory: loaded.config.stateDir, name: kubernetesSettingsFile }
   const copy = (await readIfPresent(place))?.toString()
-  const former = copy ? readCopy(schema, pathOf(place)) : await storedPools(loaded.config)
+  const previousSettings = copy
+    ? readLocalCopy(schema, pathOf(place))
+    : await storedPools(loaded.config)
   const server = new KubernetesClient(stop)
-  let shared: Shared | undefined
+  let shared: SharedSettings | undefined
   for (let failures = 1; !shared && !stop.aborted; failures += 1) {
     try {
       const first = await readSecret(
-        former ? new KubernetesClient(AbortSignal.timeout(fetchTimeoutMs)) : server,
+        previousSettings ? new KubernetesClient(AbortSignal.timeout(fetchTimeoutMs)) : server,
       )
-      shared = await agree(server, schema, first, () => propose(server, loaded, former))
+      shared = await readOrInitializeSecret(server, schema, first, () =>
+        proposeSettings(server, loaded, previousSettings),
+      )
     } catch (thrown) {
-      shared = former
-      const next = former
+      shared = previousSettings
+      const next = previousSettings
         ? "starting with this node's copy"
         : "a new node needs the API server and this node's kube-proxy, and tries again"
       log.warn(`cannot get key and pool from Kubernetes: ${errorMessageOf(thrown)}; ${next}`)
@@ -113,13 +120,13 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
         backoffMs(dialBackoff, failures, Math.random),
         retryAfterDelayMs(thrown, Math.random),
       )
-      if (!former) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
+      if (!previousSettings) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
     }
   }
   if (shared && !shared.clusterKey && !loaded.config.clusterKey)
     log.warn('this installation has no cluster key: docs/guides/kubernetes.md shows how to add one')
-  if (!shared?.pool || fileText(schema, shared) === copy) return
-  const text = fileText(schema, shared)
+  if (!shared?.pool || formatLocalCopy(schema, shared) === copy) return
+  const text = formatLocalCopy(schema, shared)
   await mkdir(place.directory, { recursive: true, mode: 0o700 })
   await new DurableFile(place).replace(() => Buffer.from(text))
 }
@@ -135,22 +142,22 @@ const readSecret = async (server: KubernetesClient): Promise<Secret> =>
  * The first node to write wins, and makes the Secret immutable. A node with an empty proposal writes nothing, and
  * leaves the choice to another node.
  */
-async function agree(
+async function readOrInitializeSecret(
   server: KubernetesClient,
   schema: SettingsSchema,
   secret: Secret,
-  proposal: () => Promise<Shared>,
-): Promise<Shared> {
-  if (secret.data) return sharedIn(schema, secret)
+  proposal: () => Promise<SharedSettings>,
+): Promise<SharedSettings> {
+  if (secret.data) return decodeSecret(schema, secret)
   const stringData = await proposal()
   const metadata = { resourceVersion: secret.metadata?.resourceVersion }
   try {
-    if (!stringData.pool) return sharedIn(schema, await readSecret(server))
+    if (!stringData.pool) return decodeSecret(schema, await readSecret(server))
     await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
     return stringData
   } catch (thrown) {
     if (!(thrown instanceof KubernetesStatusError && thrown.status === 409)) throw thrown
-    return agree(server, schema, await readSecret(server), proposal)
+    return readOrInitializeSecret(server, schema, await readSecret(server), proposal)
   }
 }
 
@@ -158,33 +165,33 @@ async function agree(
  * Proposes the settings that all nodes will share. Generates a cluster key only for a new installation. Local state
  * may be stale, so an existing installation is detected by looking for running agents on the other nodes.
  */
-async function propose(
+async function proposeSettings(
   server: KubernetesClient,
   loaded: LoadedConfig,
-  former: Shared | undefined,
-): Promise<Shared> {
+  previousSettings: SharedSettings | undefined,
+): Promise<SharedSettings> {
   const { clusterKey, seeds, pools, port } = loaded.config
   const isConfigured = seeds.length > 0 || clusterKey !== undefined
   const hasOwnPool = loaded.settings.some(
     ({ key, from }) => key === 'pool' && from === 'environment',
   )
-  if (former && (isConfigured || hasOwnPool)) return former
+  if (previousSettings && (isConfigured || hasOwnPool)) return previousSettings
   const nodes = await listWithoutWatching(server, nodeResourceKind)
-  if (await isAgentAmong(nodes, port)) {
+  if (await isAnyAgentListening(nodes, port)) {
     // Other agents are running, so the cluster already has an address pool. Do not choose a new one:
-    // - A node that has run before proposes its earlier settings (`former`).
+    // - A node that has run before proposes its earlier settings (`previousSettings`).
     // - A new node does not know which pool is in use. It proposes nothing if `isConfigured` is true, and fails
     //   otherwise.
-    if (former || isConfigured) return former ?? {}
+    if (previousSettings || isConfigured) return previousSettings ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
     )
   }
   // Do not generate a cluster key if seeds (hosts to join through) are configured: the node joins an existing cluster.
-  if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings(loaded.schema) }
+  if (seeds.length > 0) return { ...poolSettings(pools), ...defaultsForNewInstall(loaded.schema) }
   const chosen = {
-    ...(former ?? (await choosePools(server, loaded, nodes))),
-    ...newSettings(loaded.schema),
+    ...(previousSettings ?? (await choosePools(server, loaded, nodes))),
+    ...defaultsForNewInstall(loaded.schema),
   }
   return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
 }
@@ -193,7 +200,7 @@ async function choosePools(
   server: KubernetesClient,
   loaded: LoadedConfig,
   nodes: readonly KubernetesNode[],
-): Promise<Shared> {
+): Promise<SharedSettings> {
   const { config } = loaded
   const own = config.pools.map(({ prefix }) => prefix)
   const known = isExplicitlySet(loaded, 'pool')
@@ -222,7 +229,10 @@ async function choosePools(
  * True if an agent is listening on any of the first 16 ready Nodes. Such an agent must be an older version, because
  * current agents do not listen until the shared settings exist.
  */
-async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Promise<boolean> {
+async function isAnyAgentListening(
+  nodes: readonly KubernetesNode[],
+  port: number,
+): Promise<boolean> {
   const hosts = nodes.flatMap(({ state, addresses }) =>
     state === 'unready' ? [] : addresses.slice(0, 1),
   )
@@ -233,7 +243,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
 }
 
 /** Returns the pools from the node's last run, so that enabling the `kubernetes` setting does not change them. */
-async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
+async function storedPools({ stateDir }: Config): Promise<SharedSettings | undefined> {
   const keys = await readIdentity(stateDir)
   const record = keys && recordUnlessTombstone((await readStoredState(stateDir, keys.id)).own.entry)
   return record && poolSettings(record.pools)
@@ -244,31 +254,34 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
   prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
 })
 
-const sharedFrom = (schema: SettingsSchema, read: (key: string) => string | undefined): Shared =>
+const collectSharedSettings = (
+  schema: SettingsSchema,
+  read: (key: string) => string | undefined,
+): SharedSettings =>
   Object.fromEntries(
     sharedKeys(schema)
       .map((key) => [key, read(key)])
       .filter(([, value]) => value),
   )
 
-const sharedIn = (schema: SettingsSchema, { data }: Secret): Shared =>
-  sharedFrom(schema, (key) =>
+const decodeSecret = (schema: SettingsSchema, { data }: Secret): SharedSettings =>
+  collectSharedSettings(schema, (key) =>
     Buffer.from(data?.[key] ?? '', 'base64')
       .toString()
       .trim(),
   )
 
-function readCopy(schema: SettingsSchema, path: string): Shared {
-  const { readings } = readSettingsFile(schema, path, 'kubernetes')
-  return sharedFrom(schema, (key) =>
-    readings
+function readLocalCopy(schema: SettingsSchema, path: string): SharedSettings {
+  const { rawSettings } = readSettingsFile(schema, path, 'kubernetes')
+  return collectSharedSettings(schema, (key) =>
+    rawSettings
       .get(key)
       ?.values.map(({ text }) => text)
       .join(),
   )
 }
 
-function fileText(schema: SettingsSchema, shared: Shared): string {
+function formatLocalCopy(schema: SettingsSchema, shared: SharedSettings): string {
   const values = new Map<string, string[]>()
   for (const key of sharedKeys(schema)) {
     const value = shared[key]

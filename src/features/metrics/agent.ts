@@ -15,6 +15,6 @@ export async function listen(
     ...context,
     endpoint,
     software: version,
-    linesLost: () => context.log.lost,
+    linesLost: () => context.log.droppedLineCount,
   })
 }

@@ -25,7 +25,7 @@ const liveness = allValuesOfUnion<NodeView['liveness']>({
   'host-down': true,
   displaced: true,
 })
-const digests = ['equal', 'different', 'unknown']
+const digestMatchLabels = ['equal', 'different', 'unknown']
 const claimStates = allValuesOfUnion<SubnetClaimView['claim']['state']>({
   tentative: true,
   confirmed: true,
@@ -71,7 +71,7 @@ export const clusterMetrics: readonly Metric[] = [
   }),
   gauge('starling_converged_age_seconds', {
     help: 'Time since starling_converged changed, as far as scrapes saw it change.',
-    read: ({ convergedMs }) => convergedMs / 1_000,
+    read: ({ convergenceAgeMs }) => convergenceAgeMs / 1_000,
   }),
   gauge('starling_digest', {
     help: 'First 48 bits of the digest of all that this node knows: nodes that know the same have the same number.',
@@ -80,7 +80,7 @@ export const clusterMetrics: readonly Metric[] = [
   gauge('starling_problems', {
     labels: { code: 'a problem of [codes.md](codes.md)', level: ['info', 'warn', 'error'] },
     help: 'Problems of this node. There is no sample where there are none.',
-    read: problems,
+    read: problemSamples,
   }),
   counter('starling_events_total', {
     labels: { code: 'an event of [codes.md](codes.md)' },
@@ -104,10 +104,10 @@ export const clusterMetrics: readonly Metric[] = [
       Object.entries(transitions).map(([to, count]) => ({ labels: { to }, value: count(scrape) })),
   }),
   gauge('starling_peers', {
-    labels: { digest: digests },
+    labels: { digest: digestMatchLabels },
     help: 'Connected nodes, by whether they have the digest of this node.',
     read: ({ nodes }) =>
-      countByLabel('digest', digests, nodes, (node) =>
+      countByLabel('digest', digestMatchLabels, nodes, (node) =>
         node.connected ? formatDigestMatch(node.digestEqual) : undefined,
       ),
   }),
@@ -140,7 +140,7 @@ export const clusterMetrics: readonly Metric[] = [
   gauge('starling_pool_subnets', {
     labels: { family: ipFamilyLabels, state: ['claimed', 'excluded', 'free'] },
     help: 'Subnets of the pool, by state. Excluded ones overlap networks of hosts.',
-    read: poolSubnets,
+    read: poolSubnetSamples,
   }),
 ]
 
@@ -150,7 +150,7 @@ export const clusterMetrics: readonly Metric[] = [
  */
 const digestDigits = 12
 
-function problems(scrape: ScrapeData): MetricSample[] {
+function problemSamples(scrape: ScrapeData): MetricSample[] {
   const samples = new Map<string, { labels: Record<string, string>; value: number }>()
   for (const problem of scrape.problems) {
     const { code } = problem
@@ -162,7 +162,7 @@ function problems(scrape: ScrapeData): MetricSample[] {
   return [...samples.values()]
 }
 
-function poolSubnets({ own, claims, nodes }: ScrapeData): MetricSample[] {
+function poolSubnetSamples({ own, claims, nodes }: ScrapeData): MetricSample[] {
   const prefixes = claims.map(({ claim }) => claim.prefix)
   const exclusions = nodes.map(({ record }) => record.exclusions)
   return own.pools.flatMap((pool) =>

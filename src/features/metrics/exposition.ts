@@ -44,10 +44,10 @@ type Value = MetricSample & { readonly metricName?: string }
 
 function valuesOf(name: string, reading: MetricValue): readonly Value[] {
   if (typeof reading === 'number') return [{ labels: {}, value: reading }]
-  return 'counts' in reading ? histogram(name, reading) : reading
+  return 'counts' in reading ? histogramValues(name, reading) : reading
 }
 
-function histogram(name: string, { boundsMs, counts, sumMs }: DurationHistogram): Value[] {
+function histogramValues(name: string, { boundsMs, counts, sumMs }: DurationHistogram): Value[] {
   let total = 0
   const buckets = counts.map((count, index) => {
     total += count

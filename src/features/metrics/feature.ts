@@ -6,7 +6,7 @@ import { defineFeature } from '../feature.ts'
 const settings = assignSettingsToGroup('Process', {
   metricsListen: defineHttpListenerSetting({
     about: 'Address and port of `/metrics`, `/healthz` and `/readyz`.',
-    trade: 'Anyone who reaches it sees figures of the cluster, but no names.',
+    tradeOffs: 'Anyone who reaches it sees figures of the cluster, but no names.',
   }),
 })
 
@@ -15,6 +15,6 @@ export type MetricsSettings = typeof settings
 export const metrics = defineFeature({
   title: 'Metrics',
   settings,
-  isOn: ({ metricsListen }) => metricsListen !== undefined,
+  isEnabled: ({ metricsListen }) => metricsListen !== undefined,
   agent: () => import('./agent.ts'),
 })

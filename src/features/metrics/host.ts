@@ -29,7 +29,7 @@ const routeStates = allValuesOfUnion<RouteState>({
   leftover: true,
 })
 
-const wrapReasons = allValuesOfUnion<EncapsulationReason>({
+const encapsulationReasons = allValuesOfUnion<EncapsulationReason>({
   'behind-router': true,
   'other-family': true,
   always: true,
@@ -38,14 +38,14 @@ const wrapReasons = allValuesOfUnion<EncapsulationReason>({
   encrypted: true,
 })
 
-const grantors = allValuesOfUnion<LeaseSource>({
+const leaseSources = allValuesOfUnion<LeaseSource>({
   cni: true,
   docker: true,
   grpc: true,
   manual: true,
 })
 
-const repairs: Readonly<Record<string, LogNoteCode>> = {
+const repairEventCodes: Readonly<Record<string, LogNoteCode>> = {
   route: 'route-drifted',
   forwarding: 'forwarding-restored',
   firewall: 'firewall-restored',
@@ -73,9 +73,10 @@ export const hostMetrics: readonly Metric[] = [
       ),
   }),
   gauge('starling_tunnel_routes', {
-    labels: { reason: wrapReasons },
+    labels: { reason: encapsulationReasons },
     help: 'Routes whose packets go through a tunnel, by the reason that `starling routes` shows.',
-    read: ({ routes }) => countByLabel('reason', wrapReasons, routes, ({ wrapped }) => wrapped),
+    read: ({ routes }) =>
+      countByLabel('reason', encapsulationReasons, routes, ({ wrapped }) => wrapped),
   }),
   gauge('starling_fib_routes', {
     labels: { family: ipFamilyLabels },
@@ -96,17 +97,17 @@ export const hostMetrics: readonly Metric[] = [
   }),
   histogram('starling_route_apply_duration_seconds', {
     help: 'How long each write of one or many routes took.',
-    read: ({ applied }) => applied,
+    read: ({ routeWriteDurations }) => routeWriteDurations,
   }),
   counter('starling_log_lines_lost_total', {
     help: 'Lines of the log that were lost because nobody read it.',
     read: ({ linesLost }) => linesLost,
   }),
   counter('starling_drift_repairs_total', {
-    labels: { what: Object.keys(repairs) },
+    labels: { what: Object.keys(repairEventCodes) },
     help: 'How often this node undid changes by others. Routes repaired at the same moment count as one.',
     read: ({ notes }) =>
-      Object.entries(repairs).map(([what, code]) => ({
+      Object.entries(repairEventCodes).map(([what, code]) => ({
         labels: { what },
         value: notes.byCode.get(code) ?? 0,
       })),
@@ -114,27 +115,27 @@ export const hostMetrics: readonly Metric[] = [
   gauge('starling_addresses_capacity', {
     labels: { family: ipFamilyLabels },
     help: 'Addresses that containers can have in the subnet of this node.',
-    read: (scrape) => ofSubnets(scrape, ({ size }) => Number(size)),
+    read: (scrape) => samplesPerSubnet(scrape, ({ size }) => Number(size)),
   }),
   gauge('starling_addresses', {
     labels: { family: ipFamilyLabels, state: Object.keys(addressStates) },
     help: 'Addresses of the subnet, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
     read: (scrape) =>
       Object.entries(addressStates).flatMap(([state, count]) =>
-        ofSubnets(scrape, count).map(({ labels, value }) => ({
+        samplesPerSubnet(scrape, count).map(({ labels, value }) => ({
           labels: { ...labels, state },
           value,
         })),
       ),
   }),
   gauge('starling_leases', {
-    labels: { family: ipFamilyLabels, door: grantors },
+    labels: { family: ipFamilyLabels, door: leaseSources },
     help: 'Addresses of containers, by how they were requested.',
     read: ({ ipam }) => {
       const leases = ipam.leases()
       return ipFamilyLabels.flatMap((family) => {
         const found = leases.filter(({ address }) => ipFamilyLabelOf(address.family) === family)
-        return countByLabel('door', grantors, found, ({ attachment }) => attachment.door, {
+        return countByLabel('door', leaseSources, found, ({ attachment }) => attachment.door, {
           family,
         })
       })
@@ -158,7 +159,10 @@ const isOwned = ({ kernel }: RouteView) => kernel?.owned
 
 const familyOfRoute = ({ prefix }: RouteView) => ipFamilyLabelOf(prefix.family)
 
-const ofSubnets = ({ ipam }: ScrapeData, count: (subnet: SubnetView) => number): MetricSample[] =>
+const samplesPerSubnet = (
+  { ipam }: ScrapeData,
+  count: (subnet: SubnetView) => number,
+): MetricSample[] =>
   ipam.subnets.map((subnet) => ({
     labels: { family: ipFamilyLabelOf(subnet.prefix.family) },
     value: count(subnet),

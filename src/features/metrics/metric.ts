@@ -31,7 +31,7 @@ export interface ScrapeData
   readonly describe: LogNoteFormatter
   readonly notes: Readonly<ReturnType<typeof startCountingLogEvents>['counts']>
   readonly traffic: TrafficCounters
-  readonly applied: DurationHistogram
+  readonly routeWriteDurations: DurationHistogram
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
@@ -39,20 +39,20 @@ export interface ScrapeData
    * The time since the agent last switched between converged and not converged. A switch is noticed only when metrics
    * are scraped.
    */
-  readonly convergedMs: number
+  readonly convergenceAgeMs: number
 }
 
 export type LogNoteCode = LogNote['code']
 
 type Definition = Pick<Metric, 'help' | 'read'> & Partial<Pick<Metric, 'labels'>>
 
-const metricOf =
+const metricFactory =
   (type: Metric['type']) =>
   (name: string, definition: Definition): Metric => ({ name, type, labels: {}, ...definition })
 
-export const gauge = metricOf('gauge')
-export const counter = metricOf('counter')
-export const histogram = metricOf('histogram')
+export const gauge = metricFactory('gauge')
+export const counter = metricFactory('counter')
+export const histogram = metricFactory('histogram')
 
 /**
  * Lists all values of a string union. The values are passed as the keys of an object, so that the compiler reports any
@@ -69,19 +69,19 @@ export const samplesByLabel = (
 ): MetricSample[] => Array.from(values, ([key, value]) => ({ labels: { [label]: key }, value }))
 
 /**
- * Counts the items in `found` for each value of `label`, including zero counts. `others` are labels added to every
+ * Counts the items in `items` for each value of `label`, including zero counts. `extraLabels` are labels added to every
  * sample.
  */
 export function countByLabel<Value extends string, Thing>(
   label: string,
   values: readonly Value[],
-  found: readonly Thing[],
-  of: (thing: Thing) => Value | undefined,
-  others: MetricSample['labels'] = {},
+  items: readonly Thing[],
+  labelValueOf: (thing: Thing) => Value | undefined,
+  extraLabels: MetricSample['labels'] = {},
 ): MetricSample[] {
-  const groups = Map.groupBy(found, of)
+  const groups = Map.groupBy(items, labelValueOf)
   return values.map((value) => ({
-    labels: { ...others, [label]: value },
+    labels: { ...extraLabels, [label]: value },
     value: groups.get(value)?.length ?? 0,
   }))
 }

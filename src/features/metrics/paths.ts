@@ -19,7 +19,7 @@ const kinds = allValuesOfUnion<PathView['kind']>({
  * The maximum number of paths that get their own time series. Without a limit, a thousand hosts would produce millions
  * of series.
  */
-const listedMax = 64
+const maxExportedPaths = 64
 
 export const pathMetrics: readonly Metric[] = [
   gauge('starling_paths', {
@@ -33,28 +33,38 @@ export const pathMetrics: readonly Metric[] = [
         ({ state }) => state,
       ),
   }),
-  ofEach('starling_path_up', 'Whether probes pass. Absent if the path is untested.', ({ state }) =>
-    state === 'untested' ? undefined : Number(state === 'works'),
+  perPathGauge(
+    'starling_path_up',
+    'Whether probes pass. Absent if the path is untested.',
+    ({ state }) => (state === 'untested' ? undefined : Number(state === 'works')),
   ),
-  ofEach('starling_path_mtu_bytes', 'The largest packet that the route allows.', ({ mtu }) => mtu),
-  ofEach(
+  perPathGauge(
+    'starling_path_mtu_bytes',
+    'The largest packet that the route allows.',
+    ({ mtu }) => mtu,
+  ),
+  perPathGauge(
     'starling_path_rtt_seconds',
     'The last round trip between the two agents.',
     ({ rttMs }) => rttMs && rttMs / 1_000,
   ),
-  ofEach(
+  perPathGauge(
     'starling_path_last_answer_timestamp_seconds',
     'When a probe was last answered.',
     ({ answeredAtMs }) => answeredAtMs / 1_000 || undefined,
   ),
 ]
 
-function ofEach(name: string, help: string, read: (path: PathView) => number | undefined): Metric {
+function perPathGauge(
+  name: string,
+  help: string,
+  read: (path: PathView) => number | undefined,
+): Metric {
   return gauge(name, {
     labels: { subnet: "the other host's", kind: kinds },
     help,
     read: (scrape) =>
-      listed(scrape).flatMap(({ prefix, path }) => {
+      exportedRoutes(scrape).flatMap(({ prefix, path }) => {
         const value = path && read(path)
         return path && value !== undefined
           ? { labels: { subnet: prefix.text, kind: path.kind }, value }
@@ -63,9 +73,9 @@ function ofEach(name: string, help: string, read: (path: PathView) => number | u
   })
 }
 
-const listed = ({ routes }: ScrapeData): RouteView[] =>
+const exportedRoutes = ({ routes }: ScrapeData): RouteView[] =>
   states
     .flatMap((state) =>
       routes.filter(({ kind, path }) => kind === 'claim' && path?.state === state),
     )
-    .slice(0, listedMax)
+    .slice(0, maxExportedPaths)

@@ -2,7 +2,7 @@
  * Types for prom-client's registry, which is imported on its own because the whole package would use 12 MB more memory.
  */
 declare module 'prom-client/lib/registry.js' {
-  interface Written {
+  interface RegisteredMetric {
     name: string
     readonly type: string
     get(): Promise<{
@@ -21,7 +21,7 @@ declare module 'prom-client/lib/registry.js' {
     static readonly OPENMETRICS_CONTENT_TYPE: string
     constructor(contentType: string)
     readonly contentType: string
-    registerMetric(metric: Written): void
+    registerMetric(metric: RegisteredMetric): void
     metrics(): Promise<string>
   }
 }

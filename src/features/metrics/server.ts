@@ -17,21 +17,21 @@ import { trafficMetrics } from './traffic.ts'
 export interface MetricsOptions
   extends Pick<
     DaemonContext,
-    'traffic' | 'applied' | 'kernelWaitMs' | 'clock' | 'metrics' | 'offers' | 'describe'
+    'traffic' | 'routeWriteDurations' | 'kernelWaitMs' | 'clock' | 'metrics' | 'offers' | 'describe'
   > {
   readonly endpoint: WebEndpoint
-  readonly operator: Pick<AgentControl, 'view' | 'watch'>
+  readonly agentControl: Pick<AgentControl, 'view' | 'watch'>
   readonly linesLost: () => number
   readonly software: string
 }
 
 /** Rejects with a HttpListenError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<ClosableListener> {
-  const { endpoint, operator, kernelWaitMs } = options
-  const { counts, stop } = startCountingLogEvents(operator.watch)
-  const isReady = createReadinessCheck(operator.view)
-  const scrape = scraper(options, counts, () => isReady() === undefined)
-  const exposition = async (accept = '') => {
+  const { endpoint, agentControl, kernelWaitMs } = options
+  const { counts, stop } = startCountingLogEvents(agentControl.watch)
+  const checkReadiness = createReadinessCheck(agentControl.view)
+  const scrape = createScrapeReader(options, counts, () => checkReadiness() === undefined)
+  const renderMetrics = async (accept = '') => {
     const added = await Promise.all(
       options.metrics.map(async (metric): Promise<Metric> => {
         const samples = await metric.read(options.offers)
@@ -40,34 +40,43 @@ export async function serveMetrics(options: MetricsOptions): Promise<ClosableLis
     )
     return formatMetrics(Object.values(metricGroups(added)).flat(), scrape(), accept)
   }
-  const answers: Readonly<Record<string, RequestListener>> = {
+  const handlers: Readonly<Record<string, RequestListener>> = {
     '/metrics': (request, response) => {
-      exposition(request.headers.accept).then(
+      renderMetrics(request.headers.accept).then(
         ({ contentType, text }) =>
           response.writeHead(200, { 'content-type': contentType }).end(text),
         () => replyWithText(response, 500, 'The agent could not answer.'),
       )
     },
     '/healthz': (_, response) => replyWithHealth(response, checkLiveness(kernelWaitMs())),
-    '/readyz': (_, response) => replyWithHealth(response, isReady()),
+    '/readyz': (_, response) => replyWithHealth(response, checkReadiness()),
   }
   const listener = await startHttpServer(endpoint, '--metrics-listen', (request, response) => {
     const [path = ''] = (request.url ?? '').split('?')
-    const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
+    const answer = Object.hasOwn(handlers, path) ? handlers[path] : undefined
     if (answer) answer(request, response)
-    else replyWithText(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
+    else replyWithText(response, 404, `There are ${Object.keys(handlers).join(', ')}.`)
   })
   return { close: () => listener.close().finally(stop) }
 }
 
-function scraper(
-  { operator, traffic, applied, linesLost, software, clock, describe }: MetricsOptions,
+function createScrapeReader(
+  {
+    agentControl,
+    traffic,
+    routeWriteDurations,
+    linesLost,
+    software,
+    clock,
+    describe,
+  }: MetricsOptions,
   notes: ScrapeData['notes'],
   isReady: () => boolean,
 ): () => ScrapeData {
   let changed = { to: false, at: clock.now() }
   return () => {
-    const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()
+    const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } =
+      agentControl.view()
     const now = clock.now()
     if (convergence.converged !== changed.to) changed = { to: convergence.converged, at: now }
     return {
@@ -82,12 +91,12 @@ function scraper(
       routes,
       notes,
       traffic,
-      applied,
+      routeWriteDurations,
       linesLost: linesLost(),
       software,
       describe,
       isReady: isReady(),
-      convergedMs: now - changed.at,
+      convergenceAgeMs: now - changed.at,
     }
   }
 }
@@ -123,13 +132,13 @@ export function createReadinessCheck(view: () => AgentView): () => HealthCheckFa
   let isReady = false
   return () => {
     if (isReady) return undefined
-    const verdict = unready(view())
+    const verdict = whyNotReady(view())
     isReady = verdict === undefined
     return verdict
   }
 }
 
-function unready(view: AgentView): HealthCheckFailure {
+function whyNotReady(view: AgentView): HealthCheckFailure {
   const { phase, convergence, routes } = view
   if (phase === 'joining') return 'it is joining, and has not compared its records with a peer yet'
   if (!convergence.claimed) return 'it has no confirmed subnet'
@@ -148,10 +157,10 @@ function unready(view: AgentView): HealthCheckFailure {
  * never removed and never changes its meaning.
  */
 export const metricGroups = <Added>(
-  added: readonly Added[],
+  featureMetrics: readonly Added[],
 ): Record<string, readonly (Metric | Added)[]> => ({
   'The cluster as this node sees it': clusterMetrics,
-  'Routes and addresses of this host': [...hostMetrics, ...added],
+  'Routes and addresses of this host': [...hostMetrics, ...featureMetrics],
   'Paths to other hosts': pathMetrics,
   'Gossip and the process': trafficMetrics,
 })

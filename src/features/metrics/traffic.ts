@@ -9,19 +9,19 @@ import {
 import { counter, gauge, type Metric, type MetricSample, type ScrapeData } from './metric.ts'
 
 const directions = ['sent', 'received'] as const
-const words = Object.keys(emptyTrafficCounters().sync.sent) as SyncMessageKind[]
+const syncMessageKinds = Object.keys(emptyTrafficCounters().sync.sent) as SyncMessageKind[]
 const verdicts = ['accept', 'ignore', 'reject'] as const
 
 export const trafficMetrics: readonly Metric[] = [
   counter('starling_gossip_messages_total', {
     labels: { direction: directions },
     help: 'Gossiped records: own ones sent, counted for each peer, and first copies received.',
-    read: (scrape) => gossip(scrape, 'messages'),
+    read: (scrape) => gossipSamples(scrape, 'messages'),
   }),
   counter('starling_gossip_bytes_total', {
     labels: { direction: directions },
     help: 'Bytes of these messages, before encryption.',
-    read: (scrape) => gossip(scrape, 'bytes'),
+    read: (scrape) => gossipSamples(scrape, 'bytes'),
   }),
   counter('starling_gossip_verdicts_total', {
     labels: { verdict: verdicts },
@@ -30,14 +30,14 @@ export const trafficMetrics: readonly Metric[] = [
       verdicts.map((verdict) => ({ labels: { verdict }, value: traffic.verdicts[verdict] })),
   }),
   counter('starling_sync_messages_total', {
-    labels: { direction: directions, type: words },
+    labels: { direction: directions, type: syncMessageKinds },
     help: 'Messages of anti-entropy, and signs of life (beat). Broken ones could not be read.',
-    read: (scrape) => sync(scrape, 'messages'),
+    read: (scrape) => syncSamples(scrape, 'messages'),
   }),
   counter('starling_sync_bytes_total', {
-    labels: { direction: directions, type: words },
+    labels: { direction: directions, type: syncMessageKinds },
     help: 'Bytes of these messages, before encryption.',
-    read: (scrape) => sync(scrape, 'bytes'),
+    read: (scrape) => syncSamples(scrape, 'bytes'),
   }),
   counter('starling_event_loop_busy_seconds_total', {
     help: 'Busy time of the event loop. A rate near 1 means that the agent is overloaded.',
@@ -64,16 +64,16 @@ export const trafficMetrics: readonly Metric[] = [
   }),
 ]
 
-const gossip = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
+const gossipSamples = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
   directions.map((direction) => ({
     labels: { direction },
     value: traffic.gossip[direction][unit],
   }))
 
-const sync = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
+const syncSamples = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
   directions.flatMap((direction) =>
-    Object.entries(traffic.sync[direction]).map(([type, flow]) => ({
+    Object.entries(traffic.sync[direction]).map(([type, counts]) => ({
       labels: { direction, type },
-      value: flow[unit],
+      value: counts[unit],
     })),
   )

@@ -17,18 +17,21 @@ import { type DnsListener, listenForDns } from './listener.ts'
 import { HostResolvers } from './resolvers.ts'
 import { NameResponder } from './responder.ts'
 
-const followMs = 1_000
+const refreshIntervalMs = 1_000
 
 export async function start(
   context: DaemonContext<DnsSettings>,
 ): Promise<RunningFeature | undefined> {
-  const { config, operator, clock, offers, deliver, reportProblem } = context
+  const { config, agentControl, clock, offers, deliver, reportProblem } = context
   const { docker } = offers
-  const view = operator.view()
+  const view = agentControl.view()
   const { names } = view
   if (!names) return undefined
-  const written = config.dnsResolver
-  const chosen = written.length > 0 ? written.filter((each) => each !== 'none') : undefined
+  const configuredResolvers = config.dnsResolver
+  const chosen =
+    configuredResolvers.length > 0
+      ? configuredResolvers.filter((each) => each !== 'none')
+      : undefined
   const forwarder = new DnsForwarder(clock, 53)
   const resolvers = new HostResolvers(forwarder, chosen, deliver)
   const responder = new NameResponder({ names, clock, docker, view, forwarder })
@@ -47,7 +50,7 @@ export async function start(
     return new Map(subnets.map(gatewayOf).map((gateway) => [gateway.text, gateway]))
   }
 
-  const listenAt = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
+  const reconcileListeners = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
     for (const [text, listener] of listeners) {
       if (wanted.has(text)) continue
       if (typeof listener === 'object') listener.close()
@@ -57,46 +60,49 @@ export async function start(
       if (typeof listeners.get(text) === 'object') continue
       listeners.set(text, await listenForDns(gateway, dnsListenPort, responder).catch(errorCodeOf))
     }
-    for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
-    const [failed] = [...listeners].filter(([, state]) => isFailure(state))
+    for (const listener of listeners.values())
+      if (typeof listener === 'object') listener.sendHeartbeat()
+    const [failed] = [...listeners].filter(([, state]) => isBindFailure(state))
     report(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
   }
   let listening = Promise.resolve()
-  const follow = (wanted = gateways): Promise<void> => {
-    listening = listening.then(() => listenAt(wanted()))
+  const queueListenerUpdate = (wanted = gateways): Promise<void> => {
+    listening = listening.then(() => reconcileListeners(wanted()))
     return listening
   }
 
-  const unsubscribe = context.effects.subscribe({ 'bridge-configured': () => void follow() })
+  const unsubscribe = context.effects.subscribe({
+    'bridge-configured': () => void queueListenerUpdate(),
+  })
   let reportedRevision = 0
-  const following = runRepeatedly(clock, async () => {
+  const refreshLoop = runRepeatedly(clock, async () => {
     const own = gateways()
-    await resolvers.follow(
+    await resolvers.refresh(
       ({ family, text }) => own.has(text) || text === clusterNameserver[family].text,
     )
-    await follow()
+    await queueListenerUpdate()
     if (docker && docker.revision !== reportedRevision) {
       reportedRevision = docker.revision
       deliver({ type: 'dns-clients-changed', addresses: docker.otherAddresses() })
     }
-    return followMs
+    return refreshIntervalMs
   })
-  await following.first
+  await refreshLoop.firstRun
   offers.dns = {
     settingsFor(leases) {
       // Use the gateways of the container's subnets as its nameservers. The container can reach its gateways directly,
       // but would need a default route to reach the cluster-wide resolver address.
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
-      const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
+      const nameservers = [...all].filter((gateway) => !isBindFailure(listeners.get(gateway)))
       if (nameservers.length === 0 || names.lacksRedirect) return undefined
-      return { nameservers, search: [...new Set([clusterDomain, ...resolvers.search])] }
+      return { nameservers, search: [...new Set([clusterDomain, ...resolvers.searchDomains])] }
     },
   }
   return {
     async close() {
       unsubscribe()
-      await following.stop()
-      await follow(() => new Map())
+      await refreshLoop.stop()
+      await queueListenerUpdate(() => new Map())
       forwarder.close()
     },
   }
@@ -106,5 +112,5 @@ export async function start(
  * Whether a listener's state is a bind error. EADDRNOTAVAIL does not count, because it only means that the bridge lacks
  * the gateway address. That is either temporary or reported as a separate problem.
  */
-const isFailure = (state: unknown): boolean =>
+const isBindFailure = (state: unknown): boolean =>
   typeof state === 'string' && state !== 'EADDRNOTAVAIL'

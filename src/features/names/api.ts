@@ -15,8 +15,8 @@ export const proto = {
   files,
 }
 
-export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator }) => ({
-  Names: async () => ({ names: await toNameInfoList(operator.view()) }),
+export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ agentControl }) => ({
+  Names: async () => ({ names: await toNameInfoList(agentControl.view()) }),
 })
 
 export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ names, ipam }) => {

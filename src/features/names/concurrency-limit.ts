@@ -2,8 +2,8 @@
 
 export class PerClientConcurrencyLimiter {
   readonly #limits: Record<'each' | 'all', number>
-  readonly #open = new Map<string, number>()
-  #all = 0
+  readonly #activeByClient = new Map<string, number>()
+  #activeTotal = 0
 
   constructor(limits: Record<'each' | 'all', number>) {
     this.#limits = limits
@@ -12,17 +12,17 @@ export class PerClientConcurrencyLimiter {
   /**
    * Runs `work` and counts it against the client's limit. Returns undefined without running it if a limit is reached.
    */
-  during<T>(client: string, work: () => Promise<T>): Promise<T> | undefined {
-    const open = this.#open.get(client) ?? 0
-    if (open >= this.#limits.each || this.#all >= this.#limits.all) return undefined
-    this.#count(client, 1)
-    return work().finally(() => this.#count(client, -1))
+  tryRun<T>(client: string, work: () => Promise<T>): Promise<T> | undefined {
+    const open = this.#activeByClient.get(client) ?? 0
+    if (open >= this.#limits.each || this.#activeTotal >= this.#limits.all) return undefined
+    this.#adjustCount(client, 1)
+    return work().finally(() => this.#adjustCount(client, -1))
   }
 
-  #count(client: string, more: number): void {
-    const open = (this.#open.get(client) ?? 0) + more
-    this.#all += more
-    if (open === 0) this.#open.delete(client)
-    else this.#open.set(client, open)
+  #adjustCount(client: string, delta: number): void {
+    const open = (this.#activeByClient.get(client) ?? 0) + delta
+    this.#activeTotal += delta
+    if (open === 0) this.#activeByClient.delete(client)
+    else this.#activeByClient.set(client, open)
   }
 }

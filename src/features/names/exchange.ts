@@ -36,7 +36,12 @@ export function sendQuery(original: Buffer, server: Server, transport: DnsTransp
     original.copy(response, 0, 0, 2)
     resolve(response)
   }
-  const end = (transport === 'udp' ? overUdp : overTcp)({ ...server, query, receive, fail: close })
+  const end = (transport === 'udp' ? sendOverUdp : sendOverTcp)({
+    ...server,
+    query,
+    receive,
+    fail: close,
+  })
   return { response: promise.finally(end), close }
 }
 
@@ -47,16 +52,16 @@ function isResponseTo(query: Buffer, response: Buffer): boolean {
   // understand the query.
   if (response.readUInt16BE(4) === 0)
     return rcodeOf(response) !== rcode.noError && rcodeOf(response) !== rcode.nxDomain
-  return questionIn(response) === questionIn(query)
+  return normalizedQuestion(response) === normalizedQuestion(query)
 }
 
 /** Returns the question section for comparison. Only the name is lower-cased, because the type and class are binary. */
-function questionIn(message: Buffer): string {
+function normalizedQuestion(message: Buffer): string {
   const question = message.toString('latin1', dnsHeaderLength, questionEndOffset(message) ?? 0)
   return question.slice(0, -4).toLowerCase() + question.slice(-4)
 }
 
-interface Call extends Server {
+interface OutgoingQuery extends Server {
   readonly query: Buffer
   receive(response: Buffer): void
   fail(): void
@@ -66,7 +71,7 @@ interface Call extends Server {
  * Sends a DNS query over UDP. The socket is connected, so it receives only from the resolver, and fails immediately if
  * the resolver's port is closed.
  */
-function overUdp({ host, port, query, receive, fail }: Call): () => void {
+function sendOverUdp({ host, port, query, receive, fail }: OutgoingQuery): () => void {
   const family = host.includes(':') ? 6 : 4
   const socket = createSocket({
     type: `udp${family}`,
@@ -79,7 +84,7 @@ function overUdp({ host, port, query, receive, fail }: Call): () => void {
   return () => socket.close()
 }
 
-function overTcp({ host, port, query, receive, fail }: Call): () => void {
+function sendOverTcp({ host, port, query, receive, fail }: OutgoingQuery): () => void {
   const socket = connect({ host, port })
   socket.write(frameForTcp(query))
   const read = async () => {

@@ -12,7 +12,7 @@ import { codes } from './codes.ts'
 import { dnsRedirectTable } from './core/table.ts'
 
 /** Parses the IP address of an upstream DNS server. Rejects unroutable addresses, except loopback. */
-const serverAddress: SettingParser<Address> = (written) => {
+const parseServerAddress: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   return value && (isLoopback(value) || !isUnroutable(value))
     ? { value }
@@ -26,15 +26,15 @@ const settings = assignSettingsToGroup('Host network', {
   dns: defineBooleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
-    trade: 'Needs nft, and port 7853 of the gateway.',
+    tradeOffs: 'Needs nft, and port 7853 of the gateway.',
     bounds: 'true or false; not with kubernetes or bridge none',
-    suggested: 'true',
+    valueForNewHost: 'true',
   }),
-  dnsResolver: defineListSetting(withNoneKeyword(serverAddress), 3, {
+  dnsResolver: defineListSetting(withNoneKeyword(parseServerAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
-    trade: 'It does not follow when DHCP gives the host other resolvers.',
+    tradeOffs: 'It does not follow when DHCP gives the host other resolvers.',
   }),
 })
 
@@ -43,7 +43,7 @@ export type DnsSettings = typeof settings
 export const names = defineFeature({
   title: 'Names of containers',
   settings,
-  check(parsed, refuse) {
+  validateSettings(parsed, refuse) {
     if (parsed.dns && (parsed.kubernetes || parsed.bridge === 'none')) {
       const cause = parsed.kubernetes ? 'Kubernetes has its own DNS' : 'bridge is none'
       refuse('dns', `dns is on, and ${cause}`, 'set dns to false')
@@ -51,7 +51,7 @@ export const names = defineFeature({
   },
   codes,
   tables: [dnsRedirectTable],
-  isOn: ({ dns }) => dns,
+  isEnabled: ({ dns }) => dns,
   part: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),

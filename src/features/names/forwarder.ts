@@ -18,7 +18,7 @@ const queryTimeoutMs = 4_000
 /**
  * The interval between probes of an unresponsive resolver. Probing detects recovery without delaying client queries.
  */
-const probeMs = 5_000
+const probeIntervalMs = 5_000
 /**
  * The query that tests whether a resolver is alive. It asks for the root zone's NS records, which every resolver can
  * respond to immediately. Any response counts as success.
@@ -33,13 +33,13 @@ interface Resolver {
   /** `suspect` means that a query timed out, and `down` that a probe timed out too. */
   state: 'untested' | 'up' | 'suspect' | 'down'
   /** The earliest time to probe this resolver again with a test query. Infinity while a probe is running. */
-  probeAt: Millis
+  nextProbeAt: Millis
 }
 
 export class DnsForwarder {
   readonly #clock: Clock
   readonly #port: number
-  readonly #shares = new PerClientConcurrencyLimiter({ each: 512, all: 1_024 })
+  readonly #limiter = new PerClientConcurrencyLimiter({ each: 512, all: 1_024 })
   readonly #exchanges = new Set<DnsExchange>()
   #resolvers: readonly Resolver[] = []
   #options: ResolverOptions = {}
@@ -50,17 +50,17 @@ export class DnsForwarder {
   }
 
   /** Updates the list of resolvers, and probes those that are not known to be up. Called every second. */
-  follow(addresses: readonly string[], options: ResolverOptions): void {
+  updateResolvers(addresses: readonly string[], options: ResolverOptions): void {
     this.#options = options
     const known = new Map(this.#resolvers.map((each) => [each.address, each]))
     this.#resolvers = addresses.map(
-      (address) => known.get(address) ?? { address, state: 'untested', probeAt: 0 },
+      (address) => known.get(address) ?? { address, state: 'untested', nextProbeAt: 0 },
     )
     for (const resolver of this.#resolvers) void this.#probe(resolver)
   }
 
   /** The resolvers that are not known to be down, in their given order. */
-  get usable(): string[] {
+  get usableResolvers(): string[] {
     return this.#resolvers.flatMap(({ address, state }) => (state === 'down' ? [] : address))
   }
 
@@ -70,7 +70,7 @@ export class DnsForwarder {
     client: string,
     transport: DnsTransport,
   ): Promise<Buffer | undefined> {
-    return this.#shares.during(client, () => this.#queryAll(query, transport))
+    return this.#limiter.tryRun(client, () => this.#queryWithFailover(query, transport))
   }
 
   close(): void {
@@ -78,7 +78,7 @@ export class DnsForwarder {
     for (const each of this.#exchanges) each.close()
   }
 
-  async #queryAll(query: Buffer, transport: DnsTransport): Promise<Buffer | undefined> {
+  async #queryWithFailover(query: Buffer, transport: DnsTransport): Promise<Buffer | undefined> {
     const clock = this.#clock
     const { timeoutMs = failoverMs } = this.#options
     const exchanges: DnsExchange[] = []
@@ -86,15 +86,23 @@ export class DnsForwarder {
     let found: Buffer | undefined
     for (const resolver of this.#resolvers.toSorted((a, b) => rankOf(a) - rankOf(b))) {
       if (!this.#resolvers.includes(resolver)) continue
-      const one = this.#query(resolver, query, transport)
-      exchanges.push(one)
-      const turn = Promise.withResolvers<undefined>()
-      const cancel = clock.schedule(clock.now() + timeoutMs, () => turn.resolve(undefined))
-      void one.response.then((response) => response && isFinal(response) && final.resolve(response))
-      const response = await Promise.race([final.promise, one.response, turn.promise])
+      const exchange = this.#query(resolver, query, transport)
+      exchanges.push(exchange)
+      const failoverTimeout = Promise.withResolvers<undefined>()
+      const cancel = clock.schedule(clock.now() + timeoutMs, () =>
+        failoverTimeout.resolve(undefined),
+      )
+      void exchange.response.then(
+        (response) => response && isConclusiveResponse(response) && final.resolve(response),
+      )
+      const response = await Promise.race([
+        final.promise,
+        exchange.response,
+        failoverTimeout.promise,
+      ])
       cancel()
-      if (!response) this.#suspect(resolver)
-      found = response && isFinal(response) ? response : undefined
+      if (!response) this.#markSuspect(resolver)
+      found = response && isConclusiveResponse(response) ? response : undefined
       if (found) break
     }
     const all = Promise.all(exchanges.map(({ response }) => response))
@@ -107,40 +115,37 @@ export class DnsForwarder {
     const clock = this.#clock
     const { isTcpOnly, timeoutMs = 0 } = this.#options
     const server = { host: resolver.address, port: this.#port }
-    const exchanges = sendQuery(query, server, isTcpOnly ? 'tcp' : transport)
-    const cancel = clock.schedule(
-      clock.now() + Math.max(queryTimeoutMs, timeoutMs),
-      exchanges.close,
-    )
-    this.#exchanges.add(exchanges)
-    void exchanges.response.then((response) => {
+    const exchange = sendQuery(query, server, isTcpOnly ? 'tcp' : transport)
+    const cancel = clock.schedule(clock.now() + Math.max(queryTimeoutMs, timeoutMs), exchange.close)
+    this.#exchanges.add(exchange)
+    void exchange.response.then((response) => {
       cancel()
-      this.#exchanges.delete(exchanges)
+      this.#exchanges.delete(exchange)
       if (response) resolver.state = 'up'
     })
-    return exchanges
+    return exchange
   }
 
   /**
    * Marks a resolver as suspect after a query times out, and probes it at once to see whether it is down. A timeout
    * alone does not prove that, because a single name may be slow to resolve.
    */
-  #suspect(resolver: Resolver): void {
+  #markSuspect(resolver: Resolver): void {
     if (resolver.state !== 'down') resolver.state = 'suspect'
     void this.#probe(resolver)
   }
 
   async #probe(resolver: Resolver): Promise<void> {
-    const isDue = resolver.state !== 'up' && resolver.probeAt <= this.#clock.now()
+    const isDue = resolver.state !== 'up' && resolver.nextProbeAt <= this.#clock.now()
     if (!isDue || !this.#resolvers.includes(resolver)) return
-    resolver.probeAt = Number.POSITIVE_INFINITY
+    resolver.nextProbeAt = Number.POSITIVE_INFINITY
     const isAnswered = await this.#query(resolver, probeQuery, 'udp').response
-    resolver.probeAt = isAnswered ? 0 : this.#clock.now() + probeMs
+    resolver.nextProbeAt = isAnswered ? 0 : this.#clock.now() + probeIntervalMs
     if (!isAnswered && resolver.state !== 'up') resolver.state = 'down'
   }
 }
 
 const rankOf = ({ state }: Resolver): number => ({ untested: 0, up: 0, suspect: 1, down: 2 })[state]
 
-const isFinal = (response: Buffer): boolean =>
+const isConclusiveResponse = (response: Buffer): boolean =>
   rcodeOf(response) !== rcode.servFail && rcodeOf(response) !== rcode.refused

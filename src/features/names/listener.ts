@@ -9,7 +9,7 @@ import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
 import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
 
 export interface DnsResponder {
-  admits(client: string): boolean | Promise<boolean>
+  isClientAllowed(client: string): boolean | Promise<boolean>
   /** Returns the response, or undefined to send none. Never throws or rejects. */
   respond(
     query: Buffer,
@@ -23,19 +23,19 @@ export interface DnsResponder {
  * after other work.
  */
 const immediateAnswersMax = 3
-const idleMs = 10_000
+const tcpIdleTimeoutMs = 10_000
 /**
  * New queries are dropped once this many responses are waiting to be sent. Responses pile up if the kernel cannot
  * resolve a client's MAC address.
  */
-const unsentMax = 1_024
+const maxQueuedResponses = 1_024
 
 /** The maximum number of concurrent queries on one TCP connection. */
-const pipelinedMax = 16
+const maxPipelinedQueries = 16
 
 export interface DnsListener {
   /** Sends the heartbeat: a datagram to the listener itself, which tells the nftables rules that the agent is alive. */
-  beat(): void
+  sendHeartbeat(): void
   close(): void
 }
 
@@ -50,14 +50,14 @@ export async function listenForDns(
     // Skip the default address lookup, which would delay each response by one turn of the event loop.
     lookup: (address, _, found) => found(null, address, family),
   })
-  const arrived: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
+  const queuedQueries: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
   const send = (response: Buffer | undefined, to: RemoteInfo): void => {
     if (response && isOpen) udp.send(response, to.port, to.address)
   }
   // Answers the queued UDP queries as a batch; one turn of the event loop delivers up to 32. Computing all responses
   // before sending any keeps the CPU caches warm.
   const answerAll = (): void => {
-    const all = arrived
+    const all = queuedQueries
       .splice(0)
       .filter(() => isOpen)
       .map(({ query, from }) => ({ from, response: responder.respond(query, from.address, 'udp') }))
@@ -66,25 +66,27 @@ export async function listenForDns(
       else send(response, from)
     }
   }
-  let inTurn = 0
+  let queriesThisTurn = 0
   const endTurn = (): void => {
-    inTurn = 0
+    queriesThisTurn = 0
     answerAll()
   }
   udp.on('message', (query, from) => {
-    if (from.port === 0 || udp.getSendQueueCount() > unsentMax) return
-    arrived.push({ query, from })
-    inTurn += 1
-    if (inTurn === 1) setImmediate(endTurn)
-    if (inTurn <= immediateAnswersMax) answerAll()
+    if (from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
+    queuedQueries.push({ query, from })
+    queriesThisTurn += 1
+    if (queriesThisTurn === 1) setImmediate(endTurn)
+    if (queriesThisTurn <= immediateAnswersMax) answerAll()
   })
   const connections = new Set<Socket>()
-  const shares = new PerClientConcurrencyLimiter({ each: 32, all: 256 })
+  const limiter = new PerClientConcurrencyLimiter({ each: 32, all: 256 })
   const tcp = createServer({ allowHalfOpen: true, noDelay: true }, async (socket) => {
     const client = socket.remoteAddress ?? ''
     connections.add(socket)
-    socket.on('error', ignore).setTimeout(idleMs, () => socket.destroy())
-    await shares.during(client, () => serveConnection(socket, client, responder).catch(ignore))
+    socket.on('error', ignoreError).setTimeout(tcpIdleTimeoutMs, () => socket.destroy())
+    await limiter.tryRun(client, () =>
+      serveConnection(socket, client, responder).catch(ignoreError),
+    )
     socket.destroy()
     connections.delete(socket)
   })
@@ -96,11 +98,11 @@ export async function listenForDns(
     for (const socket of connections) socket.destroy()
   }
   try {
-    const bound = once(udp.on('error', ignore), 'listening')
+    const bound = once(udp.on('error', ignoreError), 'listening')
     udp.bind(port, host)
     await bound
-    await once(tcp.on('error', ignore).listen(port, host), 'listening')
-    return { close, beat: () => udp.send('', port, host, ignore) }
+    await once(tcp.on('error', ignoreError).listen(port, host), 'listening')
+    return { close, sendHeartbeat: () => udp.send('', port, host, ignoreError) }
   } catch (thrown) {
     close()
     throw thrown
@@ -115,25 +117,25 @@ async function serveConnection(
   client: string,
   responder: DnsResponder,
 ): Promise<void> {
-  if (!(await responder.admits(client))) return
+  if (!(await responder.isClientAllowed(client))) return
   const answer = async (query: Buffer): Promise<void> => {
     const response = await responder.respond(query, client, 'tcp')
     if (!response) return void socket.destroy()
     await new Promise((written) => socket.write(frameForTcp(response), written))
   }
-  const open = new Set<Promise<unknown>>()
+  const inFlight = new Set<Promise<unknown>>()
   // `destroyOnReturn: false` keeps the socket open after the loop ends. A client may close its sending side and still
   // wait for the responses.
   for await (const query of readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
     if (socket.destroyed) return
-    const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))
-    open.add(answering)
-    if (open.size >= pipelinedMax) await Promise.race(open)
+    const answering: Promise<unknown> = answer(query).then(() => inFlight.delete(answering))
+    inFlight.add(answering)
+    if (inFlight.size >= maxPipelinedQueries) await Promise.race(inFlight)
     // Yield to the event loop, because one read can contain thousands of queries.
     await nextTurn()
   }
-  await Promise.all(open)
+  await Promise.all(inFlight)
 }
 
 /** Once a socket is bound, its errors affect only single clients and can be ignored. */
-const ignore = (): void => undefined
+const ignoreError = (): void => undefined

@@ -19,7 +19,7 @@ export interface DnsQuery {
    * The offset at which the question section ends. Responses copy the question from the raw bytes, because the DNS
    * library treats labels as text and might not reproduce them exactly.
    */
-  readonly end: number
+  readonly questionEnd: number
   readonly question: Question
   /** The client's EDNS parameters, or undefined if the query does not use EDNS. */
   readonly edns: { readonly udpBytes: number; readonly flags: number } | undefined
@@ -39,13 +39,13 @@ export const dnsHeaderLength = 12
 
 const addressType = { 4: 1, 6: 28 } as const
 const optType = 41
-const internet = 1
+const internetClass = 1
 const responseFlag = 0x8000
 const opcodeMask = 0x7800
 const labelBytesMax = 63
 const nameBytesMax = 255
 const optBytes = 11
-const plainUdpBytes = 512
+const udpBytesWithoutEdns = 512
 /** The largest UDP response, which fits the minimum IPv6 MTU. */
 const udpBytesMax = 1_232
 const tcpBytesMax = 65_535
@@ -75,19 +75,21 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
   const refuse = (code: number) =>
     packet.encode({ type: 'response', id, flags: (flags & opcodeMask) | code })
   if (flags & opcodeMask) return refuse(rcode.notImp)
-  const end = questionEndOffset(bytes)
+  const questionEnd = questionEndOffset(bytes)
   // Check the header's record counts before decoding, because dns-packet allocates as many records as the header
   // claims. A normal query has one question, no answer or authority records, and at most two additional records.
-  const isPlain =
+  const hasNormalCounts =
     bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0 && bytes.readUInt16BE(10) <= 2
-  const usual = isPlain && end && usualQuery(bytes, end)
-  if (usual) return usual
+  const fastPathQuery = hasNormalCounts && questionEnd && decodeAddressQueryFast(bytes, questionEnd)
+  if (fastPathQuery) return fastPathQuery
   try {
-    const { questions: [question] = [], additionals = [] } = isPlain ? packet.decode(bytes) : {}
+    const { questions: [question] = [], additionals = [] } = hasNormalCounts
+      ? packet.decode(bytes)
+      : {}
     const [opt, another] = additionals.filter((each) => each.type === 'OPT')
-    if (!question || !end || another) return refuse(rcode.formErr)
+    if (!question || !questionEnd || another) return refuse(rcode.formErr)
     const edns = opt && { udpBytes: opt.udpPayloadSize, flags: opt.flags & packet.DNSSEC_OK }
-    const query = { bytes, end, question, edns }
+    const query = { bytes, questionEnd, question, edns }
     return opt && opt.ednsVersion > 0 ? encodeFailure(query, rcode.badVers) : query
   } catch {
     // `packet.decode` throws if the query is malformed.
@@ -99,28 +101,32 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
  * The fast path for an A or AAAA query without EDNS options. Nearly all queries are of this form, and the library is
  * several times slower.
  */
-function usualQuery(bytes: Buffer, end: number): DnsQuery | undefined {
-  const code = bytes.readUInt16BE(end - 4)
+function decodeAddressQueryFast(bytes: Buffer, questionEnd: number): DnsQuery | undefined {
+  const code = bytes.readUInt16BE(questionEnd - 4)
   const type = code === addressType[4] ? 'A' : code === addressType[6] ? 'AAAA' : undefined
   const additionals = bytes.readUInt16BE(10)
-  if (!type || bytes.readUInt16BE(end - 2) !== internet || bytes[dnsHeaderLength] === 0)
+  if (
+    !type ||
+    bytes.readUInt16BE(questionEnd - 2) !== internetClass ||
+    bytes[dnsHeaderLength] === 0
+  )
     return undefined
-  if (additionals > 1 || bytes.length !== end + additionals * optBytes) return undefined
-  const edns = additionals === 1 ? bareOpt(bytes, end) : undefined
+  if (additionals > 1 || bytes.length !== questionEnd + additionals * optBytes) return undefined
+  const edns = additionals === 1 ? decodeEmptyOptRecord(bytes, questionEnd) : undefined
   if (additionals === 1 && !edns) return undefined
-  for (let at = dnsHeaderLength, dotAt = at; at < end - 5; at += 1) {
+  for (let at = dnsHeaderLength, dotAt = at; at < questionEnd - 5; at += 1) {
     const byte = bytes[at] ?? 0
-    dotted[at] = at === dotAt ? 0x2e : byte
+    nameScratchBuffer[at] = at === dotAt ? 0x2e : byte
     if (at === dotAt) dotAt += byte + 1
   }
-  const name = dotted.toString('utf8', dnsHeaderLength + 1, end - 5)
-  return { bytes, end, question: { name, type, class: 'IN' }, edns }
+  const name = nameScratchBuffer.toString('utf8', dnsHeaderLength + 1, questionEnd - 5)
+  return { bytes, questionEnd, question: { name, type, class: 'IN' }, edns }
 }
 
-const dotted = Buffer.alloc(dnsHeaderLength + nameBytesMax)
+const nameScratchBuffer = Buffer.alloc(dnsHeaderLength + nameBytesMax)
 
 /** Decodes an OPT record of EDNS version 0 without options. Returns undefined for anything else. */
-function bareOpt(bytes: Buffer, at: number): DnsQuery['edns'] {
+function decodeEmptyOptRecord(bytes: Buffer, at: number): DnsQuery['edns'] {
   if (
     bytes.readUIntBE(at, 3) !== optType ||
     bytes[at + 6] !== 0 ||
@@ -143,11 +149,12 @@ export function truncateIfTooLong(
   response: Buffer,
   transport: DnsTransport,
 ): Buffer {
-  if (transport === 'tcp' || response.length <= udpBytesOf(query)) return response
+  if (transport === 'tcp' || response.length <= clientUdpLimit(query)) return response
   return encode(query, { code: rcodeOf(response), flags: packet.TRUNCATED_RESPONSE })
 }
 
-const udpBytesOf = ({ edns }: DnsQuery): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
+const clientUdpLimit = ({ edns }: DnsQuery): number =>
+  Math.max(udpBytesWithoutEdns, edns?.udpBytes ?? 0)
 
 /** Encodes an authoritative response. Omits the answers that do not fit, and then sets the TC flag. */
 export function encodeLookupResult(
@@ -156,45 +163,51 @@ export function encodeLookupResult(
   transport: DnsTransport,
 ): Buffer {
   const flags = packet.AUTHORITATIVE_ANSWER
-  const records = (answers ?? []).map(answerOf)
+  const records = (answers ?? []).map(encodeAnswer)
   const [first] = records
   if (!first) {
     const code = answers ? rcode.noError : rcode.nxDomain
     return encode(query, {
       code,
       flags,
-      authorities: [zone === clusterDomain ? ownSoa : recordOf(zone, soaRecord)],
+      authorities: [zone === clusterDomain ? encodedClusterSoa : encodeRecord(zone, soaRecord)],
     })
   }
-  const udpBytes = Math.min(udpBytesMax, udpBytesOf(query))
-  const emptyBytes = query.end + (query.edns ? optBytes : 0)
-  const room = Math.floor(
+  const udpBytes = Math.min(udpBytesMax, clientUdpLimit(query))
+  const emptyBytes = query.questionEnd + (query.edns ? optBytes : 0)
+  const maxRecords = Math.floor(
     ((transport === 'udp' ? udpBytes : tcpBytesMax) - emptyBytes) / first.length,
   )
-  const cut = room < records.length ? packet.TRUNCATED_RESPONSE : 0
-  return encode(query, { code: rcode.noError, flags: flags | cut, answers: records.slice(0, room) })
+  const truncatedFlag = maxRecords < records.length ? packet.TRUNCATED_RESPONSE : 0
+  return encode(query, {
+    code: rcode.noError,
+    flags: flags | truncatedFlag,
+    answers: records.slice(0, maxRecords),
+  })
 }
 
-interface Contents {
+interface ResponseContents {
   readonly code: number
   readonly flags?: number
   readonly answers?: readonly Buffer[]
   readonly authorities?: readonly Buffer[]
 }
 
-function encode({ bytes, end, edns }: DnsQuery, contents: Contents): Buffer {
+function encode({ bytes, questionEnd, edns }: DnsQuery, contents: ResponseContents): Buffer {
   const { code, flags = 0, answers = [], authorities = [] } = contents
   const additionals = edns ? [optRecord(code, edns.flags)] : []
   const records = [...answers, ...authorities, ...additionals]
-  const response = Buffer.allocUnsafe(records.reduce((sum, { length }) => sum + length, end))
-  let at = bytes.copy(response, 0, 0, end)
+  const response = Buffer.allocUnsafe(
+    records.reduce((sum, { length }) => sum + length, questionEnd),
+  )
+  let at = bytes.copy(response, 0, 0, questionEnd)
   for (const record of records) {
     response.set(record, at)
     at += record.length
   }
-  const repeated = bytes.readUInt16BE(2) & (packet.RECURSION_DESIRED | packet.CHECKING_DISABLED)
+  const echoedFlags = bytes.readUInt16BE(2) & (packet.RECURSION_DESIRED | packet.CHECKING_DISABLED)
   response.writeUInt16BE(
-    responseFlag | packet.RECURSION_AVAILABLE | repeated | flags | (code & 0xf),
+    responseFlag | packet.RECURSION_AVAILABLE | echoedFlags | flags | (code & 0xf),
     2,
   )
   response.writeUInt16BE(answers.length, 6)
@@ -207,18 +220,18 @@ function encode({ bytes, end, edns }: DnsQuery, contents: Contents): Buffer {
  * Encodes an answer record, with its name compressed to a pointer to the question. The DNS library cannot compress
  * names, so we encode the record with the one-byte name `.` and replace that byte with the pointer.
  */
-const answerOf = (data: DnsRecordData): Buffer =>
+const encodeAnswer = (data: DnsRecordData): Buffer =>
   'family' in data
     ? addressRecord(data)
-    : Buffer.concat([toQuestion, recordOf('.', data).subarray(1)])
-const toQuestion = Buffer.from([0xc0, dnsHeaderLength])
+    : Buffer.concat([pointerToQuestion, encodeRecord('.', data).subarray(1)])
+const pointerToQuestion = Buffer.from([0xc0, dnsHeaderLength])
 
 function addressRecord({ family, value }: Address): Buffer {
   const length = family === 4 ? 4 : 16
   const record = Buffer.allocUnsafe(12 + length)
-  record.set(toQuestion)
+  record.set(pointerToQuestion)
   record.writeUInt16BE(addressType[family], 2)
-  record.writeUInt16BE(internet, 4)
+  record.writeUInt16BE(internetClass, 4)
   record.writeUInt32BE(ttlSeconds, 6)
   record.writeUInt16BE(length, 10)
   if (family === 4) record.writeUInt32BE(Number(value), 12)
@@ -235,7 +248,7 @@ function optRecord(code: number, flags: number): Buffer {
   return record
 }
 
-const recordOf = (name: string, data: PtrOrSoaRecordData): Buffer =>
+const encodeRecord = (name: string, data: PtrOrSoaRecordData): Buffer =>
   packet
     .encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] })
     .subarray(dnsHeaderLength)
@@ -244,7 +257,7 @@ const recordOf = (name: string, data: PtrOrSoaRecordData): Buffer =>
  * Precomputed because it is needed often. Clients query both address families, so in a single-stack cluster half of all
  * responses are negative and carry this SOA.
  */
-const ownSoa = recordOf(clusterDomain, soaRecord)
+const encodedClusterSoa = encodeRecord(clusterDomain, soaRecord)
 
 /** Prefixes a message with its length, as DNS over TCP requires. */
 export function frameForTcp(message: Buffer): Buffer {

@@ -25,11 +25,11 @@ export function parseResolvConf(text: string): ResolvConf {
     nameservers: lines.flatMap(([key, value]) => (key === 'nameserver' && value ? value : [])),
     // Drop the `.` placeholder, which systemd-resolved writes if there are no search domains.
     search: search.filter((name) => name !== '.'),
-    options: optionsIn(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
+    options: parseOptions(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
   }
 }
 
-function optionsIn(words: readonly string[]): ResolverOptions {
+function parseOptions(words: readonly string[]): ResolverOptions {
   const timeout = words.findLast((word) => word.startsWith('timeout:'))?.slice('timeout:'.length)
   // Like glibc, treat a timeout that is 0 or not a number as one second.
   const seconds = Math.max(1, Number.parseInt(timeout ?? '', 10) || 0)

@@ -16,89 +16,97 @@ import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.
 /** The maximum number of resolvers taken from resolv.conf, the same as in the C library. */
 const resolversMax = 3
 /** The C library's default if resolv.conf lists no resolver. */
-const loopback = '127.0.0.1'
+const defaultResolver = '127.0.0.1'
 
-type Read = (path: string) => Promise<ResolvConf | undefined>
+type ResolvConfReader = (path: string) => Promise<ResolvConf | undefined>
 
 export class HostResolvers {
-  readonly #forwarder: Pick<DnsForwarder, 'follow' | 'usable'>
-  readonly #setting: readonly string[] | undefined
+  readonly #forwarder: Pick<DnsForwarder, 'updateResolvers' | 'usableResolvers'>
+  readonly #configuredResolvers: readonly string[] | undefined
   readonly #deliver: (event: AgentEvent) => void
-  readonly #read: Read
+  readonly #read: ResolvConfReader
   readonly #reportProblem: (reason: string | undefined) => void
-  #file: ResolvConf = { nameservers: [], search: [], options: {} }
-  #fallbacks = ''
+  #resolvConf: ResolvConf = { nameservers: [], search: [], options: {} }
+  #reportedFallbacks = ''
 
   /**
-   * `setting` lists the upstream DNS servers from the agent's configuration. If it is undefined, the servers in
+   * `configuredResolvers` lists the upstream DNS servers from the agent's configuration. If it is undefined, the servers in
    * resolv.conf are used.
    */
   constructor(
-    forwarder: Pick<DnsForwarder, 'follow' | 'usable'>,
-    setting: readonly Address[] | undefined,
+    forwarder: Pick<DnsForwarder, 'updateResolvers' | 'usableResolvers'>,
+    configuredResolvers: readonly Address[] | undefined,
     deliver: (event: AgentEvent) => void,
-    read: Read = readResolvConf,
+    read: ResolvConfReader = readResolvConf,
   ) {
     this.#read = read
     this.#forwarder = forwarder
-    this.#setting = setting?.map(({ text }) => text)
+    this.#configuredResolvers = configuredResolvers?.map(({ text }) => text)
     this.#deliver = deliver
     this.#reportProblem = createProblemReporter(
       (report) => deliver({ type: 'problem-reported', report }),
       {
         code: 'dns-no-resolver',
-        subject: setting ? 'dnsResolver' : resolvConfPath,
+        subject: configuredResolvers ? 'dnsResolver' : resolvConfPath,
       },
     )
   }
 
-  get search(): readonly string[] {
-    return this.#file.search
+  get searchDomains(): readonly string[] {
+    return this.#resolvConf.search
   }
 
   /**
    * Rereads resolv.conf and updates the upstream DNS servers. The file may list the agent itself, so that the host can
-   * resolve container names. `isOwn` identifies those entries, and they are skipped.
+   * resolve container names. `isAgentAddress` identifies those entries, and they are skipped.
    */
-  async follow(isOwn: (address: Address) => boolean): Promise<void> {
+  async refresh(isAgentAddress: (address: Address) => boolean): Promise<void> {
     // Keep the previous contents if the file is missing, as it briefly is while some programs replace it.
-    this.#file = (await this.#read(resolvConfPath)) ?? this.#file
-    const { nameservers, options } = this.#file
-    const written = nameservers.filter((text) => isIP(withoutZone(text))).slice(0, resolversMax)
-    const listed = this.#setting ?? (written.length > 0 ? written : [loopback])
-    const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
+    this.#resolvConf = (await this.#read(resolvConfPath)) ?? this.#resolvConf
+    const { nameservers, options } = this.#resolvConf
+    const fromResolvConf = nameservers
+      .filter((text) => isIP(withoutZone(text)))
+      .slice(0, resolversMax)
+    const listed =
+      this.#configuredResolvers ?? (fromResolvConf.length > 0 ? fromResolvConf : [defaultResolver])
+    const others = listed.filter((text) => !parseUniqueAddresses([text]).some(isAgentAddress))
     // Ignore the options in resolv.conf if the resolvers come from the `dnsResolver` setting instead.
-    this.#forwarder.follow(
+    this.#forwarder.updateResolvers(
       await Promise.all(others.map(withZoneName)),
-      this.#setting ? {} : options,
+      this.#configuredResolvers ? {} : options,
     )
-    const { usable } = this.#forwarder
-    if (usable.length > 0 || listed.length === 0) this.#reportProblem(undefined)
+    const { usableResolvers } = this.#forwarder
+    if (usableResolvers.length > 0 || listed.length === 0) this.#reportProblem(undefined)
     else if (others.length === 0) this.#reportProblem('lists only the agent itself')
-    else if (!this.#setting && written.length === 0) this.#reportProblem('lists no resolver')
+    else if (!this.#configuredResolvers && fromResolvConf.length === 0)
+      this.#reportProblem('lists no resolver')
     else this.#reportProblem(`lists only resolvers that do not answer (${others.join(', ')})`)
     const ranked = await Promise.all(
-      addressesIn([...usable, ...others]).map((each) => pastLoopback(each, this.#read)),
+      parseUniqueAddresses([...usableResolvers, ...others]).map((each) =>
+        expandStubResolver(each, this.#read),
+      ),
     )
-    this.#reportFallbacks(ranked.flat().filter((each) => !isLoopback(each) && !isOwn(each)))
+    this.#reportFallbacks(
+      ranked.flat().filter((each) => !isLoopback(each) && !isAgentAddress(each)),
+    )
   }
 
   #reportFallbacks(ranked: readonly Address[]): void {
     const fallbacks = [4, 6].flatMap((v) => ranked.find(({ family }) => family === v) ?? [])
     const texts = fallbacks.map(({ text }) => text).join()
-    if (texts === this.#fallbacks) return
-    this.#fallbacks = texts
+    if (texts === this.#reportedFallbacks) return
+    this.#reportedFallbacks = texts
     this.#deliver({ type: 'resolvers-changed', fallbacks })
   }
 }
 
 /** Replaces a stub resolver on loopback with its upstreams, because the kernel cannot forward packets to loopback. */
-async function pastLoopback(resolver: Address, read: Read): Promise<Address[]> {
+async function expandStubResolver(resolver: Address, read: ResolvConfReader): Promise<Address[]> {
   if (!isLoopback(resolver)) return [resolver]
   const upstreams = /^127\.0\.0\.5[34]$/.test(resolver.text)
     ? '/run/systemd/resolve/resolv.conf'
     : '/run/NetworkManager/no-stub-resolv.conf'
-  return addressesIn((await read(upstreams))?.nameservers ?? [])
+  return parseUniqueAddresses((await read(upstreams))?.nameservers ?? [])
 }
 
 const withoutZone = (text: string): string => text.replace(/(?<=:.*)%.*/, '')
@@ -113,10 +121,10 @@ async function withZoneName(text: string): Promise<string> {
 }
 
 /** Parses and deduplicates addresses, dropping any with an IPv6 zone. */
-const addressesIn = (texts: readonly string[]): Address[] =>
+const parseUniqueAddresses = (texts: readonly string[]): Address[] =>
   [...new Set(texts)].flatMap((text) => parseAddress(text) ?? [])
 
-const readResolvConf: Read = (path) =>
+const readResolvConf: ResolvConfReader = (path) =>
   readFile(path).then(
     (bytes) => parseResolvConf(decodeText(bytes)),
     () => undefined,

@@ -32,24 +32,28 @@ export interface NameResponderDeps {
 interface Client {
   readonly project: string
   /** True for a Compose container, whose queries come through Docker's embedded resolver. */
-  readonly isOfCompose: boolean
+  readonly isComposeContainer: boolean
   readonly container: DockerContainerView | undefined
 }
 
-const projectless: Client = { project: '', isOfCompose: false, container: undefined }
+const clientWithoutProject: Client = {
+  project: '',
+  isComposeContainer: false,
+  container: undefined,
+}
 
 /**
  * For up to this long after start-up, lookups wait for other nodes' current name lists to arrive. Afterwards, they are
  * answered from the stored lists.
  */
-const joiningMs = 3_000
+const initialSyncTimeoutMs = 3_000
 const recheckMs = 20
-const cachedMax = 4_096
+const maxCachedClients = 4_096
 
 export class NameResponder implements DnsResponder {
   readonly #deps: NameResponderDeps
-  readonly #joinedBy: Millis
-  readonly #waiting = new PerClientConcurrencyLimiter({ each: 32, all: 1_024 })
+  readonly #initialSyncDeadline: Millis
+  readonly #delayedQueryLimiter = new PerClientConcurrencyLimiter({ each: 32, all: 1_024 })
   /**
    * The combined revision of the cluster's names and Docker's containers. The caches below are cleared when it changes.
    */
@@ -58,20 +62,20 @@ export class NameResponder implements DnsResponder {
   readonly #clients = new Map<string, Client>()
   /** The services and aliases of this host's Compose containers. */
   #composeAliases: ReadonlySet<string> | undefined
-  #turn = 0
+  #queryCounter = 0
 
   constructor(deps: NameResponderDeps) {
     this.#deps = deps
-    this.#joinedBy = deps.clock.now() + joiningMs
+    this.#initialSyncDeadline = deps.clock.now() + initialSyncTimeoutMs
   }
 
-  async admits(client: string): Promise<boolean> {
+  async isClientAllowed(client: string): Promise<boolean> {
     await pollUntil(
       this.#deps.clock,
-      () => this.#clientAt(client) !== undefined || !this.#isPending(client),
+      () => this.#identifyClient(client) !== undefined || !this.#isAwaitingDocker(client),
       { everyMs: recheckMs },
     )
-    return this.#clientAt(client) !== undefined
+    return this.#identifyClient(client) !== undefined
   }
 
   respond(
@@ -80,22 +84,26 @@ export class NameResponder implements DnsResponder {
     transport: DnsTransport,
   ): ReturnType<DnsResponder['respond']> {
     if (!isQuery(bytes)) return undefined
-    const known = this.#clientAt(client)
-    const isEarly = this.#isEarly(client)
+    const known = this.#identifyClient(client)
+    const isEarly = this.#isAwaitingNames(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (known ? isEarly && mayBeQueryForContainerName(query.question) : this.#isPending(client))
-      return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
+    if (
+      known ? isEarly && mayBeQueryForContainerName(query.question) : this.#isAwaitingDocker(client)
+    )
+      return this.#delayedQueryLimiter.tryRun(client, () =>
+        this.#respondLater(bytes, client, transport),
+      )
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
-    this.#turn += 1
+    this.#queryCounter += 1
     const found = answerFromContainerNames(this.#deps.names, query.question, {
       project: known.project,
-      turn: this.#turn,
+      queryCounter: this.#queryCounter,
       services: this.#deps.view.services,
-      onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
-      isLeased: ({ text }) => this.#deps.docker?.at(text)?.leased !== undefined,
-      isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
+      resolveOnOtherNetworks: (name) => known.container?.resolve(name) ?? [],
+      hasStarlingAddress: ({ text }) => this.#deps.docker?.containerAt(text)?.leased !== undefined,
+      resolvesToOtherProject: (name) => known.isComposeContainer && this.#isComposeAlias(name),
     })
     if (!found) return this.#forward(query, client, transport)
     return encodeLookupResult(query, found, transport)
@@ -105,7 +113,7 @@ export class NameResponder implements DnsResponder {
    * Identifies a DNS client by its source address. Returns undefined if it is neither this host nor one of its
    * containers.
    */
-  #clientAt(client: string): Client | undefined {
+  #identifyClient(client: string): Client | undefined {
     const { view, names, docker } = this.#deps
     const revision = names.revision + (docker?.revision ?? 0)
     if (revision !== this.#revision) {
@@ -117,29 +125,35 @@ export class NameResponder implements DnsResponder {
     if (known) return known
     const address = parseAddressFast(client)
     if (!address) return undefined
-    const container = docker?.at(client)
+    const container = docker?.containerAt(client)
     const lease = view.ipam.at(container?.leased ?? address)
     if (!lease && !container && names.ownerOf(address) !== view.self)
-      return names.isLocalClient(address) ? projectless : undefined
+      return names.isLocalClient(address) ? clientWithoutProject : undefined
     const { project = '' } = lease?.naming ?? {}
-    const found = { project, isOfCompose: lease !== undefined && isOfCompose(lease), container }
-    if (this.#clients.size < cachedMax) this.#clients.set(client, found)
+    const found = {
+      project,
+      isComposeContainer: lease !== undefined && isComposeLease(lease),
+      container,
+    }
+    if (this.#clients.size < maxCachedClients) this.#clients.set(client, found)
     return found
   }
 
   #isComposeAlias(name: string): boolean {
     this.#composeAliases ??= new Set(
-      this.#deps.view.ipam.leases().filter(isOfCompose).flatMap(aliasesOf),
+      this.#deps.view.ipam.leases().filter(isComposeLease).flatMap(aliasesOf),
     )
     return this.#composeAliases.has(name)
   }
 
-  #isEarly(client: string): boolean {
+  #isAwaitingNames(client: string): boolean {
     const { names, clock } = this.#deps
-    return (!names.isInSync && clock.now() < this.#joinedBy) || this.#isPending(client)
+    return (
+      (!names.isInSync && clock.now() < this.#initialSyncDeadline) || this.#isAwaitingDocker(client)
+    )
   }
 
-  #isPending(client: string): boolean {
+  #isAwaitingDocker(client: string): boolean {
     return this.#deps.docker?.isPending(client) ?? false
   }
 
@@ -148,7 +162,7 @@ export class NameResponder implements DnsResponder {
     client: string,
     transport: DnsTransport,
   ): Promise<Buffer | undefined> {
-    await pollUntil(this.#deps.clock, () => !this.#isEarly(client), { everyMs: recheckMs })
+    await pollUntil(this.#deps.clock, () => !this.#isAwaitingNames(client), { everyMs: recheckMs })
     return this.respond(bytes, client, transport)
   }
 
@@ -160,7 +174,7 @@ export class NameResponder implements DnsResponder {
   }
 }
 
-const isOfCompose = ({ attachment, naming }: Lease): boolean =>
+const isComposeLease = ({ attachment, naming }: Lease): boolean =>
   attachment.door === 'docker' && Boolean(naming?.project)
 
 function aliasesOf({ naming }: Lease): string[] {

@@ -20,16 +20,16 @@ export interface InfoAboutDnsClient {
   readonly project: string
   readonly services?: ServicesView | undefined
   /** A counter that changes with each query, to spread clients over the containers that share a name. */
-  readonly turn: number
+  readonly queryCounter: number
   /** Resolves a name among the containers on the client's other networks, which starling does not manage. */
-  onOwnNetworks(name: string): readonly Address[]
+  resolveOnOtherNetworks(name: string): readonly Address[]
   /**
    * Given a container's address on a non-starling network, returns true if the container is also attached to
    * starling's network.
    */
-  isLeased(address: Address): boolean
+  hasStarlingAddress(address: Address): boolean
   /** True if Docker's embedded DNS server would resolve this name to a container outside the client's project. */
-  isOthersInDocker(name: string): boolean
+  resolvesToOtherProject(name: string): boolean
 }
 
 /** The TTL is short, because a container gets a new address when it restarts. */
@@ -50,33 +50,37 @@ const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseA
 
 /** True if answering this DNS question may require looking up the cluster's own names. */
 export function mayBeQueryForContainerName({ name, type }: Question): boolean {
-  return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
+  return (
+    type === 'PTR' ||
+    stripClusterDomain(name.toLowerCase()) !== undefined ||
+    isUnqualifiedAddressQuery(name, type)
+  )
 }
 
 /** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
 export function answerFromContainerNames(
   names: ContainerNamesView,
   question: Question,
-  asker: InfoAboutDnsClient,
+  client: InfoAboutDnsClient,
 ): DnsLookupResult | undefined {
   const { type } = question
   const name = question.name.toLowerCase()
-  const relative = relativeOf(name)
+  const relative = stripClusterDomain(name)
   if (relative === '')
     return { answers: matchesQueryType('SOA', type) ? [soaRecord] : [], zone: clusterDomain }
   if (relative !== undefined) {
-    const answers = addressRecords(names, relative, type, asker)
+    const answers = addressRecords(names, relative, type, client)
     // If `db.shop` exists, `shop` must get an empty answer. NXDOMAIN would mean that no name below it exists either
     // (RFC 8020).
-    const isParent = () => isDnsName(relative) && names.hasBelow({ ...asker, name: relative })
+    const isParent = () => isDnsName(relative) && names.hasSubdomains({ ...client, name: relative })
     return { answers: answers ?? (isParent() ? [] : undefined), zone: clusterDomain }
   }
-  if (isBare(name, type)) {
-    const answers = addressRecords(names, name, type, asker)
+  if (isUnqualifiedAddressQuery(name, type)) {
+    const answers = addressRecords(names, name, type, client)
     return answers && { answers, zone: name }
   }
-  const address = reversed(name)
-  const service = address && asker.services?.nameOf(address)
+  const address = parseReverseName(name)
+  const service = address && client.services?.nameOf(address)
   if (!address || (service ?? names.ownerOf(address)) === undefined) return undefined
   const found = service ?? names.nameOf(address)
   const zone = name.slice(name.indexOf('.') + 1)
@@ -93,34 +97,34 @@ export function answerFromContainerNames(
 const matchesQueryType = (type: string, queryType: string): boolean =>
   queryType === type || queryType === 'ANY'
 
-const inDomain = `.${clusterDomain}`
+const domainSuffix = `.${clusterDomain}`
 
-function relativeOf(name: string): string | undefined {
+function stripClusterDomain(name: string): string | undefined {
   if (name === clusterDomain) return ''
-  return name.endsWith(inDomain) ? name.slice(0, -inDomain.length) : undefined
+  return name.endsWith(domainSuffix) ? name.slice(0, -domainSuffix.length) : undefined
 }
 
 /**
  * As in Docker Swarm, `tasks.NAME` resolves to the individual containers, even if their service has its own address.
  */
-const tasks = /^tasks\./
+const tasksPrefix = /^tasks\./
 
 /**
  * True for an address query without a domain, such as `db` or `tasks.db`. The agent must answer these itself, because
  * clients that use musl do not retry with a search domain.
  */
-const isBare = (name: string, type: string): boolean =>
+const isUnqualifiedAddressQuery = (name: string, type: string): boolean =>
   (type === 'A' || type === 'AAAA') &&
-  !name.replace(tasks, '').includes('.') &&
+  !name.replace(tasksPrefix, '').includes('.') &&
   name !== 'localhost'
 
 function addressRecords(
   names: ContainerNamesView,
   name: string,
   queryType: string,
-  asker: InfoAboutDnsClient,
+  client: InfoAboutDnsClient,
 ): DnsRecordData[] | undefined {
-  const all = addressesOf(names, name, asker)
+  const all = resolveForClient(names, name, client)
   if (all.length === 0) return undefined
   const type = queryType === 'AAAA' ? 'AAAA' : 'A'
   if (!matchesQueryType(type, queryType)) return []
@@ -128,27 +132,33 @@ function addressRecords(
   return ofFamily.length > 1 ? shuffled(ofFamily) : ofFamily
 }
 
-function addressesOf(
+function resolveForClient(
   names: ContainerNamesView,
   name: string,
-  asker: InfoAboutDnsClient,
+  client: InfoAboutDnsClient,
 ): readonly Address[] {
-  const { project, services } = asker
-  const ofProject =
-    project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
+  const { project, services } = client
+  const projectService =
+    project === '' ? undefined : services?.answerFor(`${name}.${project}`, client.queryCounter)
   // If the client's project has a running service with this name, answer with the service's addresses. Prefer the
   // service to containers of the same name on the project's Docker network, which has only this host's containers.
-  if (ofProject?.isFirm) return ofProject.addresses
-  const own = asker.onOwnNetworks(name)
-  // `own` holds the addresses of containers with this name on the client's non-starling networks. Answer with them,
+  if (projectService?.takesPrecedence) return projectService.addresses
+  const onOtherNetworks = client.resolveOnOtherNetworks(name)
+  // `onOtherNetworks` holds the addresses of containers with this name on the client's non-starling networks. Answer with them,
   // unless the project has a service of that name and all those containers also have starling addresses. In that case
   // the containers are probably about to join the service.
-  if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
-  const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
+  if (
+    onOtherNetworks.length > 0 &&
+    !(projectService && onOtherNetworks.every(client.hasStarlingAddress))
+  )
+    return onOtherNetworks
+  const found = isDnsName(name)
+    ? names.resolve({ name, project, services }, client.queryCounter)
+    : []
   if (found.length > 0) return found
-  if (isDnsName(name) && tasks.test(name))
-    return names.resolve({ name: name.replace(tasks, ''), project }, asker.turn)
-  return asker.isOthersInDocker(name) ? deadEndAddresses : []
+  if (isDnsName(name) && tasksPrefix.test(name))
+    return names.resolve({ name: name.replace(tasksPrefix, ''), project }, client.queryCounter)
+  return client.resolvesToOtherProject(name) ? deadEndAddresses : []
 }
 
 const shuffled = (addresses: readonly Address[]): Address[] =>
@@ -157,7 +167,7 @@ const shuffled = (addresses: readonly Address[]): Address[] =>
     .sort((a, b) => a.place - b.place)
     .map(({ address }) => address)
 
-function reversed(name: string): Address | undefined {
+function parseReverseName(name: string): Address | undefined {
   if (!name.endsWith('.arpa')) return undefined
   const [, octets] = /^((?:\d+\.){4})in-addr\.arpa$/.exec(name) ?? []
   if (octets) return parseAddress(octets.split('.', 4).reverse().join('.'))

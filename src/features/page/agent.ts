@@ -9,21 +9,21 @@ import { createSnapshotSource } from './snapshot.ts'
 export async function listen(
   context: DaemonContext<WebPageSettings>,
 ): Promise<RunningFeature | undefined> {
-  const { config, operator, clock, log, recent, explain } = context
-  const { uiListen: at, web } = config
-  if (!at) return undefined
+  const { config, agentControl, clock, log, recentNotes, explain } = context
+  const { uiListen: endpoint, web } = config
+  if (!endpoint) return undefined
   const page = await serveWebPage({
     ...(await createSnapshotSource(context)),
     clock,
-    recent,
-    watch: operator.watch,
+    recent: recentNotes,
+    watch: agentControl.watch,
     explainAddress: explain,
     wallMs: Date.now,
-    health: () => queryClusterHealth(operator),
-    endpoint: { host: at.host.text, port: at.port, ...web },
-    failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),
+    health: () => queryClusterHealth(agentControl),
+    endpoint: { host: endpoint.host.text, port: endpoint.port, ...web },
+    onError: (thrown) => log.warn(`the page failed: ${String(thrown)}`),
   })
-  const host = at.host.family === 6 ? `[${at.host.text}]` : at.host.text
-  log.info(`the page is at ${web.tls ? 'https' : 'http'}://${host}:${at.port}/`)
+  const host = endpoint.host.family === 6 ? `[${endpoint.host.text}]` : endpoint.host.text
+  log.info(`the page is at ${web.tls ? 'https' : 'http'}://${host}:${endpoint.port}/`)
   return page
 }

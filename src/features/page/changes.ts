@@ -24,7 +24,7 @@ export function serializeSnapshot({ head, lists }: DiffableSnapshot): Serialized
     lists: new Map(
       Object.entries(lists).map(([name, rows]) => [
         name,
-        new Map(rows.entries().map(([key, row]) => [key, textOf(row)])),
+        new Map(rows.entries().map(([key, row]) => [key, serializeRow(row)])),
       ]),
     ),
   }
@@ -34,19 +34,19 @@ export function serializeSnapshot({ head, lists }: DiffableSnapshot): Serialized
  * Serializes a row of one of the web page's tables. The JSON is cached per object, because an unchanged row stays the
  * same object from one snapshot to the next.
  */
-function textOf(row: object): string {
-  const known = texts.get(row)
+function serializeRow(row: object): string {
+  const known = jsonByRow.get(row)
   if (known !== undefined) return known
   const text = JSON.stringify(row)
-  texts.set(row, text)
+  jsonByRow.set(row, text)
   return text
 }
 
-const texts = new WeakMap<object, string>()
+const jsonByRow = new WeakMap<object, string>()
 
 /** Formats the whole snapshot as a diff against an empty snapshot. */
 export function formatFullSnapshot({ head, lists }: SerializedSnapshot): string {
-  const parts = [...lists].map(([name, rows]) => part(name, [...rows], []))
+  const parts = [...lists].map(([name, rows]) => formatTableDiff(name, [...rows], []))
   return `{"head":${printableJson(head)},"lists":{${parts.join(',')}}}`
 }
 
@@ -63,7 +63,7 @@ export function diffSnapshots(
     const old = before.lists.get(name) ?? new Map<string, string>()
     const set = [...rows.entries().filter(([key, row]) => old.get(key) !== row)]
     const gone = [...old.keys().filter((key) => !rows.has(key))]
-    if (set.length + gone.length > 0) parts.push(part(name, set, gone))
+    if (set.length + gone.length > 0) parts.push(formatTableDiff(name, set, gone))
   }
   const head = before.head === after.head ? '' : `"head":${printableJson(after.head)},`
   if (head === '' && parts.length === 0) return undefined
@@ -72,7 +72,7 @@ export function diffSnapshots(
 
 export const toSafeJson = (value: object): string => printableJson(JSON.stringify(value))
 
-function part(
+function formatTableDiff(
   name: string,
   set: readonly (readonly [string, string])[],
   gone: readonly string[],
@@ -86,7 +86,7 @@ function part(
  * direction. JSON escapes control characters, so the regex looks for sequences such as `\n` and `\u001b`.
  */
 function printableJson(json: string): string {
-  if (plain.test(json)) return json
+  if (safeAsciiPattern.test(json)) return json
   return toPrintable(
     json.replace(/\\(?:[bfnrt]|u00[01][0-9a-f]|(.))/g, (sequence, other: string | undefined) =>
       other === undefined ? '?' : sequence,
@@ -94,4 +94,4 @@ function printableJson(json: string): string {
   )
 }
 
-const plain = /^[ -[\]-~]*$/
+const safeAsciiPattern = /^[ -[\]-~]*$/

@@ -6,7 +6,7 @@ import { defineFeature } from '../feature.ts'
 const settings = assignSettingsToGroup('Process', {
   uiListen: defineHttpListenerSetting({
     about: 'Address and port of the web page that shows the cluster.',
-    trade: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',
+    tradeOffs: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',
   }),
 })
 
@@ -15,6 +15,6 @@ export type WebPageSettings = typeof settings
 export const page = defineFeature({
   title: 'The page',
   settings,
-  isOn: ({ uiListen }) => uiListen !== undefined,
+  isEnabled: ({ uiListen }) => uiListen !== undefined,
   agent: () => import('./agent.ts'),
 })

@@ -35,9 +35,9 @@ export interface PoolMapCellRange {
 }
 
 /** Lays out a pool's map. If the used part has more than 4096 subnets, each cell covers several. */
-export function layOutPoolMap(pool: Pool, taken: readonly Prefix[]): PoolMapLayout {
+export function layOutPoolMap(pool: Pool, claimedSubnets: readonly Prefix[]): PoolMapLayout {
   const { prefix, subnetLength } = pool
-  const part = usedPart(pool, taken)
+  const part = smallestCoveringPrefix(pool, claimedSubnets)
   const cellBits = Math.min(subnetLength - part.length, cellBitsMax)
   return {
     prefix: prefix.text,
@@ -54,7 +54,7 @@ export function layOutPoolMap(pool: Pool, taken: readonly Prefix[]): PoolMapLayo
  * Returns the smallest prefix that contains all `taken` subnets of the pool. It spans at least 32 subnets, or the whole
  * pool if that is smaller.
  */
-function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Prefix {
+function smallestCoveringPrefix({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Prefix {
   const inside = taken.filter((each) => contains(prefix, each))
   const { family, first } = inside[0] ?? prefix
   let part = prefixOf(family, first, Math.max(prefix.length, subnetLength - cellBitsMin))

@@ -2,36 +2,36 @@
 
 import { isEqual } from '../../core/step/equal.ts'
 
-interface Made<T, R> {
+interface CachedRow<T, R> {
   readonly of: T
   readonly row: R
 }
 
 export class RowCache<T extends object, R extends object> {
-  #made: ReadonlyMap<string, Made<T, R>> = new Map()
+  #cachedRows: ReadonlyMap<string, CachedRow<T, R>> = new Map()
   #context: object = {}
 
   /**
    * Converts the items of `list` to at most `tableRowsMax` table rows. Pass any other data that the rows depend on as
    * `context`. When `context` changes, all cached rows are rebuilt.
    */
-  of(
+  buildRows(
     list: readonly T[],
     context: object,
     { key, row }: { key: (each: T) => string; row: (each: T) => R },
   ): ReadonlyMap<string, R> {
-    const before = isEqual(this.#context, context) ? this.#made : undefined
-    const made = new Map<string, Made<T, R>>()
+    const before = isEqual(this.#context, context) ? this.#cachedRows : undefined
+    const cachedRows = new Map<string, CachedRow<T, R>>()
     const rows = new Map<string, R>()
     for (const each of list) {
       if (rows.size >= tableRowsMax) break
       const name = key(each)
       const old = before?.get(name)
       const entry = old && isEqual(old.of, each) ? old : { of: each, row: row(each) }
-      made.set(name, entry)
+      cachedRows.set(name, entry)
       rows.set(name, entry.row)
     }
-    this.#made = made
+    this.#cachedRows = cachedRows
     this.#context = context
     return rows
   }

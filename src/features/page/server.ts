@@ -31,8 +31,8 @@ export interface WebPageOptions extends WebPageDataSource {
 export async function serveWebPage(options: WebPageOptions): Promise<ClosableListener> {
   const files = readWebPageAssets(options.directory)
   const stream = new WebPageEventStream(options)
-  const explain = explainer(options)
-  const health = healthSharer(options)
+  const explain = createExplainHandler(options)
+  const health = createHealthHandler(options)
   try {
     const listener = await startHttpServer(options.endpoint, '--ui-listen', (request, response) => {
       for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
@@ -42,9 +42,9 @@ export async function serveWebPage(options: WebPageOptions): Promise<ClosableLis
       else if (!pathname.startsWith('/api/')) replyWithText(response, 404, 'Not found.')
       // Reject cross-site requests. The other site could not read the response, but the request would still consume
       // resources.
-      else if (isForeign(request))
-        answer(response, 403, { problem: 'Only the page itself may request this.' })
-      else if (pathname === '/api/watch') watch(stream, request, response)
+      else if (isCrossSiteRequest(request))
+        sendJson(response, 403, { problem: 'Only the page itself may request this.' })
+      else if (pathname === '/api/watch') serveEventStream(stream, request, response)
       else if (pathname === '/api/health') void health(response)
       else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
       else replyWithText(response, 404, 'Not found.')
@@ -81,7 +81,7 @@ const securityHeaders: Readonly<Record<string, string>> = {
   'cross-origin-opener-policy': 'same-origin',
 }
 
-function isForeign({ headers }: IncomingMessage): boolean {
+function isCrossSiteRequest({ headers }: IncomingMessage): boolean {
   const site = headers['sec-fetch-site']
   // Allow requests that have no Sec-Fetch-Site header. Only browsers send it, so clients such as curl would otherwise
   // be rejected.
@@ -89,98 +89,101 @@ function isForeign({ headers }: IncomingMessage): boolean {
 }
 
 function sendFile(request: IncomingMessage, response: ServerResponse, file: WebPageAsset): void {
-  const packed = /(^|[, ])gzip\b/.test(String(request.headers['accept-encoding'] ?? ''))
-  const body = packed ? file.gzip : file.plain
+  const acceptsGzip = /(^|[, ])gzip\b/.test(String(request.headers['accept-encoding'] ?? ''))
+  const body = acceptsGzip ? file.gzip : file.uncompressed
   response.writeHead(200, {
     'content-type': file.type,
     'content-length': body.length,
     vary: 'accept-encoding',
-    ...(packed ? { 'content-encoding': 'gzip' } : {}),
+    ...(acceptsGzip ? { 'content-encoding': 'gzip' } : {}),
   })
   response.end(request.method === 'HEAD' ? undefined : body)
 }
 
-function watch(
+function serveEventStream(
   stream: WebPageEventStream,
   request: IncomingMessage,
   response: ServerResponse,
 ): void {
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
-  else if (stream.isFull) response.end(`event: refused\ndata: ${toSafeJson({ problem: full })}\n\n`)
-  else stream.join(response)
+  else if (stream.isFull)
+    response.end(`event: refused\ndata: ${toSafeJson({ problem: tooManyViewersMessage })}\n\n`)
+  else stream.addViewer(response)
 }
 
-const full = `${viewersMax} viewers are already connected: close one of them.`
+const tooManyViewersMessage = `${viewersMax} viewers are already connected: close one of them.`
 
 /**
  * How long a cluster health result is cached and shared among viewers. Checking the health is expensive, because it
  * contacts every host.
  */
-const healthMs = 5_000
+const healthCacheMs = 5_000
 
-function healthSharer({
+function createHealthHandler({
   health,
   clock,
 }: WebPageOptions): (response: ServerResponse) => Promise<void> {
   let last: { readonly at: number; readonly result: Promise<object> } | undefined
   return async (response) => {
-    if (!last || clock.now() - last.at >= healthMs) last = { at: clock.now(), result: health() }
+    if (!last || clock.now() - last.at >= healthCacheMs)
+      last = { at: clock.now(), result: health() }
     await last.result.then(
-      (result) => answer(response, 200, result),
-      () => answer(response, 503, { problem: 'The agent could not answer.' }),
+      (result) => sendJson(response, 200, result),
+      () => sendJson(response, 503, { problem: 'The agent could not answer.' }),
     )
   }
 }
 
-function explainer({
+function createExplainHandler({
   explainAddress,
   explainPrefix,
-  failed,
+  onError,
 }: WebPageOptions): (of: string, response: ServerResponse) => Promise<void> {
   let pending = 0
   return async (of, response) => {
     const address = parseAddress(of)
     const prefix = address ? undefined : parsePrefix(of)
     // Respond with status 200, because a typo in the search is not a failure.
-    if (!address && !prefix) return answer(response, 200, { problem: notUnderstood })
-    if (pending >= explainsMax) return answer(response, 503, { problem: busy })
+    if (!address && !prefix) return sendJson(response, 200, { problem: invalidSearchMessage })
+    if (pending >= maxConcurrentSearches)
+      return sendJson(response, 503, { problem: tooManyRequestsMessage })
     pending += 1
     try {
       const explained = address ? await explainAddress(address) : prefix && explainPrefix(prefix)
-      answer(response, 200, explained ?? {})
+      sendJson(response, 200, explained ?? {})
     } catch (thrown) {
-      failed(thrown)
-      answer(response, 500, { problem: 'The agent could not answer.' })
+      onError(thrown)
+      sendJson(response, 500, { problem: 'The agent could not answer.' })
     } finally {
       pending -= 1
     }
   }
 }
 
-const notUnderstood =
+const invalidSearchMessage =
   'This is not an address, a prefix or a known node. A prefix is written with zero host bits: 172.16.4.0/22.'
-const busy = 'Too many requests at once: try again.'
+const tooManyRequestsMessage = 'Too many requests at once: try again.'
 /**
  * The maximum number of concurrent searches from the web page. A search can be slow, because it may have to query
  * another node.
  */
-const explainsMax = 8
+const maxConcurrentSearches = 8
 
-function answer(response: ServerResponse, status: number, body: object): void {
+function sendJson(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': 'application/json; charset=utf-8' })
   response.end(toSafeJson(body))
 }
 
 export interface WebPageAsset {
   readonly type: string
-  readonly plain: Buffer
+  readonly uncompressed: Buffer
   readonly gzip: Buffer
 }
 
 /** Reads the page's static files, keyed by URL path. Throws a HttpListenError if `npm run build` has not created them. */
 export function readWebPageAssets(
-  directory: string = builtPage,
+  directory: string = builtPageDir,
 ): ReadonlyMap<string, WebPageAsset> {
   if (!existsSync(directory)) {
     throw new HttpListenError(
@@ -191,7 +194,7 @@ export function readWebPageAssets(
   return new Map(
     Object.entries(pageFiles).map(([path, [name, type]]) => {
       const file = join(directory, name)
-      return [path, { type, plain: readFileSync(file), gzip: readFileSync(`${file}.gz`) }]
+      return [path, { type, uncompressed: readFileSync(file), gzip: readFileSync(`${file}.gz`) }]
     }),
   )
 }
@@ -207,7 +210,7 @@ const pageFiles = {
  * The directory of the built page. The relative path depends on whether this code runs from its TypeScript source or
  * from `dist`.
  */
-const builtPage = join(
+const builtPageDir = join(
   import.meta.dirname,
   extname(import.meta.filename) === '.ts' ? '../../../dist/page' : 'page',
 )

@@ -33,7 +33,7 @@ import type {
 import { layOutPoolMap, type PoolMapLayout, poolMapCellsForPrefix } from './pool-map.ts'
 import { RowCache, tableRowsMax } from './rows.ts'
 
-interface HostSide {
+interface HostInfo {
   readonly links: LinkNamesByIndex
   readonly inabilities: readonly api.MissingPrivilegeInfo[]
 }
@@ -43,14 +43,14 @@ interface HostSide {
  * prefixes.
  */
 export async function createSnapshotSource({
-  operator: { view },
-  inabilities,
+  agentControl: { view },
+  listMissingPrivileges,
   clock,
   describe,
-}: Pick<DaemonContext, 'operator' | 'inabilities' | 'clock' | 'describe'>) {
-  const read = async (): Promise<HostSide> => {
-    const [links, lacks] = await Promise.all([readLinkNames(), inabilities()])
-    return { links, inabilities: lacks }
+}: Pick<DaemonContext, 'agentControl' | 'listMissingPrivileges' | 'clock' | 'describe'>) {
+  const read = async (): Promise<HostInfo> => {
+    const [links, missingPrivileges] = await Promise.all([readLinkNames(), listMissingPrivileges()])
+    return { links, inabilities: missingPrivileges }
   }
   let host = await read()
   let readAt = clock.now()
@@ -60,14 +60,14 @@ export async function createSnapshotSource({
   }
   return {
     /** Creates a snapshot function. Each call of that function returns the agent's current state. */
-    follow: () => {
+    createSnapshotter: () => {
       const snapshot = createSnapshotBuilder(describe)
       return () => {
-        if (clock.now() >= readAt + hostMs) void refresh()
+        if (clock.now() >= readAt + hostInfoCacheMs) void refresh()
         return snapshot(view(), host)
       }
     },
-    event: (noted: TimestampedLogNote): WebPageLogEvent | undefined => {
+    formatEvent: (noted: TimestampedLogNote): WebPageLogEvent | undefined => {
       const { fields, dropped, ...event } = toEventInfo(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
@@ -81,12 +81,12 @@ export async function createSnapshotSource({
  */
 export function createSnapshotBuilder(
   describe: LogNoteFormatter,
-): (live: AgentView, host: HostSide) => WebPageSnapshot {
+): (live: AgentView, host: HostInfo) => WebPageSnapshot {
   const nodes = new RowCache<NodeView, api.PeerInfo>()
   const claims = new RowCache<SubnetClaimView, ClaimOnPoolMap>()
   const routes = new RowCache<RouteView, api.RouteInfo>()
-  let named = namedIn(undefined)
-  let served = servedIn(undefined)
+  let nameTable = buildNameTable(undefined)
+  let serviceTable = buildServiceTable(undefined)
   return (live, host) => {
     // Take a snapshot, because the live view recomputes each property on every read.
     const view: AgentView = { ...live }
@@ -96,8 +96,9 @@ export function createSnapshotBuilder(
     const pools = own.pools.map((pool) => layOutPoolMap(pool, taken))
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
     const excluded = exclusionsOf(view, pools)
-    if (named.revision !== view.names?.revision) named = namedIn(view.names)
-    if (served.revision !== view.services?.revision) served = servedIn(view.services)
+    if (nameTable.revision !== view.names?.revision) nameTable = buildNameTable(view.names)
+    if (serviceTable.revision !== view.services?.revision)
+      serviceTable = buildServiceTable(view.services)
     const { uptimeMs, problems, ...status } = toStatusResponse(view, 0, links, describe)
     return {
       head: {
@@ -106,7 +107,7 @@ export function createSnapshotBuilder(
         problems: problems.slice(0, problemsMax),
         problemsTotal: problems.length,
         domain: view.names ? clusterDomain : '',
-        hasMoreNames: named.hasMore,
+        hasMoreNames: nameTable.hasMore,
         bootedAtMs: own.bootedAtMs,
         pools,
         totals: {
@@ -119,8 +120,12 @@ export function createSnapshotBuilder(
         },
       },
       lists: {
-        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: toPeerInfo }),
-        claims: claims.of(
+        nodes: nodes.buildRows(
+          view.nodes,
+          {},
+          { key: ({ record }) => record.origin, row: toPeerInfo },
+        ),
+        claims: claims.buildRows(
           view.claims,
           {
             cells: pools.map(
@@ -136,8 +141,8 @@ export function createSnapshotBuilder(
           },
         ),
         excluded: new Map(excluded.entries().take(tableRowsMax)),
-        routes: routes.of(
-          differingFirst(view.routes),
+        routes: routes.buildRows(
+          problemRoutesFirst(view.routes),
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
@@ -153,8 +158,8 @@ export function createSnapshotBuilder(
             lease,
           ]),
         ),
-        names: named.rows,
-        services: served.rows,
+        names: nameTable.rows,
+        services: serviceTable.rows,
       },
     }
   }
@@ -164,7 +169,7 @@ export function createSnapshotBuilder(
  * Returns the first `containersMax` named containers. It stops reading there, so the cost does not grow with the
  * cluster.
  */
-function namedIn(view: ContainerNamesView | undefined) {
+function buildNameTable(view: ContainerNamesView | undefined) {
   const first = Iterator.from(view?.all() ?? [])
     .take(containersMax + 1)
     .toArray()
@@ -177,14 +182,14 @@ function namedIn(view: ContainerNamesView | undefined) {
   return { revision: view?.revision, rows: new Map(rows), hasMore: first.length > containersMax }
 }
 
-function servedIn(view: ServicesView | undefined) {
+function buildServiceTable(view: ServicesView | undefined) {
   const first = Iterator.from(view?.all() ?? []).take(servicesMax)
   const rows = new Map(first.map((each) => [`${each.name} ${each.addresses}`, each]))
   return { revision: view?.revision, rows }
 }
 
 /** If the list will be truncated, sorts the routes with problems first so that they are kept. */
-const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
+const problemRoutesFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
   routes.length <= tableRowsMax
     ? routes
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
@@ -201,7 +206,7 @@ function exclusionsOf(
   for (const { record } of nodes) {
     for (const prefix of exclusionsThatApplyToAnyPool(own.pools, record.exclusions)) {
       const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}
-      const names = [...by, record.name].slice(0, namesMax)
+      const names = [...by, record.name].slice(0, maxNamesPerExclusion)
       found.set(prefix.text, {
         prefix: prefix.text,
         by: names,
@@ -214,8 +219,8 @@ function exclusionsOf(
 }
 
 /** How long to cache the host's interface names and the list of privileges that the agent lacks. */
-const hostMs = 15_000
+const hostInfoCacheMs = 15_000
 const problemsMax = 100
-const namesMax = 3
+const maxNamesPerExclusion = 3
 const containersMax = 1_000
 const servicesMax = 500

@@ -17,9 +17,9 @@ import {
 import { ConnectedViewers, type ResponseStreamToBrowser } from './viewers.ts'
 
 export interface WebPageDataSource {
-  follow(): () => DiffableSnapshot
+  createSnapshotter(): () => DiffableSnapshot
   /** Converts a log event to the form that the page shows. Returns undefined if the page omits it. */
-  event(noted: TimestampedLogNote): object | undefined
+  formatEvent(noted: TimestampedLogNote): object | undefined
   /**
    * Returns up to `count` recent log events, oldest first. Each event is added to this history before the `watch`
    * listeners receive it.
@@ -29,7 +29,7 @@ export interface WebPageDataSource {
   readonly clock: Clock
   readonly wallMs: () => number
   /** Called with unexpected errors, which do not stop the agent. */
-  failed(thrown: unknown): void
+  onError(thrown: unknown): void
 }
 
 /**
@@ -40,18 +40,18 @@ export class WebPageEventStream {
   readonly #source: WebPageDataSource
   readonly #viewers: ConnectedViewers
   readonly #unwatch: () => void
-  #news: object[] = []
-  #missed = 0
-  #snapshot: (() => DiffableSnapshot) | undefined
-  #written: SerializedSnapshot | undefined
-  #whole: Buffer | undefined
-  #beatAt = 0
+  #pendingEvents: object[] = []
+  #droppedEventCount = 0
+  #takeSnapshot: (() => DiffableSnapshot) | undefined
+  #lastSentSnapshot: SerializedSnapshot | undefined
+  #fullSnapshotMessage: Buffer | undefined
+  #nextHeartbeatAt = 0
   #cancel: () => void = () => undefined
 
   constructor(source: WebPageDataSource) {
     this.#source = source
-    this.#viewers = new ConnectedViewers(() => this.#rest())
-    this.#unwatch = source.watch((note) => this.#noted(note))
+    this.#viewers = new ConnectedViewers(() => this.#stopUpdates())
+    this.#unwatch = source.watch((note) => this.#handleNote(note))
   }
 
   get isFull(): boolean {
@@ -59,114 +59,122 @@ export class WebPageEventStream {
   }
 
   /** Adds a viewer. The response headers must already have been sent. */
-  join(stream: ResponseStreamToBrowser): void {
+  addViewer(stream: ResponseStreamToBrowser): void {
     const { clock } = this.#source
-    if (!this.#written) {
-      this.#snapshot = this.#source.follow()
-      this.#written = serializeSnapshot(this.#snapshot())
-      this.#missed = 0
-      this.#beatAt = clock.now() + beatMs
-      this.#arm()
+    if (!this.#lastSentSnapshot) {
+      this.#takeSnapshot = this.#source.createSnapshotter()
+      this.#lastSentSnapshot = serializeSnapshot(this.#takeSnapshot())
+      this.#droppedEventCount = 0
+      this.#nextHeartbeatAt = clock.now() + heartbeatIntervalMs
+      this.#scheduleUpdate()
     }
     // Give the new viewer the snapshot as of the last broadcast, not a fresh one. The next diff will be relative to
     // that snapshot.
-    this.#whole ??= message('snapshot', formatFullSnapshot(this.#written))
+    this.#fullSnapshotMessage ??= encodeServerSentEvent(
+      'snapshot',
+      formatFullSnapshot(this.#lastSentSnapshot),
+    )
     const recent = this.#source
-      .recent(recentMax)
-      .flatMap((noted) => this.#source.event(noted) ?? [])
-    const events = recent.slice(0, recent.length - this.#news.length)
+      .recent(maxReplayedEvents)
+      .flatMap((noted) => this.#source.formatEvent(noted) ?? [])
+    const events = recent.slice(0, recent.length - this.#pendingEvents.length)
     this.#viewers.add(stream, [
-      message('beat', this.#beat()),
-      this.#whole,
-      message('events', toSafeJson({ events, missed: 0 })),
+      encodeServerSentEvent('beat', this.#heartbeatPayload()),
+      this.#fullSnapshotMessage,
+      encodeServerSentEvent('events', toSafeJson({ events, missed: 0 })),
     ])
   }
 
   close(): void {
     this.#unwatch()
     this.#viewers.close()
-    this.#rest()
+    this.#stopUpdates()
   }
 
-  #noted(note: LogNote): void {
-    if (!this.#written) return
-    const event = this.#source.event({ note, timeMs: this.#source.wallMs() })
+  #handleNote(note: LogNote): void {
+    if (!this.#lastSentSnapshot) return
+    const event = this.#source.formatEvent({ note, timeMs: this.#source.wallMs() })
     if (!event) return
-    this.#news.push(event)
-    if (this.#news.length <= newsMax) return
-    this.#news.shift()
-    this.#missed += 1
+    this.#pendingEvents.push(event)
+    if (this.#pendingEvents.length <= maxEventsPerUpdate) return
+    this.#pendingEvents.shift()
+    this.#droppedEventCount += 1
   }
 
   /** Schedules the next update. `costMs` is how long the last update took. */
-  #arm(costMs = 0): void {
+  #scheduleUpdate(costMs = 0): void {
     const { clock } = this.#source
     // If the last update of the web page was slow, wait longer before the next. This limits CPU use in large clusters.
-    const pauseMs = Math.max(paceMs, Math.min(costMs * restPerWork, pauseMsMax))
+    const pauseMs = Math.max(minUpdateIntervalMs, Math.min(costMs * pauseToWorkRatio, pauseMsMax))
     this.#cancel = clock.schedule(clock.now() + pauseMs, () => this.#tick())
   }
 
   #tick(): void {
     const startedAt = this.#source.clock.now()
     try {
-      this.#send()
+      this.#broadcastUpdate()
     } catch (thrown) {
-      this.#source.failed(thrown)
+      this.#source.onError(thrown)
       this.#viewers.close()
     }
-    if (this.#written) this.#arm(this.#source.clock.now() - startedAt)
+    if (this.#lastSentSnapshot) this.#scheduleUpdate(this.#source.clock.now() - startedAt)
   }
 
-  #send(): void {
-    const before = this.#written
-    if (!before || !this.#snapshot) return
+  #broadcastUpdate(): void {
+    const before = this.#lastSentSnapshot
+    if (!before || !this.#takeSnapshot) return
     const messages: Buffer[] = []
-    const after = serializeSnapshot(this.#snapshot())
+    const after = serializeSnapshot(this.#takeSnapshot())
     const changed = diffSnapshots(before, after)
     if (changed !== undefined) {
-      this.#written = after
-      this.#whole = undefined
-      messages.push(message('change', changed))
+      this.#lastSentSnapshot = after
+      this.#fullSnapshotMessage = undefined
+      messages.push(encodeServerSentEvent('change', changed))
     }
-    if (this.#news.length > 0) {
-      messages.push(message('events', toSafeJson({ events: this.#news, missed: this.#missed })))
-      this.#news = []
-      this.#missed = 0
+    if (this.#pendingEvents.length > 0) {
+      messages.push(
+        encodeServerSentEvent(
+          'events',
+          toSafeJson({ events: this.#pendingEvents, missed: this.#droppedEventCount }),
+        ),
+      )
+      this.#pendingEvents = []
+      this.#droppedEventCount = 0
     }
     const now = this.#source.clock.now()
-    if (now >= this.#beatAt) {
-      this.#beatAt = now + beatMs
-      this.#viewers.sweep()
-      messages.push(message('beat', this.#beat()))
+    if (now >= this.#nextHeartbeatAt) {
+      this.#nextHeartbeatAt = now + heartbeatIntervalMs
+      this.#viewers.disconnectStalled()
+      messages.push(encodeServerSentEvent('beat', this.#heartbeatPayload()))
     }
     this.#viewers.send(messages)
   }
 
-  #beat(): string {
+  #heartbeatPayload(): string {
     return JSON.stringify({ nowMs: this.#source.wallMs() })
   }
 
   /** Stops the updates and frees the snapshot. Called when the last viewer has left. */
-  #rest(): void {
+  #stopUpdates(): void {
     this.#cancel()
-    this.#snapshot = undefined
-    this.#written = undefined
-    this.#whole = undefined
-    this.#news = []
+    this.#takeSnapshot = undefined
+    this.#lastSentSnapshot = undefined
+    this.#fullSnapshotMessage = undefined
+    this.#pendingEvents = []
   }
 }
 
-const message = (event: string, data: string): Buffer =>
+const encodeServerSentEvent = (event: string, data: string): Buffer =>
   Buffer.from(`event: ${event}\ndata: ${data}\n\n`)
 
-const paceMs = 1_000
+const minUpdateIntervalMs = 1_000
 /**
  * After each update, pause for this many times as long as the update took, up to `pauseMsMax`. The aim is to use at
  * most 1% of a CPU.
  */
-const restPerWork = 100
+const pauseToWorkRatio = 100
 const pauseMsMax = 5_000
-const beatMs = 15_000
-const recentMax = 200
+const heartbeatIntervalMs = 15_000
+const maxReplayedEvents = 200
 /** The most agent events that are sent to the browser in one update. */
-const newsMax = 100
+const maxEventsPerUpdate = 100

@@ -15,19 +15,19 @@ interface Viewer {
    * The limit on bytes queued for this viewer. It includes room for the initial snapshot, which can stay queued for a
    * while on a slow connection.
    */
-  readonly bytesMax: number
+  readonly maxQueuedBytes: number
   /** The number of messages that the viewer has not read yet. */
-  waiting: number
-  /** True if the viewer has read a message since the last call to `sweep`. */
-  hasTaken: boolean
+  unreadCount: number
+  /** True if the viewer has read a message since the last call to `disconnectStalled`. */
+  hasReadRecently: boolean
 }
 
 export class ConnectedViewers {
   readonly #viewers = new Map<ResponseStreamToBrowser, Viewer>()
-  readonly #left: () => void
+  readonly #onLastViewerLeft: () => void
 
-  constructor(left: () => void) {
-    this.#left = left
+  constructor(onLastViewerLeft: () => void) {
+    this.#onLastViewerLeft = onLastViewerLeft
   }
 
   get isFull(): boolean {
@@ -36,7 +36,7 @@ export class ConnectedViewers {
 
   add(stream: ResponseStreamToBrowser, messages: readonly Buffer[]): void {
     const bytes = messages.reduce((sum, { length }) => sum + length, 0)
-    const viewer = { bytesMax: bytes + unsentBytesMax, waiting: 0, hasTaken: true }
+    const viewer = { maxQueuedBytes: bytes + unsentBytesMax, unreadCount: 0, hasReadRecently: true }
     this.#viewers.set(stream, viewer)
     stream.on('close', () => this.#remove(stream))
     for (const message of messages) write(stream, viewer, message)
@@ -47,7 +47,7 @@ export class ConnectedViewers {
     for (const [stream, viewer] of [...this.#viewers]) {
       // Check the backlog before writing rather than after. Otherwise a single update above the limit would disconnect
       // a viewer that is keeping up.
-      if (stream.writableLength > viewer.bytesMax) this.#drop(stream)
+      if (stream.writableLength > viewer.maxQueuedBytes) this.#disconnect(stream)
       else for (const message of messages) write(stream, viewer, message)
     }
   }
@@ -56,33 +56,33 @@ export class ConnectedViewers {
    * Disconnects stalled viewers. A viewer is stalled if it has messages waiting and has read none since the last
    * sweep.
    */
-  sweep(): void {
+  disconnectStalled(): void {
     for (const [stream, viewer] of [...this.#viewers]) {
-      if (viewer.waiting > 0 && !viewer.hasTaken) this.#drop(stream)
-      viewer.hasTaken = false
+      if (viewer.unreadCount > 0 && !viewer.hasReadRecently) this.#disconnect(stream)
+      viewer.hasReadRecently = false
     }
   }
 
   close(): void {
-    for (const stream of [...this.#viewers.keys()]) this.#drop(stream)
+    for (const stream of [...this.#viewers.keys()]) this.#disconnect(stream)
   }
 
   /** Disconnects a viewer. The page reconnects automatically and receives a full snapshot. */
-  #drop(stream: ResponseStreamToBrowser): void {
+  #disconnect(stream: ResponseStreamToBrowser): void {
     stream.destroy()
     this.#remove(stream)
   }
 
   #remove(stream: ResponseStreamToBrowser): void {
-    if (this.#viewers.delete(stream) && this.#viewers.size === 0) this.#left()
+    if (this.#viewers.delete(stream) && this.#viewers.size === 0) this.#onLastViewerLeft()
   }
 }
 
 function write(stream: ResponseStreamToBrowser, viewer: Viewer, message: Buffer): void {
-  viewer.waiting += 1
+  viewer.unreadCount += 1
   stream.write(message, () => {
-    viewer.waiting -= 1
-    viewer.hasTaken = true
+    viewer.unreadCount -= 1
+    viewer.hasReadRecently = true
   })
 }
 

@@ -17,10 +17,10 @@ export const podmanDriver = 'starling'
 
 /** Returns `netavark` or `cni`. */
 export const networkBackend = (): Promise<string> =>
-  podman(['info', '--format', '{{.Host.NetworkBackend}}'])
+  runPodman(['info', '--format', '{{.Host.NetworkBackend}}'])
 
 export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
-  const text = await podman(['network', 'ls', '--format', 'json'])
+  const text = await runPodman(['network', 'ls', '--format', 'json'])
   try {
     const listed = JSON.parse(text) as { name: string; driver: string; options?: object }[]
     return listed.map(({ name, driver, options }) => ({
@@ -50,32 +50,37 @@ export async function listStarlingNetworks(): Promise<readonly string[]> {
 
 /** Returns the names of a network's containers, including stopped ones. */
 export async function listContainersOnNetwork(network: string): Promise<readonly string[]> {
-  const names = await podman(['ps', '--all', `--filter=network=${network}`, '--format={{.Names}}'])
+  const names = await runPodman([
+    'ps',
+    '--all',
+    `--filter=network=${network}`,
+    '--format={{.Names}}',
+  ])
   return names.match(/\S+/g) ?? []
 }
 
 export async function removeNetwork(name: string): Promise<void> {
-  await podman(['network', 'rm', name])
+  await runPodman(['network', 'rm', name])
 }
 
 export async function createNetwork(network: PodmanNetwork): Promise<void> {
-  await podman(createWords(network))
+  await runPodman(networkCreateArgs(network))
 }
 
 export const formatCommandToCreatePodmanNetwork = (network: PodmanNetwork): string =>
-  ['podman', ...createWords(network).map(quoteShellWord)].join(' ')
+  ['podman', ...networkCreateArgs(network).map(quoteShellWord)].join(' ')
 
-const createWords = ({ name, driver, options }: PodmanNetwork): readonly string[] => [
+const networkCreateArgs = ({ name, driver, options }: PodmanNetwork): readonly string[] => [
   ...['network', 'create', '--driver', driver],
   ...[...options].flatMap(([key, value]) => ['--opt', `${key}=${value}`]),
   name,
 ]
 
-const answerMs = 45_000
+const commandTimeoutMs = 45_000
 
-function podman(words: readonly string[]): Promise<string> {
+function runPodman(args: readonly string[]): Promise<string> {
   return new Promise((resolve, reject) => {
-    execFile('podman', words, { timeout: answerMs }, (error, stdout, stderr) => {
+    execFile('podman', args, { timeout: commandTimeoutMs }, (error, stdout, stderr) => {
       if (!error) return resolve(stdout.trim())
       if (error.code === 'ENOENT') {
         const message = 'podman is not in the PATH: install it, or get the command with --print'
@@ -88,9 +93,9 @@ function podman(words: readonly string[]): Promise<string> {
         .at(-1)
         ?.replace(/^Error: /, '')
       const why = error.killed
-        ? `no answer within ${answerMs / 1_000} s`
+        ? `no answer within ${commandTimeoutMs / 1_000} s`
         : last || `code ${error.code}`
-      reject(new PodmanError('podman-refused', `podman ${words[0]} fails: ${why}`))
+      reject(new PodmanError('podman-refused', `podman ${args[0]} fails: ${why}`))
     })
   })
 }

@@ -20,21 +20,21 @@ import { PolicyStartGate } from './start-gate.ts'
 const conntrackCheckMs = 10_000
 
 export async function start(context: DaemonContext<PolicySettings>): Promise<RunningFeature> {
-  const { config, operator, clock, offers, log, deliver } = context
-  const view = operator.view()
+  const { config, agentControl, clock, offers, log, deliver } = context
+  const view = agentControl.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
   const links = watchBridgeLinks(context)
   const conntrack = new ConntrackCleaner(config.pools, {
     warn: (message) => log.warn(message),
-    idle: () => gate.recheck(),
+    onIdle: () => gate.recheck(),
   })
   const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
-  let lastLack: string | undefined
+  let lastModuleError: string | undefined
   const checking = runRepeatedly(clock, async () => {
-    const lack = await conntrack.lack()
-    if (lack !== lastLack) deliver({ type: 'conntrack-checked', lack })
-    lastLack = lack
+    const lack = await conntrack.checkKernelModule()
+    if (lack !== lastModuleError) deliver({ type: 'conntrack-checked', lack })
+    lastModuleError = lack
     return conntrackCheckMs
   })
   const kubernetes =
@@ -46,14 +46,14 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     'bridge-configured': () => links.read(),
     'lease-granted': ({ lease }) => {
       links.read()
-      if (!isPlaceholderLease(lease)) conntrack.forget(lease.address, 'all')
+      if (!isPlaceholderLease(lease)) conntrack.removeEntries(lease.address, 'all')
     },
-    'lease-released': ({ lease }) => conntrack.released(lease.address.text),
+    'lease-released': ({ lease }) => conntrack.handleLeaseReleased(lease.address.text),
     'other-addresses-covered': ({ addresses }) => {
       // Reread the bridge ports, because a container that has joined another network may have a new port on that
       // network's bridge.
       links.read()
-      for (const address of addresses) conntrack.forget(address, 'unanswered')
+      for (const address of addresses) conntrack.removeEntries(address, 'unanswered')
     },
     'recheck-starts': () => gate.recheck(),
   })
@@ -84,7 +84,11 @@ export const explain: FlowTraceHook = ({ from, to, port }, { policy, own, ipam }
   ].map(
     (end) =>
       policy &&
-      explainPolicy(policy, { ...connection, ...end, isHost: includesAddress(host, end.peer) }),
+      explainPolicy(policy, {
+        ...connection,
+        ...end,
+        isPeerThisHost: includesAddress(host, end.peer),
+      }),
   )
   return { leaving, arriving }
 }

@@ -22,20 +22,20 @@ interface Removal {
 interface ConntrackCallbacks {
   warn(message: string): void
   /** Called when all requested removals have finished. */
-  idle(): void
+  onIdle(): void
 }
 
 export class ConntrackCleaner {
   /** For each leased address whose old connections could not be removed, the error message. */
   readonly #errors = new Map<string, string>()
   readonly #callbacks: ConntrackCallbacks
-  #opened: NetlinkRequestSocket | undefined
+  #cachedSocket: NetlinkRequestSocket | undefined
   readonly #pools: readonly Pool[]
   /**
    * The pending removals. They are deduplicated by address, so the queue stays bounded even if leases arrive faster
    * than it drains.
    */
-  readonly #waiting = new Map<string, Removal>()
+  readonly #pendingRemovals = new Map<string, Removal>()
   #isBusy = false
 
   constructor(pools: readonly Pool[], callbacks: ConntrackCallbacks) {
@@ -56,13 +56,13 @@ export class ConntrackCleaner {
    * Returns an error message if the kernel module for conntrack over netlink is missing. Returns undefined if the
    * check succeeds, or fails for any other reason.
    */
-  async lack(): Promise<string | undefined> {
+  async checkKernelModule(): Promise<string | undefined> {
     const code = await this.#check().catch(errorCodeOf)
     const modules = ['nf_conntrack_netlink']
     return code === 'EINVAL' ? formatMissingModules({ release: release(), modules }) : undefined
   }
 
-  released(address: string): void {
+  handleLeaseReleased(address: string): void {
     this.#errors.delete(address)
   }
 
@@ -73,29 +73,29 @@ export class ConntrackCleaner {
    * - Use `unanswered` when an SNAT rule is added for a container's address on another network. Connection attempts
    *   made before that rule would otherwise keep the wrong source address.
    */
-  forget(from: Address, which: Removal['which']): void {
-    this.#waiting.set(`${from.text} ${which}`, { from, which })
-    if (!this.#isBusy) void this.#removeWaiting()
+  removeEntries(from: Address, which: Removal['which']): void {
+    this.#pendingRemovals.set(`${from.text} ${which}`, { from, which })
+    if (!this.#isBusy) void this.#processPendingRemovals()
   }
 
   async close(): Promise<void> {
-    await this.#opened?.close()
+    await this.#cachedSocket?.close()
   }
 
   /** The netlink socket, opened on first use. Throws if the kernel lacks the nfnetlink module. */
   get #socket(): NetlinkRequestSocket {
-    this.#opened ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
-    return this.#opened
+    this.#cachedSocket ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
+    return this.#cachedSocket
   }
 
   async #check(): Promise<void> {
     await checkConntrackSupport(this.#socket)
   }
 
-  async #removeWaiting(): Promise<void> {
+  async #processPendingRemovals(): Promise<void> {
     this.#isBusy = true
-    for (const [key, removal] of this.#waiting) {
-      this.#waiting.delete(key)
+    for (const [key, removal] of this.#pendingRemovals) {
+      this.#pendingRemovals.delete(key)
       const { from, which } = removal
       const error = await this.#remove(removal).then(() => undefined, errorMessageOf)
       if (error) this.#callbacks.warn(`cannot end the old connections of ${from.text}: ${error}`)
@@ -103,14 +103,14 @@ export class ConntrackCleaner {
       else if (which === 'all') this.#errors.delete(from.text)
     }
     this.#isBusy = false
-    this.#callbacks.idle()
+    this.#callbacks.onIdle()
   }
 
   async #remove({ from, which }: Removal): Promise<void> {
     const isInPools = (to: Address) => this.#pools.some(({ prefix }) => containsAddress(prefix, to))
-    const isMeant = ({ original, isAnswered }: ConntrackEntry): boolean =>
+    const shouldDelete = ({ original, hasSeenReply }: ConntrackEntry): boolean =>
       original.from === from.value &&
-      (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
-    await deleteConntrackEntries(this.#socket, { family: from.family, from }, isMeant)
+      (which === 'all' || (!hasSeenReply && isInPools(address(from.family, original.to))))
+    await deleteConntrackEntries(this.#socket, { family: from.family, from }, shouldDelete)
   }
 }

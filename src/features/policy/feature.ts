@@ -14,13 +14,13 @@ const settings = assignSettingsToGroup('Host network', {
     default: ['off'],
     about:
       "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",
-    trade:
+    tradeOffs:
       'Needs nft and the module br_netfilter. A container can send only from its own addresses.',
     bounds: 'off, projects or policies; policies only with kubernetes, projects only without',
-    shared: 'optional',
-    bare: 'projects',
+    sharedViaInvitation: 'optional',
+    impliedValue: 'projects',
     stagedValue: 'projects',
-    inKubernetes: 'policies',
+    kubernetesDefault: 'policies',
   }),
 })
 
@@ -48,7 +48,7 @@ const checkWhileOff: ProblemCheckWhileFeatureIsOff = ({ ipam, cluster }) => {
 export const policy = defineFeature({
   title: 'Network policy',
   settings,
-  check({ isolate, bridge, kubernetes }, refuse) {
+  validateSettings({ isolate, bridge, kubernetes }, refuse) {
     if (isolate === undefined || isolate === 'off') return
     if (bridge === 'none')
       refuse('isolate', 'isolate is on, and bridge is none', 'set isolate to off')
@@ -59,7 +59,7 @@ export const policy = defineFeature({
   },
   codes,
   tables: [policyTable],
-  isOn: ({ isolate }) => isolate !== 'off',
+  isEnabled: ({ isolate }) => isolate !== 'off',
   checkWhileOff,
   part: ({ isolate }) =>
     isolate === 'policies' ? import('./core/pods.ts') : import('./core/projects.ts'),

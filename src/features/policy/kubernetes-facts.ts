@@ -39,9 +39,10 @@ export function createPodFieldExtractor(node: string): (pod: core.Pod) => Pod {
     profiles.set(key, profile)
     // Ignore the addresses of host-network Pods and of finished Pods. A finished Pod's status still shows the address
     // that it released.
-    const hasOwn = !spec?.hostNetwork && !['Succeeded', 'Failed'].includes(status?.phase ?? '')
-    const addresses = (hasOwn ? (status?.podIPs ?? []) : [])
-      .flatMap(({ ip = '' }) => canonical(ip))
+    const hasOwnAddresses =
+      !spec?.hostNetwork && !['Succeeded', 'Failed'].includes(status?.phase ?? '')
+    const addresses = (hasOwnAddresses ? (status?.podIPs ?? []) : [])
+      .flatMap(({ ip = '' }) => canonicalizeAddress(ip))
       .join()
     const { nodeName = '' } = spec ?? {}
     nodes.set(nodeName, nodes.get(nodeName) ?? (nodeName && shortenNodeName(nodeName)))
@@ -58,7 +59,7 @@ export function createPodFieldExtractor(node: string): (pod: core.Pod) => Pod {
   }
 }
 
-const canonical = (text: string): string[] => {
+const canonicalizeAddress = (text: string): string[] => {
   const address = parseAddress(text)
   // Use the original string if it is already canonical. It takes less memory than the formatted string, which V8 stores
   // in pieces.
@@ -82,42 +83,42 @@ export function convertNetworkPolicy({ metadata, spec }: networking.NetworkPolic
     ? spec.policyTypes
     : ['Ingress', ...(egress.length > 0 ? ['Egress'] : [])]
   return {
-    pods: selectorOf(podSelector),
+    pods: convertSelector(podSelector),
     ingress: types.includes('Ingress')
-      ? ingress.map(({ from, ports }) => ruleOf(namespace, from, ports))
+      ? ingress.map(({ from, ports }) => convertRule(namespace, from, ports))
       : undefined,
     egress: types.includes('Egress')
-      ? egress.map(({ to, ports }) => ruleOf(namespace, to, ports))
+      ? egress.map(({ to, ports }) => convertRule(namespace, to, ports))
       : undefined,
   }
 }
 
 /** Converts a rule. An empty list of peers or ports allows everything, and an unrecognized entry allows nothing. */
-const ruleOf = (
+const convertRule = (
   namespace: string,
   peers: readonly networking.NetworkPolicyPeer[] | undefined,
   ports: readonly networking.NetworkPolicyPort[] | undefined,
 ): PolicyRule => ({
-  peers: peers?.length ? peersOf(namespace, peers) : [{ kind: 'anyone' }],
-  ports: ports?.length ? ports.flatMap(portOf) : 'all',
+  peers: peers?.length ? convertPeers(namespace, peers) : [{ kind: 'anyone' }],
+  ports: ports?.length ? ports.flatMap(convertPort) : 'all',
 })
 
-function peersOf(
+function convertPeers(
   namespace: string,
   written: readonly networking.NetworkPolicyPeer[],
 ): PolicyRule['peers'] {
-  const blocks = written.flatMap(({ ipBlock }) => (ipBlock ? blockOf(ipBlock) : []))
+  const blocks = written.flatMap(({ ipBlock }) => (ipBlock ? convertIpBlock(ipBlock) : []))
   const selections = written.flatMap(
     ({ ipBlock, podSelector, namespaceSelector }): PodSelection[] => {
       if (ipBlock || (!podSelector && !namespaceSelector)) return []
-      const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
-      return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
+      const namespaces = namespaceSelector ? convertSelector(namespaceSelector) : namespace
+      return [{ kind: 'pods', namespaces, pods: convertSelector(podSelector) }]
     },
   )
   return blocks.length > 0 ? [...selections, { kind: 'blocks', blocks }] : selections
 }
 
-function blockOf(ipBlock: networking.IPBlock): IpBlock[] {
+function convertIpBlock(ipBlock: networking.IPBlock): IpBlock[] {
   const texts = [ipBlock.cidr, ...(ipBlock.except ?? [])]
   const [prefix, ...except] = texts.flatMap(
     (text): Prefix | [] => parseInterfaceAddress(text)?.prefix ?? [],
@@ -125,7 +126,7 @@ function blockOf(ipBlock: networking.IPBlock): IpBlock[] {
   return prefix && except.length === texts.length - 1 ? [{ prefix, except }] : []
 }
 
-function portOf(written: networking.NetworkPolicyPort): Exclude<PolicyRule['ports'], 'all'> {
+function convertPort(written: networking.NetworkPolicyPort): Exclude<PolicyRule['ports'], 'all'> {
   const { port, endPort } = written
   const protocol = protocolOf(written.protocol)
   if (!protocol) return []
@@ -136,7 +137,10 @@ function portOf(written: networking.NetworkPolicyPort): Exclude<PolicyRule['port
 const protocolOf = (written = 'TCP'): Protocol | undefined =>
   transportProtocols.find((each) => each === written.toLowerCase())
 
-const selectorOf = ({ matchLabels = {}, matchExpressions = [] }: LabelSelector = {}): Selector => [
+const convertSelector = ({
+  matchLabels = {},
+  matchExpressions = [],
+}: LabelSelector = {}): Selector => [
   ...Object.entries(matchLabels).map(([key, value]) => ({ key, operator: 'In', values: [value] })),
   ...matchExpressions.map(({ key, operator, values = [] }) => ({ key, operator, values })),
 ]

@@ -18,7 +18,7 @@ import {
  * A problem is reported if the initial listing of Kubernetes objects takes longer than this. A healthy API server is
  * faster, unless the cluster is very large.
  */
-const listingMs = 5_000
+const initialListGraceMs = 5_000
 
 export function watchPolicyObjects({
   config,
@@ -30,13 +30,13 @@ export function watchPolicyObjects({
   const server = new KubernetesClient(stop.signal)
   const unlisted = new Set<string>()
   /** One function for each kind of Kubernetes resource. Each returns all current objects of its kind. */
-  const copies: (() => KubernetesObjectChange[])[] = []
+  const snapshotFunctions: (() => KubernetesObjectChange[])[] = []
   let changes: KubernetesObjectChange[] = []
   let isLate = false
   const reportUnlisted = () => {
     if (isLate && unlisted.size > 0) deliver({ type: 'lists-late', kinds: [...unlisted] })
   }
-  const cancel = clock.schedule(clock.now() + listingMs, () => {
+  const cancel = clock.schedule(clock.now() + initialListGraceMs, () => {
     isLate = true
     reportUnlisted()
   })
@@ -49,41 +49,45 @@ export function watchPolicyObjects({
       reportProblem,
       rng: Math.random,
       // Deliver nothing until all kinds have been listed, because rules built from only some kinds would be wrong.
-      each(key, after) {
+      onObjectChange(key, after) {
         if (unlisted.size === 0) changes.push(changeOf(key, after))
       },
-      changed() {
+      onChange() {
         const isFirst = unlisted.delete(kind.plural)
         if (isFirst) reportUnlisted()
         if (unlisted.size > 0) return
         deliver({
           type: 'objects-changed',
-          changes: isFirst ? copies.flatMap((copy) => copy()) : changes,
+          changes: isFirst ? snapshotFunctions.flatMap((copy) => copy()) : changes,
         })
         changes = []
       },
     })
     unlisted.add(kind.plural)
-    copies.push(() => [...reflector.objects].map(([key, { facts }]) => changeOf(key, facts)))
+    snapshotFunctions.push(() =>
+      [...reflector.objects].map(([key, { facts }]) => changeOf(key, facts)),
+    )
     return reflector
   }
   const pods = reflect(
-    { plural: 'Pods', path: '/api/v1/pods', factsOf: createPodFieldExtractor(config.name) },
+    { plural: 'Pods', path: '/api/v1/pods', extractFields: createPodFieldExtractor(config.name) },
     (key, after) => ({ kind: 'pod', key, after }),
   )
   const namespaces = reflect(
-    { plural: 'namespaces', path: '/api/v1/namespaces', factsOf: extractNamespaceLabels },
+    { plural: 'namespaces', path: '/api/v1/namespaces', extractFields: extractNamespaceLabels },
     (key, after) => ({ kind: 'namespace', key, after }),
   )
   const policies = reflect(
     {
       plural: 'NetworkPolicies',
       path: '/apis/networking.k8s.io/v1/networkpolicies',
-      factsOf: convertNetworkPolicy,
+      extractFields: convertNetworkPolicy,
     },
     (key, after) => ({ kind: 'policy', key, after }),
   )
-  const tasks = [pods, namespaces, policies].map((each) => runRepeatedly(clock, () => each.round()))
+  const tasks = [pods, namespaces, policies].map((each) =>
+    runRepeatedly(clock, () => each.listAndWatch()),
+  )
   return {
     find: (name) =>
       [...pods.objects.keys().filter((key) => key === name || key.endsWith(`/${name}`))]

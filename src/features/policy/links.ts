@@ -19,16 +19,16 @@ import { errorMessageOf } from '../../ports/errors.ts'
 import type { LinkDetails } from '../../ports/links.ts'
 import type { ObservedBridgeAndPorts, ObservedBridgePort } from './core/ports.ts'
 
-const pauseMs = { min: 10, max: 10_000 }
+const pollIntervalMs = { min: 10, max: 10_000 }
 /** How long Docker usually takes to create a container's bridge port after the lease is granted. */
-const portMs = 1_000
+const dockerPortDelayMs = 1_000
 /**
  * How long to wait for ARP or NDP replies. This can be short, because a container's network stack replies immediately.
  */
-const answerMs = 20
+const neighbourReplyTimeoutMs = 20
 
 export function watchBridgeLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
-  const { config, operator, clock, deliver, wallMs, kernel } = context
+  const { config, agentControl, clock, deliver, wallMs, kernel } = context
   const socket = new NetlinkRequestSocket(65_536)
   const reader = new BridgePortReader(socket, { clock, knownLinks: kernel.knownLinks })
   let cancel = (): void => {}
@@ -37,9 +37,9 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
   const read = coalesceRuns(async () => {
     if (isClosed) return
     const from = clock.now()
-    const { ipam } = operator.view()
+    const { ipam } = agentControl.view()
     const subnets = ipam.subnets.map(({ prefix }) => prefix)
-    const own = { leases: ipam.leases(), subnets, dueMs: wallMs() - portMs }
+    const own = { leases: ipam.leases(), subnets, leaseCutoffMs: wallMs() - dockerPortDelayMs }
     let ageMs = from - askedAt
     try {
       const { links, unbound } = await readLinks({ socket, reader, name: config.bridge }, own)
@@ -50,9 +50,10 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
       if (!isClosed) deliver({ type: 'links-unreadable', error: errorMessageOf(thrown) })
     }
     const now = clock.now()
-    const wantedMs = Math.max(pauseMs.min, ageMs / 10, 2 * (now - from))
+    const wantedMs = Math.max(pollIntervalMs.min, ageMs / 10, 2 * (now - from))
     cancel()
-    if (!isClosed) cancel = clock.schedule(now + Math.min(wantedMs, pauseMs.max), () => void read())
+    if (!isClosed)
+      cancel = clock.schedule(now + Math.min(wantedMs, pollIntervalMs.max), () => void read())
   })
   void read()
   return {
@@ -72,7 +73,7 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
  * Caches the object built for each bridge port. The policy code detects changes by object identity, so an unchanged
  * port must keep the same object.
  */
-const lastSeen = new WeakMap<LinkDetails, ObservedBridgePort>()
+const portCache = new WeakMap<LinkDetails, ObservedBridgePort>()
 
 interface LinkSources {
   readonly socket: NetlinkRequestSocket
@@ -82,38 +83,38 @@ interface LinkSources {
 
 /**
  * Reads the bridge and its ports, in order to match containers' leases to ports. A new container needs a moment to
- * attach, so only older leases are expected to have a port. `dueMs` is the cutoff, as a wall-clock time.
+ * attach, so only older leases are expected to have a port. `leaseCutoffMs` is the cutoff, as a wall-clock time.
  */
 async function readLinks(
   { socket, reader, name }: LinkSources,
   {
     leases,
     subnets,
-    dueMs,
-  }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
+    leaseCutoffMs,
+  }: { leases: readonly Lease[]; subnets: readonly Prefix[]; leaseCutoffMs: number },
 ): Promise<{ links: ObservedBridgeAndPorts; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
   // True if the lease's bridge port is still unknown, although the port should exist by now. CNI creates the port
   // before it requests the lease. Docker creates the port afterwards, so its leases get a grace period.
-  const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
-    !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
+  const isPortOverdue = ({ port, mac, attachment, sinceMs }: Lease) =>
+    !port && mac !== '' && (attachment.door === 'cni' || sinceMs < leaseCutoffMs)
   const found = await reader.read({
     bridge: name,
-    isSettled: (port) => taken.has(port.name),
-    expectedMacs: leases.filter(isExpected).map(({ mac }) => mac),
+    isSafeToCache: (port) => taken.has(port.name),
+    expectedMacs: leases.filter(isPortOverdue).map(({ mac }) => mac),
   })
   const { links: all, bridge, macs } = found
   const attached = found.ports.filter((link) => isInterfaceNameUsableInRules(link.name))
   const present = new Set(attached.map((link) => link.name))
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
-  const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
+  const addressesWithoutMac = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
     (link) =>
       link.peer && link.master !== bridge?.ifindex && isInterfaceNameUsableInRules(link.name),
   )
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')
-  const behind = await addressesBehind(socket, others, subnets)
+  const behind = await readAddressesBehindPorts(socket, others, subnets)
   const links: ObservedBridgeAndPorts = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
@@ -122,7 +123,7 @@ async function readLinks(
       const mac = macs.get(link.ifindex)
       const addresses = behind.get(link.ifindex)
       const siblingNames = siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? []
-      const known = lastSeen.get(link)
+      const known = portCache.get(link)
       const isSame = known && known.mac === mac && isEqual(known.addresses, addresses)
       if (isSame && isEqual(known.siblings, siblingNames)) return known
       const port = {
@@ -132,23 +133,25 @@ async function readLinks(
         ...(mac && { mac }),
         ...(addresses && { addresses }),
       }
-      lastSeen.set(link, port)
+      portCache.set(link, port)
       return port
     }),
     answers:
-      bridge && attached.length > 0 ? await askNeighbours(socket, bridge.ifindex, unnamed) : [],
+      bridge && attached.length > 0
+        ? await resolveMacAddresses(socket, bridge.ifindex, addressesWithoutMac)
+        : [],
   }
   return { links, unbound }
 }
 
-async function askNeighbours(
+async function resolveMacAddresses(
   socket: NetlinkRequestSocket,
   ifindex: number,
   addresses: readonly Address[],
 ): Promise<ObservedBridgeAndPorts['answers']> {
   const answers: ObservedBridgeAndPorts['answers'][number][] = []
   for (const [family, queried] of Map.groupBy(addresses, (address) => address.family)) {
-    await solicitNeighbours(queried, answerMs)
+    await solicitNeighbours(queried, neighbourReplyTimeoutMs)
     const neighbours = await dumpNeighbours(socket, family)
     const macs = new Map(
       neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
@@ -165,7 +168,7 @@ async function askNeighbours(
  * Returns the addresses of the machines behind each bridge port, keyed by the port's ifindex and limited to `subnets`.
  * They come from the host's neighbour table. A machine appears there once it has resolved the host as its gateway.
  */
-async function addressesBehind(
+async function readAddressesBehindPorts(
   socket: NetlinkRequestSocket,
   ports: readonly LinkDetails[],
   subnets: readonly Prefix[],

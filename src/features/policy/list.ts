@@ -20,8 +20,8 @@ export const createContainerPolicyLister = (
     const containers = policy.isStaged
       ? policy.containers.map((each) => ({ ...each, ingress: waiting }))
       : policy.containers
-    const ingress = await describer(containers, 'ingress', table)
-    const egress = await describer(containers, 'egress', table)
+    const ingress = await createPolicyDescriber(containers, 'ingress', table)
+    const egress = await createPolicyDescriber(containers, 'egress', table)
     return containers
       .map((container) => ({
         name: container.name,
@@ -33,7 +33,7 @@ export const createContainerPolicyLister = (
       .sort((a, b) => compareStrings(a.name, b.name))
   })
 
-async function describer(
+async function createPolicyDescriber(
   containers: readonly LocalContainer[],
   direction: PolicyDirection,
   table: string,

@@ -11,7 +11,7 @@ import { decideContainerStart } from './core/start.ts'
  * The longest wait for a new container's policy rules to reach the kernel. It is shorter than the CNI plugin's
  * two-second timeout for our reply.
  */
-const timeoutMs = 1_500
+const ruleWriteTimeoutMs = 1_500
 /**
  * How long a new container's start may be delayed until other hosts' firewall rules accept its traffic. Waiting pays
  * off: if its first SYN were dropped, TCP would take a second to retry.
@@ -26,7 +26,7 @@ interface StartGateDeps {
 
 export class PolicyStartGate {
   readonly #deps: StartGateDeps
-  readonly #waiting = new Set<() => void>()
+  readonly #waiters = new Set<() => void>()
 
   constructor(deps: StartGateDeps) {
     this.#deps = deps
@@ -45,26 +45,26 @@ export class PolicyStartGate {
       const replyAt =
         isFinal && !conntrack.isBusy
           ? Math.min(admittedAt, startedAt + admissionTimeoutMs)
-          : startedAt + timeoutMs
+          : startedAt + ruleWriteTimeoutMs
       if (clock.now() >= replyAt) return refusal
-      await this.#nextRecheck(replyAt)
+      await this.#waitForRecheck(replyAt)
     }
   }
 
   /** Wakes every pending `wait` call, so that it checks again whether its container may start. */
   recheck(): void {
-    for (const wake of this.#waiting) wake()
+    for (const wake of this.#waiters) wake()
   }
 
-  #nextRecheck(deadline: Millis): Promise<void> {
+  #waitForRecheck(deadline: Millis): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
         cancelTimer()
-        this.#waiting.delete(wake)
+        this.#waiters.delete(wake)
         resolve()
       }
       const cancelTimer = this.#deps.clock.schedule(deadline, wake)
-      this.#waiting.add(wake)
+      this.#waiters.add(wake)
     })
   }
 }

@@ -14,8 +14,8 @@ import type { ServiceView } from '../offers.ts'
  * addresses.
  */
 export async function listen(context: DaemonContext): Promise<RunningFeature> {
-  const { operator, offers, deliver } = context
-  const view = operator.view()
+  const { agentControl, offers, deliver } = context
+  const view = agentControl.view()
   let running: Promise<RunningFeature> | undefined
   const load = (): void => {
     running ??= import('./running.ts').then(({ startServiceAdapters }) =>
@@ -28,11 +28,11 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   if (view.needsServices?.()) load()
   await running
   offers.services = {
-    own() {
-      const own = view.localServices?.()?.titles
+    localServices() {
+      const own = view.localServices?.()?.displayNames
       return own?.size ? [...(view.services?.all() ?? [])].filter(({ name }) => own.has(name)) : []
     },
-    held: () => view.localServices?.()?.lanAddresses.map(({ text }) => text) ?? [],
+    heldLanAddresses: () => view.localServices?.()?.lanAddresses.map(({ text }) => text) ?? [],
     forget: (name) => deliver({ type: 'service-forgotten', name }),
   }
   return {
@@ -43,12 +43,12 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   }
 }
 
-const ofOwn =
+const perLocalService =
   (
     samplesOf: (service: ServiceView, offers: ApisOfferedByFeatures) => MetricSample[],
   ): FeatureMetric['read'] =>
   async (offers) =>
-    offers.services?.own().flatMap((service) => samplesOf(service, offers)) ?? []
+    offers.services?.localServices().flatMap((service) => samplesOf(service, offers)) ?? []
 
 export const metrics: readonly FeatureMetric[] = [
   {
@@ -56,7 +56,7 @@ export const metrics: readonly FeatureMetric[] = [
     type: 'gauge',
     help: 'Containers on all hosts, for each service that has one on this host.',
     labels: { service: 'its name', state: ['ready', 'unready'] },
-    read: ofOwn(({ name: service, containers }) =>
+    read: perLocalService(({ name: service, containers }) =>
       [true, false].map((isReady) => ({
         labels: { service, state: isReady ? 'ready' : 'unready' },
         value: containers.filter(({ ready }) => ready === isReady).length,
@@ -68,10 +68,10 @@ export const metrics: readonly FeatureMetric[] = [
     type: 'gauge',
     help: '1 if this host holds the LAN address of a service that has a container here, otherwise 0.',
     labels: { service: 'its name', address: 'the LAN address' },
-    read: ofOwn(({ name: service, lan }, { services }) =>
+    read: perLocalService(({ name: service, lan }, { services }) =>
       lan.map(({ address }) => ({
         labels: { service, address },
-        value: Number(services?.held().includes(address)),
+        value: Number(services?.heldLanAddresses().includes(address)),
       })),
     ),
   },

@@ -19,18 +19,18 @@ declare module '../../ports/offers.ts' {
   interface ApisOfferedByFeatures {
     services?: {
       /** The services that have a container on this host. */
-      own(): ServiceView[]
+      localServices(): ServiceView[]
       /** The floating LAN addresses that this host currently holds for services. */
-      held(): string[]
+      heldLanAddresses(): string[]
       forget(name: string): void
     }
   }
 }
 
-export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator, offers }) => ({
-  Services: async ({ name }) => ({ services: await servicesIn(operator.view(), name) }),
+export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ agentControl, offers }) => ({
+  Services: async ({ name }) => ({ services: await findServices(agentControl.view(), name) }),
   ForgetService: async ({ name }) => {
-    const services = name === '' ? [] : await servicesIn(operator.view(), name)
+    const services = name === '' ? [] : await findServices(agentControl.view(), name)
     if (services.length === 0) throw new CallRefusedError('usage', 'name the service to forget')
     const [container] = services.flatMap(({ containers }) => containers)
     if (container) {
@@ -48,7 +48,7 @@ export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ services })
   services: services?.size ?? 0,
 })
 
-async function servicesIn({ services }: AgentView, query: string): Promise<ServiceView[]> {
+async function findServices({ services }: AgentView, query: string): Promise<ServiceView[]> {
   const all = await toArrayWithoutBlocking(Iterator.from(services?.all() ?? []))
   if (query === '') return all.sort((a, b) => compareStrings(a.name, b.name))
   const addresses =

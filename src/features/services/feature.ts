@@ -8,7 +8,7 @@ export const services = defineFeature({
   title: 'Service addresses',
   codes,
   tables: [servicesTable, lanAddressTable],
-  isOn: ({ kubernetes }) => !kubernetes,
+  isEnabled: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),

@@ -5,23 +5,23 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import type { TcpReadinessCheck } from './core/own-containers.ts'
 import { probeTcpPort } from './tcp-probe.ts'
 
-const pauseMs = { open: 500, closed: 200 }
+const checkIntervalMs = { open: 500, closed: 200 }
 
 export function startTcpReadinessChecks(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
-  closing: AbortSignal,
+  closeSignal: AbortSignal,
 ): { update(wanted: readonly TcpReadinessCheck[]): void; close(): Promise<void> } {
   const running = new Map<string, ReturnType<typeof runRepeatedly>>()
   const open = new Map<string, boolean>()
-  const follow = (check: TcpReadinessCheck) => {
+  const startCheck = (check: TcpReadinessCheck) => {
     let localPort = 0
     return runRepeatedly(clock, async () => {
-      const result = await probeTcpPort({ ...check, localPort }, closing)
+      const result = await probeTcpPort({ ...check, localPort }, closeSignal)
       const isOpen = result.answer && result.answer === 'accepted'
       localPort = result.localPort
       if (running.has(check.key) && isOpen !== undefined && isOpen !== open.get(check.key))
         deliver({ type: 'ports-checked', open: new Map(open.set(check.key, isOpen)) })
-      return isOpen ? pauseMs.open : pauseMs.closed
+      return isOpen ? checkIntervalMs.open : checkIntervalMs.closed
     })
   }
   return {
@@ -33,7 +33,7 @@ export function startTcpReadinessChecks(
         running.delete(key)
         open.delete(key)
       }
-      for (const [key, check] of checks) if (!running.has(key)) running.set(key, follow(check))
+      for (const [key, check] of checks) if (!running.has(key)) running.set(key, startCheck(check))
     },
     async close() {
       await Promise.all([...running.values()].map((checking) => checking.stop()))

@@ -17,46 +17,48 @@ import { runLanAddressElections } from './lan/elections.ts'
 import { KernelAdapterForLanAddresses } from './lan/kernel.ts'
 import { startTcpReadinessChecks } from './port-checks.ts'
 
-const routineMs = 5_000
+const maintenanceIntervalMs = 5_000
 
 export async function startServiceAdapters(context: DaemonContext): Promise<RunningFeature> {
-  const { config, operator, clock, deliver, reportProblem } = context
-  const view = operator.view()
+  const { config, agentControl, clock, deliver, reportProblem } = context
+  const view = agentControl.view()
   /**
    * Wraps a periodic task so that it reports a problem instead of rejecting. A failed task is retried on its next run.
    */
-  const guarded = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
+  const guardTask = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
     const report = createProblemReporter(reportProblem, { code: 'services-failed', subject })
     return coalesceRuns(() => task().then(() => report(undefined), report))
   }
   const socket = new NetlinkRequestSocket(65_536)
   const bridge = new BridgePortsForServices(socket, context)
-  let facts = await bridge.read([]).catch(() => ({ mac: '', absent: [] as readonly string[] }))
+  let bridgeState = await bridge
+    .readAndEnableHairpin([])
+    .catch(() => ({ mac: '', absent: [] as readonly string[] }))
   let macs: readonly string[] = []
 
-  const readBridge = guarded('read or set the ports of the bridge', async () => {
+  const readBridge = guardTask('read or set the ports of the bridge', async () => {
     if (macs.length === 0) return
-    const before = facts
-    facts = await bridge.read(macs)
-    if (!isEqual(before, facts)) deliver({ type: 'bridge-read', ...facts })
+    const before = bridgeState
+    bridgeState = await bridge.readAndEnableHairpin(macs)
+    if (!isEqual(before, bridgeState)) deliver({ type: 'bridge-read', ...bridgeState })
   })
 
   let conntrack: NetlinkRequestSocket | undefined
-  let requested: ConntrackCleanupRequest | undefined
-  let swept: ConntrackCleanupRequest | undefined
-  const sweep = guarded('move connections away from a container', async () => {
-    const request = requested
-    if (!request || request === swept) return
+  let requestedCleanup: ConntrackCleanupRequest | undefined
+  let completedCleanup: ConntrackCleanupRequest | undefined
+  const removeStaleFlows = guardTask('move connections away from a container', async () => {
+    const request = requestedCleanup
+    if (!request || request === completedCleanup) return
     conntrack ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
     // Normally, scan only the conntrack entries that have NAT. But if the service rules now cover new addresses, scan
     // all entries: a flow that began before its address was covered has no NAT.
-    const isTranslated = request.coverage === swept?.coverage
+    const isTranslated = request.coverage === completedCleanup?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))
       await deleteConntrackEntries(conntrack, { family, isTranslated }, (flow) =>
         request.isStale(family, flow),
       )
-    swept = request
+    completedCleanup = request
     // Pause before the next cleanup of stale flows, because each cleanup makes the kernel walk its whole conntrack
     // table.
     await sleep(clock, Math.min(1_000, 4 * (clock.now() - from)))
@@ -66,35 +68,43 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   setMaxListeners(0, closing.signal)
   const checks = startTcpReadinessChecks(context, closing.signal)
   const kernel = new KernelAdapterForLanAddresses({ socket, clock, protocol: config.protocol })
-  const lan = runLanAddressElections(context, { kernel, guarded })
-  const answers = startLanReachabilityChecks(context, closing.signal)
+  const lan = runLanAddressElections(context, { kernel, guardTask })
+  const reachabilityChecks = startLanReachabilityChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({
     'check-ports': (effect) => checks.update(effect.checks),
-    'check-lan-answers': (effect) => answers.update(effect.checks),
+    'check-lan-answers': (effect) => reachabilityChecks.update(effect.checks),
     'run-elections': (effect) => lan.update(effect.contests),
     'configure-bridge-ports': (effect) => {
       macs = effect.macs
       void readBridge()
     },
     'remove-stale-flows': (effect) => {
-      requested = effect
-      void sweep()
+      requestedCleanup = effect
+      void removeStaleFlows()
     },
   })
   deliver({
     type: 'services-loaded',
-    createFeatureCore: servicesFeatureFactory({ ...facts, isolates: view.isolate !== undefined }),
+    createFeatureCore: servicesFeatureFactory({
+      ...bridgeState,
+      isolates: view.isolate !== undefined,
+    }),
   })
-  const routine = runRepeatedly(clock, async () => {
-    void sweep()
+  const maintenanceLoop = runRepeatedly(clock, async () => {
+    void removeStaleFlows()
     await readBridge()
-    return routineMs
+    return maintenanceIntervalMs
   })
   return {
     async close() {
       unsubscribe()
       closing.abort()
-      await Promise.all([routine.stop(), answers.stop(), checks.close(), lan.close()])
+      await Promise.all([
+        maintenanceLoop.stop(),
+        reachabilityChecks.stop(),
+        checks.close(),
+        lan.close(),
+      ])
       await Promise.all([socket.close(), kernel.close(), conntrack?.close()])
     },
   }

@@ -9,14 +9,14 @@ import type { Address } from '../../core/ip/address.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { dscpOfReadinessChecks } from './core/rules.ts'
 
-interface Target {
+interface ProbeTarget {
   readonly address: Address
   readonly port: number
   readonly from?: Address
   readonly localPort?: number
 }
 
-interface Result {
+interface ProbeResult {
   /** The result of the connection attempt. Undefined after a local error, which proves nothing about the container. */
   readonly answer: 'accepted' | 'refused' | 'none' | undefined
   /**
@@ -32,16 +32,16 @@ interface Result {
  */
 const timeoutMs = 2_000
 
-const answers = new Map<string, Result['answer']>([
+const answersByErrorCode = new Map<string, ProbeResult['answer']>([
   ['ECONNREFUSED', 'refused'],
   ['EHOSTUNREACH', 'none'],
   ['ETIMEDOUT', 'none'],
 ])
 
 export function probeTcpPort(
-  { address, port, from, localPort = 0 }: Target,
-  closing: AbortSignal,
-): Promise<Result> {
+  { address, port, from, localPort = 0 }: ProbeTarget,
+  closeSignal: AbortSignal,
+): Promise<ProbeResult> {
   return new Promise((resolve) => {
     // Bind explicitly, so that the socket exists early enough to set its DSCP before the handshake.
     const localAddress = from?.text ?? (address.family === 4 ? '0.0.0.0' : '::')
@@ -52,20 +52,20 @@ export function probeTcpPort(
       localPort,
       timeout: timeoutMs,
     })
-    const end = (answer: Result['answer']): void => {
-      closing.removeEventListener('abort', abort)
+    const end = (answer: ProbeResult['answer']): void => {
+      closeSignal.removeEventListener('abort', abort)
       resolve({ answer, localPort: answer === 'accepted' ? (socket.localPort ?? 0) : 0 })
       if (answer === 'accepted') socket.resetAndDestroy()
       else socket.destroy()
     }
     const abort = (): void => end(undefined)
-    closing.addEventListener('abort', abort)
+    closeSignal.addEventListener('abort', abort)
     // Use `?.` because Node versions before 24.15 lack `setTypeOfService`.
     socket.on('connectionAttempt', () => socket.setTypeOfService?.(dscpOfReadinessChecks << 2))
     socket.on('connect', () => end('accepted'))
     // Allow one more round of I/O before giving up. If the process was paused, the timeout fires before a reply that
     // has already arrived is read.
     socket.on('timeout', () => setImmediate(end, 'none'))
-    socket.on('error', (error) => end(answers.get(errorCodeOf(error))))
+    socket.on('error', (error) => end(answersByErrorCode.get(errorCodeOf(error))))
   })
 }

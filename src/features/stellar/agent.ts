@@ -18,8 +18,8 @@ import { type GrpcOverTcpSettings, listenOnTcp } from './tcp.ts'
 
 const descriptor = readProto(new URL('./proto/network.proto', import.meta.url))
 
-const name = 'stellar.services.network.v1.Network'
-const forwarded = [
+const serviceName = 'stellar.services.network.v1.Network'
+const forwardedMethods = [
   'AllocateIP',
   'GetIP',
   'ReleaseIP',
@@ -30,31 +30,31 @@ const forwarded = [
 
 export function service({
   config,
-  operator,
-  remote,
-}: Pick<DaemonContext, 'operator' | 'remote'> & {
+  agentControl,
+  peerRpc,
+}: Pick<DaemonContext, 'agentControl' | 'peerRpc'> & {
   readonly config: GrpcOverTcpSettings
 }): FeatureGrpcService {
   const { grpcListen } = config
-  const definition = buildGrpcServiceDefinition(descriptor, name)
-  const forClients = new StellarNetwork(operator, (node, method, request) =>
-    forwardCall(remote, node, { service: definition, method, request }),
+  const definition = buildGrpcServiceDefinition(descriptor, serviceName)
+  const forClients = new StellarNetwork(agentControl, (node, method, request) =>
+    forwardCall(peerRpc, node, { service: definition, method, request }),
   )
-  const forAgents = new StellarNetwork(operator, async (node) => {
+  const forAgents = new StellarNetwork(agentControl, async (node) => {
     const message = `the two nodes do not agree yet about ${node.name}: try again`
     throw new CallRefusedError('moved', message)
   })
   return {
-    name,
+    name: serviceName,
     definition,
     files,
-    calls: callsOf(forClients, Object.keys(definition)),
-    forwarded: callsOf(forAgents, forwarded),
-    tcp: grpcListen && (() => listenOnTcp(grpcListen, config)),
+    calls: bindHandlers(forClients, Object.keys(definition)),
+    forwardableCalls: bindHandlers(forAgents, forwardedMethods),
+    createTcpListener: grpcListen && (() => listenOnTcp(grpcListen, config)),
   }
 }
 
-const callsOf = (
+const bindHandlers = (
   network: StellarNetwork,
   methods: readonly string[],
 ): Record<string, UnaryHandler> =>

@@ -13,7 +13,7 @@ const settings = assignSettingsToGroup('Process', {
   grpcListen: defineOptionalSetting(endpointParser, {
     value: 'address:port',
     about: "Address and port of Stellar's network service over TCP.",
-    trade: 'Anyone who reaches it can allocate and release addresses.',
+    tradeOffs: 'Anyone who reaches it can allocate and release addresses.',
     bounds: 'a loopback address, unless you set the three files or insecure',
   }),
   grpcCertFile: definePathSetting({
@@ -23,7 +23,7 @@ const settings = assignSettingsToGroup('Process', {
   grpcKeyFile: definePathSetting({
     about: 'Private key of grpcCertFile, PEM.',
     bounds: 'together with grpcCertFile',
-    namesSecret: true,
+    isSecretFilePath: true,
   }),
   grpcClientCaFile: definePathSetting({
     about: 'Certificate authority whose clients may use grpcListen, PEM.',
@@ -36,7 +36,7 @@ export type StellarSettings = typeof settings
 export const stellar = defineFeature({
   title: 'Stellar',
   settings,
-  check(parsed, refuse) {
+  validateSettings(parsed, refuse) {
     const { grpcListen, insecure } = parsed
     const files = (['grpcCertFile', 'grpcKeyFile', 'grpcClientCaFile'] as const).filter(
       (key) => parsed[key] !== undefined,

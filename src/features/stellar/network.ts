@@ -12,7 +12,7 @@ import type { NodeRecord, SubnetClaim } from '../../core/records/record.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 
 /** Stellar's clients match these exact error messages. */
-const text = {
+const errorMessages = {
   noSubnets: 'no available subnets in network configuration',
   noSubnet: 'subnet not found',
   exhausted: 'IP allocation exhausted',
@@ -38,7 +38,7 @@ interface Route {
   readonly target: string
 }
 
-type Words<Names extends string> = { readonly [Name in Names]: string }
+type StringFields<Names extends string> = { readonly [Name in Names]: string }
 type Empty = Readonly<Record<never, never>>
 
 /** Implements Stellar's gRPC network service. On failure, a method rejects with a CallRefusedError. */
@@ -46,38 +46,44 @@ export class StellarNetwork {
   readonly #operator: AgentControl
   readonly #forward: StellarCallForwarder
 
-  constructor(operator: AgentControl, forward: StellarCallForwarder) {
-    this.#operator = operator
+  constructor(agentControl: AgentControl, forward: StellarCallForwarder) {
+    this.#operator = agentControl
     this.#forward = forward
   }
 
-  async Info(): Promise<Words<'id'>> {
+  async Info(): Promise<StringFields<'id'>> {
     return { id: 'stellar.services.network.v1' }
   }
 
-  async AllocateSubnet({ node }: Words<'node'>): Promise<Words<'subnetCidr' | 'node'>> {
+  async AllocateSubnet({
+    node,
+  }: StringFields<'node'>): Promise<StringFields<'subnetCidr' | 'node'>> {
     const record = this.#known(node)
-    const claim = subnetOf(record)
+    const claim = preferredClaimOf(record)
     if (!claim) {
       if (this.#isSelf(record)) await this.#command({ type: 'claim' })
-      throw new CallRefusedError('no-subnet', text.noSubnets, grpc.status.RESOURCE_EXHAUSTED)
+      throw new CallRefusedError(
+        'no-subnet',
+        errorMessages.noSubnets,
+        grpc.status.RESOURCE_EXHAUSTED,
+      )
     }
     return { subnetCidr: claim.prefix.text, node: node || record.name }
   }
 
-  async GetSubnet({ node }: Words<'node'>): Promise<Words<'subnetCidr'>> {
-    const claim = subnetOf(this.#known(node))
+  async GetSubnet({ node }: StringFields<'node'>): Promise<StringFields<'subnetCidr'>> {
+    const claim = preferredClaimOf(this.#known(node))
     if (!claim) throw noSuchSubnet()
     return { subnetCidr: claim.prefix.text }
   }
 
-  async Subnets(): Promise<{ readonly subnets: readonly Words<'cidr' | 'gateway'>[] }> {
+  async Subnets(): Promise<{ readonly subnets: readonly StringFields<'cidr' | 'gateway'>[] }> {
     const pools = this.#operator.view().own.pools.filter(({ prefix }) => prefix.family === 4)
     return { subnets: pools.flatMap(subnetsOf) }
   }
 
-  async DeallocateSubnet(request: Words<'subnetCidr' | 'node'>): Promise<Empty> {
-    const prefix = prefixOf(request.subnetCidr)
+  async DeallocateSubnet(request: StringFields<'subnetCidr' | 'node'>): Promise<Empty> {
+    const prefix = requirePrefix(request.subnetCidr)
     const record = this.#find(request.node)
     if (!record?.claims.some((claim) => claim.prefix.text === prefix.text)) return {}
     if (this.#isSelf(record)) await this.#command({ type: 'give-up', prefix })
@@ -85,17 +91,19 @@ export class StellarNetwork {
     return {}
   }
 
-  async AllocateIP(request: Words<'id' | 'subnetCidr' | 'node'>): Promise<Words<'ip' | 'node'>> {
+  async AllocateIP(
+    request: StringFields<'id' | 'subnetCidr' | 'node'>,
+  ): Promise<StringFields<'ip' | 'node'>> {
     const { id, subnetCidr, node } = request
     const attachment = attachmentOf(id)
     const record = this.#known(node)
     if (!this.#isSelf(record)) {
-      const { ip } = (await this.#forwardTo(record, 'AllocateIP', request)) as Words<'ip'>
+      const { ip } = (await this.#forwardTo(record, 'AllocateIP', request)) as StringFields<'ip'>
       return { ip, node }
     }
     const held = this.#heldBy(attachment)
     if (held) return { ip: held.address.text, node: node || record.name }
-    const within = subnetCidr === '' ? undefined : prefixOf(subnetCidr)
+    const within = subnetCidr === '' ? undefined : requirePrefix(subnetCidr)
     if (within) this.#mustLieIn(within, record)
     const result = await this.#operator.command({
       type: 'allocate',
@@ -110,7 +118,7 @@ export class StellarNetwork {
       },
     })
     if (!result.ok && result.code === 'exhausted') {
-      throw new CallRefusedError('exhausted', text.exhausted)
+      throw new CallRefusedError('exhausted', errorMessages.exhausted)
     }
     const [lease] = unwrapCommandResult(result).leases ?? []
     return { ip: lease?.address.text ?? '', node: node || record.name }
@@ -120,17 +128,17 @@ export class StellarNetwork {
    * Returns an empty address for an unknown id, rather than an error. After an error, Stellar's plugin could not
    * delete the container.
    */
-  async GetIP(request: Words<'id' | 'node'>): Promise<Words<'ip'>> {
+  async GetIP(request: StringFields<'id' | 'node'>): Promise<StringFields<'ip'>> {
     const record = this.#find(request.node)
     if (!record) return { ip: '' }
     if (!this.#isSelf(record)) {
-      return (await this.#forwardTo(record, 'GetIP', request)) as Words<'ip'>
+      return (await this.#forwardTo(record, 'GetIP', request)) as StringFields<'ip'>
     }
     return { ip: this.#heldBy(attachmentOf(request.id))?.address.text ?? '' }
   }
 
   /** Releases a container's address. An invalid `ip`, such as Go's `<nil>`, is treated as if it had been omitted. */
-  async ReleaseIP(request: Words<'id' | 'ip' | 'node'>): Promise<Empty> {
+  async ReleaseIP(request: StringFields<'id' | 'ip' | 'node'>): Promise<Empty> {
     const record = this.#find(request.node)
     if (!record) return {}
     if (this.#isSelf(record)) {
@@ -147,7 +155,7 @@ export class StellarNetwork {
   }
 
   async AddRoute({ cidr, target }: Route): Promise<Empty> {
-    const prefix = prefixOf(cidr)
+    const prefix = requirePrefix(cidr)
     const hop = parseAddress(target)
     const node = hop && this.#at(hop)
     if (!node) {
@@ -158,7 +166,7 @@ export class StellarNetwork {
     const holders = this.#holders(prefix)
     if (holders.some(({ origin }) => origin === node.origin)) return {}
     if (holders.length > 0) {
-      throw new CallRefusedError('route-exists', text.routeExists)
+      throw new CallRefusedError('route-exists', errorMessages.routeExists)
     }
     if (this.#isSelf(node)) await this.#command({ type: 'announce', prefix })
     else await this.#forward(node, 'AddRoute', { cidr, target })
@@ -166,7 +174,7 @@ export class StellarNetwork {
   }
 
   async DeleteRoute(request: Route): Promise<Empty> {
-    const prefix = prefixOf(request.cidr)
+    const prefix = requirePrefix(request.cidr)
     if (this.#claimants(prefix).length > 0) {
       const message = `${prefix.text} is the subnet of a node, and is removed only with that node: starling leave or evict`
       throw new CallRefusedError('is-claimed', message)
@@ -180,9 +188,9 @@ export class StellarNetwork {
 
   async Routes(): Promise<{ readonly routes: readonly Route[] }> {
     const routes = this.#records().flatMap((record) =>
-      [...confirmed(record).map(({ prefix }) => prefix), ...record.extras].map((prefix) => ({
+      [...confirmedClaims(record).map(({ prefix }) => prefix), ...record.extras].map((prefix) => ({
         cidr: prefix.text,
-        target: hopOf(record, prefix.family),
+        target: nextHopOf(record, prefix.family),
       })),
     )
     return { routes: routes.sort((a, b) => (a.cidr < b.cidr ? -1 : a.cidr > b.cidr ? 1 : 0)) }
@@ -198,20 +206,20 @@ export class StellarNetwork {
   }
 
   /** Finds a node by id or name. An empty string means this node. */
-  #find(named: string): NodeRecord | undefined {
+  #find(idOrName: string): NodeRecord | undefined {
     const records = this.#records()
-    const byId = named === '' ? records[0] : records.find(({ origin }) => origin === named)
+    const byId = idOrName === '' ? records[0] : records.find(({ origin }) => origin === idOrName)
     if (byId) return byId
-    const [match, ...more] = records.filter(({ name }) => name === shortenNodeName(named))
+    const [match, ...more] = records.filter(({ name }) => name === shortenNodeName(idOrName))
     if (more.length === 0) return match
     throw new CallRefusedError(
       'ambiguous-node',
-      `${more.length + 1} nodes are named ${named}: name one by its id (starling peers)`,
+      `${more.length + 1} nodes are named ${idOrName}: name one by its id (starling peers)`,
     )
   }
 
-  #known(named: string): NodeRecord {
-    const record = this.#find(named)
+  #known(idOrName: string): NodeRecord {
+    const record = this.#find(idOrName)
     if (!record) throw noSuchSubnet()
     return record
   }
@@ -267,18 +275,18 @@ export class StellarNetwork {
 }
 
 const noSuchSubnet = (): CallRefusedError =>
-  new CallRefusedError('no-subnet', text.noSubnet, grpc.status.NOT_FOUND)
+  new CallRefusedError('no-subnet', errorMessages.noSubnet, grpc.status.NOT_FOUND)
 
-const confirmed = ({ claims }: NodeRecord): readonly SubnetClaim[] =>
+const confirmedClaims = ({ claims }: NodeRecord): readonly SubnetClaim[] =>
   claims.filter(({ state }) => state === 'confirmed')
 
 /** Returns a node's confirmed subnet claim. Prefers IPv4, because Stellar's plugin expects four-byte addresses. */
-function subnetOf(record: NodeRecord): SubnetClaim | undefined {
-  const claims = confirmed(record)
+function preferredClaimOf(record: NodeRecord): SubnetClaim | undefined {
+  const claims = confirmedClaims(record)
   return claims.find(({ prefix }) => prefix.family === 4) ?? claims[0]
 }
 
-function subnetsOf(pool: Pool): Words<'cidr' | 'gateway'>[] {
+function subnetsOf(pool: Pool): StringFields<'cidr' | 'gateway'>[] {
   const count = subnetCount(pool)
   if (count > subnetsMax) {
     const message = `pool ${pool.prefix.text} has ${count} subnets, more than the ${subnetsMax} that one answer holds`
@@ -290,7 +298,7 @@ function subnetsOf(pool: Pool): Words<'cidr' | 'gateway'>[] {
   })
 }
 
-const hopOf = ({ nextHops }: NodeRecord, family: Family): string =>
+const nextHopOf = ({ nextHops }: NodeRecord, family: Family): string =>
   (nextHops.find((hop) => hop.family === family) ?? nextHops[0])?.text ?? ''
 
 function attachmentOf(id: string): ContainerAttachment {
@@ -301,7 +309,7 @@ function attachmentOf(id: string): ContainerAttachment {
   return { door: 'grpc', network: '', id, ifname: '' }
 }
 
-function prefixOf(cidr: string): Prefix {
+function requirePrefix(cidr: string): Prefix {
   const prefix = parsePrefix(cidr)
   if (prefix) return prefix
   throw new CallRefusedError(

@@ -16,22 +16,25 @@ import type { StellarSettings } from './feature.ts'
 export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarSettings>>
 
 /** Creates the TCP listener for the gRPC API. Throws a `SocketError` if a TLS certificate cannot be read. */
-export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): GrpcTcpListener {
+export function listenOnTcp(
+  endpoint: ListenEndpoint,
+  settings: GrpcOverTcpSettings,
+): GrpcTcpListener {
   const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
-  const place = { host: at.host.text, port: at.port }
+  const listenAddress = { host: endpoint.host.text, port: endpoint.port }
   const listen = async (listener: Server) => {
     try {
-      await once(listener.listen(place), 'listening')
+      await once(listener.listen(listenAddress), 'listening')
     } catch (thrown) {
-      const fault = describeListenError(thrown as Error, place, '--grpc-listen')
+      const fault = describeListenError(thrown as Error, listenAddress, '--grpc-listen')
       throw new SocketError('socket-unusable', ...fault)
     }
   }
   if (!certificate || !key || !clientCa)
     return { credentials: grpc.ServerCredentials.createInsecure(), listen }
-  const pair = { cert_chain: read(certificate), private_key: read(key) }
+  const pair = { cert_chain: readPemFile(certificate), private_key: readPemFile(key) }
   try {
-    const credentials = grpc.ServerCredentials.createSsl(read(clientCa), [pair], true)
+    const credentials = grpc.ServerCredentials.createSsl(readPemFile(clientCa), [pair], true)
     return { credentials, listen }
   } catch (thrown) {
     throw new SocketError(
@@ -42,7 +45,7 @@ export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): 
   }
 }
 
-function read(file: string): Buffer {
+function readPemFile(file: string): Buffer {
   try {
     return Buffer.from(decodeText(readFileSync(file)))
   } catch (thrown) {

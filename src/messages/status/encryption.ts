@@ -11,15 +11,17 @@ export function encryptionStatusRows({
 }: StatusResponse): [string, string][] {
   if (!encryption) return []
   const { mode, port, userspace, unencrypted, relays, relayFor } = encryption
-  const by = userspace ? ", by wireguard-go: slower, and it ends with the agent's service" : ''
+  const userspaceWarning = userspace
+    ? ", by wireguard-go: slower, and it ends with the agent's service"
+    : ''
   const more = unencrypted.length - namesMax
-  const rest = mode === 'required' ? 'no packets pass' : 'packets pass in plaintext'
+  const consequence = mode === 'required' ? 'no packets pass' : 'packets pass in plaintext'
   return [
-    ['encrypt', `${mode}, UDP port ${port}${by}`],
+    ['encrypt', `${mode}, UDP port ${port}${userspaceWarning}`],
     [
       'warning',
       unencrypted.length > 0
-        ? `not encrypted: ${unencrypted.slice(0, namesMax).join(', ')}${more > 0 ? ` and ${more} more` : ''} (${rest})`
+        ? `not encrypted: ${unencrypted.slice(0, namesMax).join(', ')}${more > 0 ? ` and ${more} more` : ''} (${consequence})`
         : '',
     ],
     [

@@ -6,22 +6,24 @@ import type { ClaimInfo, LeaseInfo } from '../../wire/proto/starling.ts'
  * Describes a node's claim to a subnet. Example: `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier,
  * reclaimed once before`.
  */
-export function describeClaim(claim: ClaimInfo, timeText: (time: string) => string): string {
+export function describeClaim(claim: ClaimInfo, formatTime: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
   const facts = [
-    confirmedAt === '' ? state : `confirmed ${timeText(confirmedAt)}`,
-    standing === 'winner' ? '' : `${standing}: ${stepText(lostBy, lostTo || 'another node')}`,
+    confirmedAt === '' ? state : `confirmed ${formatTime(confirmedAt)}`,
+    standing === 'winner'
+      ? ''
+      : `${standing}: ${describeLossReason(lostBy, lostTo || 'another node')}`,
     fence === 0 ? '' : `reclaimed ${fence === 1 ? 'once' : `${fence} times`} before`,
   ]
   return facts.filter((fact) => fact !== '').join(', ')
 }
 
-function stepText(step: string, winner: string): string {
-  const text = stepTexts.get(step)
+function describeLossReason(step: string, winner: string): string {
+  const text = lossReasonTexts.get(step)
   return text ? text(winner) : `the claim of ${winner} comes first`
 }
 
-const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
+const lossReasonTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
   ['pool', (winner) => `the subnet of ${winner} is in a pool of this node, and this one is not`],
   ['pinned', (winner) => `the operator gave it to ${winner}`],
   ['held', (winner) => `this node has routed it to ${winner} for longer`],

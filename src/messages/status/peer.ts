@@ -19,8 +19,8 @@ export function formatPeerState(peer: PeerInfo): string {
 export function formatPeerStateInDetail(peer: PeerInfo, nowMs: number): string {
   if (!isUnresponsive(peer)) return formatPeerState(peer)
   const { since, missedBy } = peer
-  const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', ...' : '')
-  return `${formatPeerState(peer)} ${formatDuration(nowMs - Date.parse(since))} (${by})`
+  const reporters = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', ...' : '')
+  return `${formatPeerState(peer)} ${formatDuration(nowMs - Date.parse(since))} (${reporters})`
 }
 
 export function formatConnectionState({ connected, digest, draining }: PeerInfo): string {

@@ -11,23 +11,23 @@ export interface NestedProblem extends ProblemInfo {
 }
 
 /**
- * Orders problems so that each follows the problem that caused it. Returns at most three per code, and `atMost` in
+ * Orders problems so that each follows the problem that caused it. Returns at most three per code, and `limit` in
  * total. Without the limit per code, one fault that breaks a thousand routes would push all other problems off the
  * screen.
  */
 export function nestProblemsUnderCauses(
   problems: readonly ProblemInfo[],
-  atMost: number,
+  limit: number,
 ): readonly NestedProblem[] {
   const shown: NestedProblem[] = []
   const seen = new Map<string, number>()
-  const show = (problem: ProblemInfo, place: number, depth: number): void => {
-    const alike = (seen.get(problem.code) ?? 0) + 1
-    seen.set(problem.code, alike)
-    if (alike > alikeMax || shown.length >= atMost) return
+  const show = (problem: ProblemInfo, position: number, depth: number): void => {
+    const countForCode = (seen.get(problem.code) ?? 0) + 1
+    seen.set(problem.code, countForCode)
+    if (countForCode > problemsPerCodeMax || shown.length >= limit) return
     shown.push({ ...problem, depth })
     for (const [index, each] of problems.entries()) {
-      if (each.cause === place) show(each, index + 1, depth + 1)
+      if (each.cause === position) show(each, index + 1, depth + 1)
     }
   }
   for (const [index, problem] of problems.entries()) {
@@ -38,4 +38,4 @@ export function nestProblemsUnderCauses(
   return shown
 }
 
-const alikeMax = 3
+const problemsPerCodeMax = 3

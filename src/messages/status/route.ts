@@ -4,10 +4,10 @@ import { describePath } from '../../core/text/path.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
 export function formatRouteTarget({ type, nextHop, interface: link }: api.RouteTargetInfo): string {
-  const on = link === '' ? '' : `dev ${link}`
-  if (type === 'tunnel') return `wrapped to ${nextHop} ${on}`.trimEnd()
-  if (type === 'via') return `via ${nextHop} ${on}`.trimEnd()
-  return type === 'unreachable' ? type : on || 'other'
+  const deviceText = link === '' ? '' : `dev ${link}`
+  if (type === 'tunnel') return `wrapped to ${nextHop} ${deviceText}`.trimEnd()
+  if (type === 'via') return `via ${nextHop} ${deviceText}`.trimEnd()
+  return type === 'unreachable' ? type : deviceText || 'other'
 }
 
 /** Describes the desired route, including why it uses a tunnel. Empty if no route is desired. */
@@ -37,9 +37,12 @@ const stateTexts: ReadonlyMap<string, string> = new Map([
 export function formatRouteLookup(kernel: api.RouteLookupInfo, address: string): string {
   const { route, owned, down, error, nextHop, neighbour } = kernel
   if (error !== '') return `has no route to it: ${[route, error].filter(Boolean).join(', ')}`
-  const who = neighbourTexts.get(neighbour)
-  const beside = who === undefined ? '' : `; ${nextHop || address} ${who} on ${kernel.interface}`
-  return `takes ${route}${owned ? ' (ours)' : ''}${down ? ', whose link is down' : ''}${beside}`
+  const neighbourText = neighbourTexts.get(neighbour)
+  const neighbourSuffix =
+    neighbourText === undefined
+      ? ''
+      : `; ${nextHop || address} ${neighbourText} on ${kernel.interface}`
+  return `takes ${route}${owned ? ' (ours)' : ''}${down ? ', whose link is down' : ''}${neighbourSuffix}`
 }
 
 const neighbourTexts: ReadonlyMap<string, string> = new Map([

@@ -4,7 +4,7 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 
 export interface StatusSummary {
   readonly tone: 'good' | 'warn' | 'bad'
-  readonly word: string
+  readonly label: string
   readonly text: string
 }
 
@@ -13,19 +13,23 @@ type State = Omit<StatusResponse, 'inabilities' | 'uptimeMs'>
 export function summarizeStatus(state: State): StatusSummary {
   const { name, convergence, problems } = state
   if (!convergence.converged) {
-    return { tone: 'bad', word: 'Not converged', text: `${name}: ${lacks(state).join('; ')}` }
+    return {
+      tone: 'bad',
+      label: 'Not converged',
+      text: `${name}: ${describeWhatIsMissing(state).join('; ')}`,
+    }
   }
-  const text = `${name} ${achievements(state).join(', ')}${isAlone(state) ? aloneText : ''}`
+  const text = `${name} ${describeConvergedState(state).join(', ')}${isAlone(state) ? aloneText : ''}`
   return problems.length === 0
-    ? { tone: 'good', word: 'OK', text }
-    : { tone: 'warn', word: 'Converged, with problems', text }
+    ? { tone: 'good', label: 'OK', text }
+    : { tone: 'warn', label: 'Converged, with problems', text }
 }
 
 const isAlone = ({ nodes, looksForNobody }: State): boolean => nodes === 1 && looksForNobody
 const aloneText =
   '. It looks for no other host: name some with --seed, or give all hosts one cluster key'
 
-function achievements({ claims, peersConnected, routes }: State): string[] {
+function describeConvergedState({ claims, peersConnected, routes }: State): string[] {
   return [
     `has ${claims.map(({ prefix }) => prefix).join(' and ') || 'no subnet'}`,
     peersConnected === 0
@@ -35,13 +39,13 @@ function achievements({ claims, peersConnected, routes }: State): string[] {
         : `${peersConnected} peers agree`,
     routes.wanted === 0
       ? 'no routes are wanted'
-      : `${routes.installed} of ${routes.wanted} routes ${areOf(routes.installed)} in the kernel`,
+      : `${routes.installed} of ${routes.wanted} routes ${isOrAre(routes.installed)} in the kernel`,
   ]
 }
 
-const areOf = (count: number): string => (count === 1 ? 'is' : 'are')
+const isOrAre = (count: number): string => (count === 1 ? 'is' : 'are')
 
-function lacks(state: State): string[] {
+function describeWhatIsMissing(state: State): string[] {
   const { convergence, claims, routes, phase } = state
   // While the node is joining, report only that. Anything else that it lacks is a consequence of not having joined yet.
   if (phase === 'joining') {
@@ -59,14 +63,16 @@ function lacks(state: State): string[] {
         : 'it has no subnet',
     )
   }
-  if (!convergence.digestsEqual) missing.push(disagreement(state))
+  if (!convergence.digestsEqual) missing.push(describeDifferingPeers(state))
   if (!convergence.kernelEqual) {
-    const open = routes.wanted - routes.installed
+    const missingRoutes = routes.wanted - routes.installed
     // If path probes go unanswered, say that the routes are "not working". Saying "not in the kernel" could be wrong,
     // because they may well be installed.
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
-      open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',
+      missingRoutes > 0
+        ? `${missingRoutes} of ${routes.wanted} routes ${isOrAre(missingRoutes)} not ${where}`
+        : '',
       routes.leftover > 0 ? `leftover routes to remove: ${routes.leftover}` : '',
     ].filter((part) => part !== '')
     missing.push(
@@ -77,16 +83,18 @@ function lacks(state: State): string[] {
 }
 
 /** Names the peers whose records differ from ours or have not been compared yet. */
-function disagreement({ differing, differingPeers }: State): string {
+function describeDifferingPeers({ differing, differingPeers }: State): string {
   if (differing.length === 0) return 'some connected peers may not have the same records yet'
-  const named = (word: string) =>
+  const namesWithDigest = (word: string) =>
     differing.filter(({ digest }) => digest === word).map(({ name }) => name)
-  const other = named('different')
-  const open = named('unknown')
+  const differingNames = namesWithDigest('different')
+  const uncomparedNames = namesWithDigest('unknown')
   const more = differingPeers - differing.length
   return [
-    other.length > 0 ? `the records of ${other.join(', ')} differ` : '',
-    open.length > 0 ? `those of ${open.join(', ')} have not been compared yet` : '',
+    differingNames.length > 0 ? `the records of ${differingNames.join(', ')} differ` : '',
+    uncomparedNames.length > 0
+      ? `those of ${uncomparedNames.join(', ')} have not been compared yet`
+      : '',
     more > 0 ? `${more} more may differ, too` : '',
   ]
     .filter((part) => part !== '')

@@ -7,7 +7,7 @@ export function parseCredentialFileLines(bytes: Uint8Array): readonly string[] {
   const lines = decodeLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines
   try {
-    const { paper: credential, tokens = [] } = JSON.parse(decodeText(bytes)) as Signed
+    const { paper: credential, tokens = [] } = JSON.parse(decodeText(bytes)) as AdminJsonOutput
     const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {
@@ -17,7 +17,7 @@ export function parseCredentialFileLines(bytes: Uint8Array): readonly string[] {
   }
 }
 
-interface Signed {
+interface AdminJsonOutput {
   readonly paper?: unknown
   readonly tokens?: readonly { readonly token: unknown }[]
 }

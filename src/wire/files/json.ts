@@ -3,43 +3,44 @@
 export type JsonParseResult =
   | { readonly value: unknown }
   /** The position of the syntax error, such as `line 3, column 7`. */
-  | { readonly faultAt: string }
+  | { readonly errorPosition: string }
 
 export function parseJson(text: string): JsonParseResult {
   try {
     return { value: JSON.parse(text) }
   } catch {
     // Do not use the parser's message: it quotes the input, which may contain secrets.
-    const lines = text.slice(0, faultIn(text)).split('\n')
-    return { faultAt: `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}` }
+    const lines = text.slice(0, findErrorOffset(text)).split('\n')
+    return { errorPosition: `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}` }
   }
 }
 
 /** Returns the offset of the first unexpected token. */
-function faultIn(text: string): number {
+function findErrorOffset(text: string): number {
   const closers: string[] = []
-  let expected: keyof typeof starts = 'value'
+  let expected: keyof typeof tokenStartByState = 'value'
   for (let at = 0; ; ) {
-    blanks.lastIndex = at
-    at += blanks.exec(text)?.[0].length ?? 0
-    token.lastIndex = at
-    const [found = ''] = token.exec(text) ?? []
+    whitespacePattern.lastIndex = at
+    at += whitespacePattern.exec(text)?.[0].length ?? 0
+    tokenPattern.lastIndex = at
+    const [found = ''] = tokenPattern.exec(text) ?? []
     const closer = closers.at(-1)
-    const closes: boolean = found !== '' && found === closer && mayClose.has(expected)
-    const continues = starts[expected].test(found) && (expected !== 'comma' || closer !== undefined)
+    const closes: boolean = found !== '' && found === closer && closableStates.has(expected)
+    const continues =
+      tokenStartByState[expected].test(found) && (expected !== 'comma' || closer !== undefined)
     if (!closes && !continues) return at
     if (closes) closers.pop()
     if (found === '{' || found === '[') closers.push(found === '{' ? '}' : ']')
-    expected = closes ? 'comma' : after(expected, found, closer)
+    expected = closes ? 'comma' : nextState(expected, found, closer)
     at += found.length
   }
 }
 
-const blanks = /[ \t\n\r]*/y
-const token =
+const whitespacePattern = /[ \t\n\r]*/y
+const tokenPattern =
   /[{}[\],:]|"(?:[ !#-[\]-\uffff]|\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4}))*"|-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|true|false|null/y
 
-const starts = {
+const tokenStartByState = {
   value: /^[^}\],:]/,
   element: /^[^}\],:]/,
   name: /^"/,
@@ -49,13 +50,13 @@ const starts = {
 } as const
 
 /** The states in which a closing bracket is valid: after an opening bracket or a value, but not after a comma. */
-const mayClose: ReadonlySet<string> = new Set(['element', 'member', 'comma'])
+const closableStates: ReadonlySet<string> = new Set(['element', 'member', 'comma'])
 
-function after(
-  expected: keyof typeof starts,
+function nextState(
+  expected: keyof typeof tokenStartByState,
   found: string,
   closer: string | undefined,
-): keyof typeof starts {
+): keyof typeof tokenStartByState {
   if (found === '{') return 'member'
   if (found === '[') return 'element'
   if (expected === 'name' || expected === 'member') return 'colon'

@@ -5,7 +5,7 @@
  * U+FFFD or NUL, so a comment in another encoding does no harm.
  */
 export function decodeText(bytes: Uint8Array): string {
-  const text = new TextDecoder(encodingOf(bytes)).decode(bytes).replace(/\r\n?/g, '\n')
+  const text = new TextDecoder(detectEncoding(bytes)).decode(bytes).replace(/\r\n?/g, '\n')
   // Strip byte-order marks from the start of every line. The text may consist of several concatenated files, each with
   // its own mark.
   return text.replace(/^\uFEFF/gm, '')
@@ -37,7 +37,7 @@ export const normalizeEnvironment = (
  * Detects the encoding. Without a byte-order mark, a zero in the first two bytes means UTF-16. This works because
  * starling's files always start with an ASCII character, which has one zero byte in UTF-16.
  */
-function encodingOf([first, second]: Uint8Array): string {
+function detectEncoding([first, second]: Uint8Array): string {
   if (first === 0xff && second === 0xfe) return 'utf-16le'
   if (first === 0xfe && second === 0xff) return 'utf-16be'
   if (first && second === 0) return 'utf-16le'

@@ -123,7 +123,9 @@ if (await rerunInNamespace(import.meta.url)) {
   describe('a change by others', changes)
   test('a missing program differs from one that fails', async () => {
     const isAbsent = (thrown: unknown) =>
-      thrown instanceof ProgramError && thrown.isAbsent && /no-such is not/.test(thrown.message)
+      thrown instanceof ProgramError &&
+      thrown.isProgramMissing &&
+      /no-such is not/.test(thrown.message)
     await assert.rejects(tryRunProgram(['no-such']), isAbsent)
     assert.equal((await tryRunProgram(['false'])).exitCode, 1)
   })
@@ -249,9 +251,9 @@ function table(): void {
 
   test('is not told again about unchanged elements', async () => {
     const written: string[] = []
-    const table = new ManagedNftTable(['inet starling'], (words, input = '') => {
+    const table = new ManagedNftTable(['inet starling'], (commandLine, input = '') => {
       written.push(input)
-      return runProgram(words, input)
+      return runProgram(commandLine, input)
     })
     const many = Array.from({ length: 1_000 }, (_, index) => `10.${index >> 8}.${index & 255}.0/24`)
     for (const inside of [
@@ -261,8 +263,8 @@ function table(): void {
     ]) {
       const { masquerade: wanted } = masquerade(inside)
       assert.ok(wanted)
-      assert.equal(await table.keep(masqueradeTable.contents(wanted)), 'written')
-      assert.equal(await table.keep(masqueradeTable.contents(wanted)), 'as it was')
+      assert.equal(await table.reconcile(masqueradeTable.contents(wanted)), 'written')
+      assert.equal(await table.reconcile(masqueradeTable.contents(wanted)), 'as it was')
     }
     assert.deepEqual(written.slice(1), [
       'add element inet starling inside4 { 192.168.7.0/24 }\n',

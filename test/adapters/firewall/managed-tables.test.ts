@@ -81,9 +81,9 @@ function keeper(
       },
     },
     listen: (handlers) => new NftablesListener(handlers, { program, ...buffer }),
-    write(words, script = '') {
+    write(commandLine, script = '') {
       seen.scripts.push(script)
-      return write(words, script)
+      return write(commandLine, script)
     },
   })
   firewall.watch(() => {
@@ -158,9 +158,9 @@ function listening(program: string): void {
   })
 
   test("its own writes and a neighbour's are no foreign change", async () => {
-    const { keep, seen } = keeper(program, async (words, script) => {
+    const { keep, seen } = keeper(program, async (commandLine, script) => {
       nft('add element inet other s { 1 }; delete element inet other s { 1 }')
-      await runProgram(words, script)
+      await runProgram(commandLine, script)
       nft('add rule inet other c counter')
     })
     nft('table inet other { set s { type mark; }; chain c { }; }')
@@ -172,9 +172,9 @@ function listening(program: string): void {
 
   test('a foreign change during a write of its own is repaired, before or after it', async () => {
     const harms = { before: '', after: '' }
-    const { keep } = keeper(program, async (words, script) => {
+    const { keep } = keeper(program, async (commandLine, script) => {
       if (harms.before) nft(harms.before)
-      await runProgram(words, script)
+      await runProgram(commandLine, script)
       if (harms.after) nft(harms.after)
     })
     await keep()
@@ -204,8 +204,8 @@ function listening(program: string): void {
 
   test('an overflow by its own write leads to no other write, and hides no foreign change', async () => {
     const during = { overflows: false, harm: '' }
-    const overflowing: FirewallCommandRunner = async (words, input) => {
-      if (!during.overflows) return runProgram(words, input)
+    const overflowing: FirewallCommandRunner = async (commandLine, input) => {
+      if (!during.overflows) return runProgram(commandLine, input)
       const pid = monitorPid() ?? Number.NaN
       process.kill(pid, 'SIGSTOP')
       execFileSync('sh', ['-c', 'cat | nft -f -'], { input })
@@ -318,8 +318,8 @@ function writing(program: string): void {
 
   test('is written only once if nft is killed, and takes the next difference', async () => {
     let isKilled = true
-    const { keep, seen } = keeper(program, (words, script) =>
-      runProgram(isKilled ? ['sh', '-c', 'kill -9 $$'] : words, script),
+    const { keep, seen } = keeper(program, (commandLine, script) =>
+      runProgram(isKilled ? ['sh', '-c', 'kill -9 $$'] : commandLine, script),
     )
     nft(`add table ${inet}`)
     for (const next of ['whole', 'difference']) {

@@ -251,7 +251,7 @@ describe('nft', () => {
       ],
     })
   const verdict = (...rules: readonly (readonly object[])[]) =>
-    evaluateChains(parseNftTable(listed(...rules), new Set()).bases, packet)
+    evaluateChains(parseNftTable(listed(...rules), new Set()).baseChains, packet)
 
   test('names the rule that drops', () => {
     const inside = match(saddr, { prefix: { addr: '172.16.0.0', len: 12 } })
@@ -302,7 +302,10 @@ describe('nft', () => {
     assert.equal(verdict(...base, reject).verdict, 'drop')
     const zone = [match({ meta: { key: 'iifname' } }, 'starling0'), { accept: null }]
     assert.equal(verdict(...base, zone, reject).verdict, 'pass')
-    const { by } = evaluateChains(parseNftTable(listed(...base, reject), new Set()).bases, reply)
+    const { by } = evaluateChains(
+      parseNftTable(listed(...base, reject), new Set()).baseChains,
+      reply,
+    )
     assert.equal(by, 'nft inet t f: state { established, related } accept')
   })
 

@@ -62,15 +62,15 @@ function suite(): void {
     const count = 60
     for (let index = 0; index < count; index += 1) nameFor(await process(), `other${index}`)
     const ended = await process()
-    const question = questionOf(nameFor(ended))
-    removeName(question.path)
+    const query = questionOf(nameFor(ended))
+    removeName(query.path)
     await end(ended)
     let turns = 0
     const busy = setInterval(() => {
       turns += 1
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
     })
-    const { life } = await inspect(question).finally(() => clearInterval(busy))
+    const { life } = await inspect(query).finally(() => clearInterval(busy))
     assert.equal(life, 'gone')
     assert.ok(turns < count / 2, `${turns} turns`)
   })
@@ -78,51 +78,51 @@ function suite(): void {
   describe('by name', () => {
     it('finds it, with and without a process in it', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
-      const { life, by } = await inspect(question)
+      const query = questionOf(nameFor(child))
+      const { life, by } = await inspect(query)
       assert.deepEqual([life, by !== ''], ['alive', true])
       await end(child)
-      assert.deepEqual(await inspect(question), { address: question.address, life, by })
+      assert.deepEqual(await inspect(query), { address: query.address, life, by })
     })
 
     it('finds it under another name', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
+      const query = questionOf(nameFor(child))
       nameFor(child, 'c2')
-      removeName(question.path)
+      removeName(query.path)
       await end(child)
-      assert.equal((await inspect(question)).life, 'elsewhere')
+      assert.equal((await inspect(query)).life, 'elsewhere')
     })
 
     it('finds it through a process after its name is gone, and misses it once the process ends', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
-      const { by } = await inspect(question)
-      removeName(question.path)
-      assert.equal((await inspect(question)).life, 'elsewhere')
+      const query = questionOf(nameFor(child))
+      const { by } = await inspect(query)
+      removeName(query.path)
+      assert.equal((await inspect(query)).life, 'elsewhere')
       await end(child)
-      assert.deepEqual(await inspect(question), { address: question.address, life: 'gone', by })
+      assert.deepEqual(await inspect(query), { address: query.address, life: 'gone', by })
     })
 
     it('misses it if its name now belongs to another', async () => {
       const child = await process()
       const other = await process()
-      const question = questionOf(nameFor(child))
-      removeName(question.path)
+      const query = questionOf(nameFor(child))
+      removeName(query.path)
       nameFor(other)
       await end(child)
-      assert.equal((await inspect(question)).life, 'gone')
+      assert.equal((await inspect(query)).life, 'gone')
     })
 
     it('knows nothing if no namespace is mounted on the name, whoever owns it', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
-      removeName(question.path)
+      const query = questionOf(nameFor(child))
+      removeName(query.path)
       await end(child)
       writeFileSync(join(directory, 'other'), '')
-      assert.equal((await inspect(question)).life, 'unknown')
+      assert.equal((await inspect(query)).life, 'unknown')
       rmSync(join(directory, 'other'))
-      assert.equal((await inspect(question)).life, 'gone')
+      assert.equal((await inspect(query)).life, 'gone')
     })
 
     it('knows nothing if the directory does not exist', async () => {
@@ -144,46 +144,46 @@ function suite(): void {
 
     it('reports a directory that hides the former one under another name', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
-      const { by } = await inspect(question)
+      const query = questionOf(nameFor(child))
+      const { by } = await inspect(query)
       run('mount', '-t', 'tmpfs', 'tmpfs', directory)
-      const hidden = await inspect(question)
+      const hidden = await inspect(query)
       assert.equal(hidden.life, 'elsewhere', 'by its process')
       await end(child)
-      const missed = await inspect(question)
+      const missed = await inspect(query)
       assert.notEqual(missed.by, by)
       run('umount', directory)
-      assert.deepEqual(await inspect(question), { address: question.address, life: 'alive', by })
+      assert.deepEqual(await inspect(query), { address: query.address, life: 'alive', by })
     })
 
     it('knows nothing if it cannot read the directory', async () => {
       const child = await process()
-      const question = questionOf(nameFor(child))
-      removeName(question.path)
+      const query = questionOf(nameFor(child))
+      removeName(query.path)
       await end(child)
       run('chmod', '0', directory)
-      assert.equal(inspectWithout('dac_override', 'dac_read_search', question).life, 'unknown')
+      assert.equal(inspectWithout('dac_override', 'dac_read_search', query).life, 'unknown')
       run('chmod', '700', directory)
-      assert.equal(inspectWithout('dac_override', 'dac_read_search', question).life, 'gone')
+      assert.equal(inspectWithout('dac_override', 'dac_read_search', query).life, 'gone')
     })
   })
 
   describe('by process', () => {
     it('finds it, and misses it after the process has ended', async () => {
       const child = await process()
-      const question = questionOf(pathOf(child))
-      const { life, by } = await inspect(question)
+      const query = questionOf(pathOf(child))
+      const { life, by } = await inspect(query)
       assert.deepEqual([life, by !== ''], ['alive', true])
       await end(child)
-      assert.deepEqual(await inspect(question), { address: question.address, life: 'gone', by })
+      assert.deepEqual(await inspect(query), { address: query.address, life: 'gone', by })
     })
 
     it('finds it through another process inside', async () => {
       const child = await process()
-      const question = questionOf(pathOf(child))
+      const query = questionOf(pathOf(child))
       await process(child)
       await end(child)
-      assert.equal((await inspect(question)).life, 'elsewhere')
+      assert.equal((await inspect(query)).life, 'elsewhere')
     })
 
     it('is not deceived by a process with the same pid in another namespace', async () => {
@@ -200,20 +200,20 @@ function suite(): void {
       const child = await process()
       // One must remain that cannot be inspected.
       await process()
-      const question = questionOf(pathOf(child))
+      const query = questionOf(pathOf(child))
       await end(child)
-      assert.equal(inspectWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
+      assert.equal(inspectWithout('sys_ptrace', 'sys_admin', query).life, 'unknown')
     })
 
     it("knows nothing if other users' processes are hidden", async () => {
       const child = await process()
       // One must remain that cannot be inspected.
       await process()
-      const question = questionOf(pathOf(child))
+      const query = questionOf(pathOf(child))
       await end(child)
       run('mount', '-t', 'proc', '-o', 'hidepid=2', 'proc', '/proc')
       try {
-        assert.equal(inspectWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
+        assert.equal(inspectWithout('sys_ptrace', 'sys_admin', query).life, 'unknown')
       } finally {
         run('umount', '/proc')
       }
@@ -241,8 +241,8 @@ function questionOf(path: string): ContainerLivenessQuery {
   return { address, path, inode: `${dev}:${ino}` }
 }
 
-async function inspect(question: ContainerLivenessQuery): Promise<ContainerLivenessResult> {
-  const [answer] = await hostContainerInspector.inspect([question])
+async function inspect(query: ContainerLivenessQuery): Promise<ContainerLivenessResult> {
+  const [answer] = await hostContainerInspector.inspect([query])
   assert.ok(answer)
   return answer
 }
@@ -251,9 +251,9 @@ async function inspect(question: ContainerLivenessQuery): Promise<ContainerLiven
 function inspectWithout(
   first: string,
   second: string,
-  question: ContainerLivenessQuery,
+  query: ContainerLivenessQuery,
 ): ContainerLivenessResult {
-  const { path, inode } = question
+  const { path, inode } = query
   const program = `import { hostContainerInspector } from ${JSON.stringify(module)}
     const asked = ${JSON.stringify([{ path, inode }])}
     console.log(JSON.stringify(await hostContainerInspector.inspect(asked)))`

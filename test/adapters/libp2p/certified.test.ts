@@ -14,8 +14,8 @@ const credentials = (
 ): { credentials: HandshakeCredentials } => ({
   credentials: {
     required,
-    own: () => own,
-    refusal: (_peer, shown) =>
+    ownCertificate: () => own,
+    refusalReason: (_peer, shown) =>
       !required || Buffer.compare(shown, pass) === 0 ? undefined : 'it has no certificate',
     ...more,
   },
@@ -33,9 +33,10 @@ describe('a node that needs certificates', () => {
       ...credentials(pass, true),
       seeds: [`127.0.0.1:${b.port}`],
     })
-    await Promise.all([a.connected(b), b.connected(a)])
+    await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
     await waitForGossip(a, b)
-    for (const each of [a, b]) assert.deepEqual(each.of('peer-connected')[0]?.certificate, pass)
+    for (const each of [a, b])
+      assert.deepEqual(each.eventsOfType('peer-connected')[0]?.certificate, pass)
   })
 
   for (const [who, dials] of [
@@ -48,7 +49,7 @@ describe('a node that needs certificates', () => {
         ...credentials(pass, dials),
         seeds: [`127.0.0.1:${b.port}`],
       })
-      await Promise.all([a.connected(b), b.connected(a)])
+      await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
     })
   }
 
@@ -58,47 +59,47 @@ describe('a node that needs certificates', () => {
       ...credentials(undefined, false),
       seeds: [`127.0.0.1:${b.port}`],
     })
-    const { report } = await a.event('problem-reported')
+    const { report } = await a.waitForEvent('problem-reported')
     assert.deepEqual([report.code, report.reason], ['not-admitted', 'it has no certificate'])
-    const refused = await b.event('peer-refused')
+    const refused = await b.waitForEvent('peer-refused')
     assert.equal(refused.peer, a.id)
     assert.match(refused.address, /^127\.0\.0\.1:[0-9]+$/)
     assert.equal(refused.certificate.length, 0)
-    assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
+    assert.deepEqual([...a.eventsOfType('peer-connected'), ...b.eventsOfType('peer-connected')], [])
   })
 
   it('refuses a node that does not know certificates', async (t) => {
     const b = await startTestNode(t, high, credentials(pass, true))
     const a = await startTestNode(t, low, { seeds: [`127.0.0.1:${b.port}`] })
-    await a.event('problem-reported')
-    assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
+    await a.waitForEvent('problem-reported')
+    assert.deepEqual([...a.eventsOfType('peer-connected'), ...b.eventsOfType('peer-connected')], [])
   })
 
   it('accepts a node that gets its certificate later', async (t) => {
     let own: Uint8Array | undefined
     const b = await startTestNode(t, high, credentials(pass, true))
     const a = await startTestNode(t, low, {
-      ...credentials(undefined, true, { own: () => own }),
+      ...credentials(undefined, true, { ownCertificate: () => own }),
       seeds: [`127.0.0.1:${b.port}`],
     })
-    await b.event('peer-refused')
+    await b.waitForEvent('peer-refused')
     own = pass
-    await Promise.all([a.connected(b), b.connected(a)])
+    await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
   })
 
   it('disconnects a node that is no longer admitted', async (t) => {
     let admits = true
-    const refusal = () => (admits ? undefined : 'the operator revoked it')
-    const b = await startTestNode(t, high, credentials(pass, true, { refusal }))
+    const refusalReason = () => (admits ? undefined : 'the operator revoked it')
+    const b = await startTestNode(t, high, credentials(pass, true, { refusalReason }))
     const a = await startTestNode(t, low, {
       ...credentials(pass, true),
       seeds: [`127.0.0.1:${b.port}`],
     })
-    await Promise.all([a.connected(b), b.connected(a)])
+    await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
     admits = false
     b.transport.disconnect(a.id)
-    await Promise.all([a.disconnected(b), b.disconnected(a)])
-    await b.event('peer-refused')
-    assert.equal(b.of('peer-connected').length, 1)
+    await Promise.all([a.waitForDisconnect(b), b.waitForDisconnect(a)])
+    await b.waitForEvent('peer-refused')
+    assert.equal(b.eventsOfType('peer-connected').length, 1)
   })
 })

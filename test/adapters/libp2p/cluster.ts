@@ -32,7 +32,7 @@ export class TestNode {
   readonly traffic = emptyTrafficCounters()
   /** Decides whether to accept an incoming gossip message, as the agent's core would in production. */
   validateGossip: (event: EventOf<'gossip-received'>) => GossipVerdict | undefined = () => 'accept'
-  readonly #waiting = new Set<() => void>()
+  readonly #waiters = new Set<() => void>()
 
   constructor(keys: KeyPair, port: number, options: Partial<Libp2pOptions> = {}) {
     this.keys = keys
@@ -46,10 +46,10 @@ export class TestNode {
       seeds: [],
       defaultPort: 7871,
       dialNetworks: [prefixOf('127.0.0.0/8')],
-      knows: () => false,
+      isKnownNode: () => false,
       watchMs: 1_000,
-      hasMember: () => false,
-      joins: () => false,
+      isDialableMember: () => false,
+      isJoining: () => false,
       nodesMax: 4_096,
       clock: systemClock,
       rng: Math.random,
@@ -63,7 +63,7 @@ export class TestNode {
   }
 
   /** This node's id and address, in the form that another transport needs to connect to it. */
-  get wanted(): WantedPeer {
+  get asWantedPeer(): WantedPeer {
     return { id: this.id, addresses: [`/ip4/127.0.0.1/tcp/${this.port}`], watched: true }
   }
 
@@ -74,58 +74,58 @@ export class TestNode {
         const verdict = this.validateGossip(event)
         if (verdict) this.transport.reportVerdict(event.id, verdict)
       }
-      for (const check of this.#waiting) check()
+      for (const check of this.#waiters) check()
     })
-    this.transport.goOnline(true)
+    this.transport.setOnline(true)
     return this
   }
 
-  of<T extends TransportEvent['type']>(type: T): EventOf<T>[] {
+  eventsOfType<T extends TransportEvent['type']>(type: T): EventOf<T>[] {
     return this.events.filter((event): event is EventOf<T> => event.type === type)
   }
 
   /** Waits for the n-th matching event of this type. */
-  async event<T extends TransportEvent['type']>(
+  async waitForEvent<T extends TransportEvent['type']>(
     type: T,
-    fits: (event: EventOf<T>) => boolean = () => true,
+    matches: (event: EventOf<T>) => boolean = () => true,
     n = 1,
   ): Promise<EventOf<T>> {
-    const found = () => this.of(type).filter(fits)[n - 1]
+    const found = () => this.eventsOfType(type).filter(matches)[n - 1]
     await this.until(() => found() !== undefined, `${n}. ${type}`)
     return found() as EventOf<T>
   }
 
-  connected(peer: TestNode, n = 1): Promise<EventOf<'peer-connected'>> {
-    return this.event('peer-connected', (event) => event.peer === peer.id, n)
+  waitForConnect(peer: TestNode, n = 1): Promise<EventOf<'peer-connected'>> {
+    return this.waitForEvent('peer-connected', (event) => event.peer === peer.id, n)
   }
 
-  disconnected(peer: TestNode, n = 1): Promise<EventOf<'peer-disconnected'>> {
-    return this.event('peer-disconnected', (event) => event.peer === peer.id, n)
+  waitForDisconnect(peer: TestNode, n = 1): Promise<EventOf<'peer-disconnected'>> {
+    return this.waitForEvent('peer-disconnected', (event) => event.peer === peer.id, n)
   }
 
-  /** Waits until `holds` returns true, checking after every event. Rejects after `eventTimeoutMs`. */
-  until(holds: () => boolean, what: string): Promise<void> {
-    if (holds()) return Promise.resolve()
+  /** Waits until `condition` returns true, checking after every event. Rejects after `eventTimeoutMs`. */
+  until(condition: () => boolean, what: string): Promise<void> {
+    if (condition()) return Promise.resolve()
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
-        this.#waiting.delete(check)
+        this.#waiters.delete(check)
         const seen = this.events
           .slice(-20)
-          .map((event) => JSON.stringify(event, shorten).slice(0, 200))
+          .map((event) => JSON.stringify(event, compactJsonReplacer).slice(0, 200))
           .join('\n  ')
         reject(new Error(`${this.port}: no ${what} within ${eventTimeoutMs} ms; seen:\n  ${seen}`))
       }, eventTimeoutMs)
       const check = () => {
-        if (!holds()) return
+        if (!condition()) return
         clearTimeout(timer)
-        this.#waiting.delete(check)
+        this.#waiters.delete(check)
         resolve()
       }
-      this.#waiting.add(check)
+      this.#waiters.add(check)
     })
   }
 
-  entry(seqno: number, name = 'node'): SignedEntry {
+  makeSignedRecord(seqno: number, name = 'node'): SignedEntry {
     return createEntrySigner(this.keys)(makeNodeRecord(this.id, seqno, name))
   }
 }
@@ -136,9 +136,9 @@ export async function startTestNode(
   keys: KeyPair,
   options: Partial<Libp2pOptions> = {},
 ): Promise<TestNode> {
-  const made = new TestNode(keys, options.port ?? (await findFreePort()), options)
-  t.after(() => made.transport.stop())
-  return made.start()
+  const node = new TestNode(keys, options.port ?? (await findFreePort()), options)
+  t.after(() => node.transport.stop())
+  return node.start()
 }
 
 /**
@@ -149,11 +149,11 @@ export async function waitForGossip(from: TestNode, ...others: TestNode[]): Prom
   let seqno = 1_000_000
   const reached = (other: TestNode) =>
     other
-      .of('gossip-received')
+      .eventsOfType('gossip-received')
       .some(({ entry }) => entry.body.origin === from.id && entry.body.version.seqno > 1_000_000)
   const publish = () => {
     seqno += 1
-    from.transport.publish(from.entry(seqno))
+    from.transport.publish(from.makeSignedRecord(seqno))
   }
   const timer = setInterval(publish, 100)
   publish()
@@ -189,7 +189,7 @@ export function makeNodeRecord(origin: NodeId, seqno: number, name: string): Nod
   }
 }
 
-function shorten(_key: string, value: unknown): unknown {
+function compactJsonReplacer(_key: string, value: unknown): unknown {
   if (typeof value === 'bigint') return String(value)
   return value instanceof Uint8Array ? `${value.length} bytes` : value
 }

@@ -7,11 +7,11 @@ test('a node finds another through its seed, and each is told once', async (t) =
   const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
-  const [atA, atB] = await Promise.all([a.connected(b), b.connected(a)])
+  const [atA, atB] = await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
   assert.equal(atB.address, `127.0.0.1:${a.port}`)
   assert.match(atA.address, /^127\.0\.0\.1:[0-9]+$/)
-  assert.equal(a.of('peer-connected').length, 1)
-  assert.equal(b.of('peer-connected').length, 1)
+  assert.equal(a.eventsOfType('peer-connected').length, 1)
+  assert.equal(b.eventsOfType('peer-connected').length, 1)
 })
 
 test('the lower of two wanted peers dials, whichever asks', async (t) => {
@@ -19,12 +19,12 @@ test('the lower of two wanted peers dials, whichever asks', async (t) => {
   const b = await startTestNode(t, middle!)
   const a = await startTestNode(t, low!, { seeds: [`127.0.0.1:${b.port}`] })
   const c = await startTestNode(t, high!, { seeds: [`127.0.0.1:${b.port}`] })
-  await Promise.all([a.connected(b), c.connected(b)])
-  assert.equal(c.of('peer-connected').length, 1)
-  c.transport.connect([a.wanted])
-  a.transport.connect([c.wanted, b.wanted])
-  const { address } = await a.connected(c)
-  await c.connected(a)
+  await Promise.all([a.waitForConnect(b), c.waitForConnect(b)])
+  assert.equal(c.eventsOfType('peer-connected').length, 1)
+  c.transport.setWantedPeers([a.asWantedPeer])
+  a.transport.setWantedPeers([c.asWantedPeer, b.asWantedPeer])
+  const { address } = await a.waitForConnect(c)
+  await c.waitForConnect(a)
   assert.equal(address, `127.0.0.1:${c.port}`)
 })
 
@@ -33,13 +33,16 @@ test('a wanted peer must have the wanted identity', async (t) => {
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, middle!)
   const c = await startTestNode(t, high!)
-  a.transport.connect([{ ...c.wanted, addresses: b.wanted.addresses }])
-  a.transport.connect([
-    { ...c.wanted, addresses: [...b.wanted.addresses, '/nonsense', ...c.wanted.addresses] },
+  a.transport.setWantedPeers([{ ...c.asWantedPeer, addresses: b.asWantedPeer.addresses }])
+  a.transport.setWantedPeers([
+    {
+      ...c.asWantedPeer,
+      addresses: [...b.asWantedPeer.addresses, '/nonsense', ...c.asWantedPeer.addresses],
+    },
   ])
-  await a.connected(c)
+  await a.waitForConnect(c)
   assert.deepEqual(
-    a.of('peer-connected').map(({ peer }) => peer),
+    a.eventsOfType('peer-connected').map(({ peer }) => peer),
     [c.id],
   )
 })
@@ -51,11 +54,14 @@ test("two nodes that are each other's seeds and start together connect once", as
     startTestNode(t, low!, { port: ports[0]!, seeds: [`127.0.0.1:${ports[1]}`] }),
     startTestNode(t, high!, { port: ports[1]!, seeds: [`127.0.0.1:${ports[0]}`] }),
   ])
-  await Promise.all([a.connected(b), b.connected(a)])
+  await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
   await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
-  assert.equal(a.of('peer-connected').length, 1)
-  assert.equal(b.of('peer-connected').length, 1)
-  assert.deepEqual([...a.of('peer-disconnected'), ...b.of('peer-disconnected')], [])
+  assert.equal(a.eventsOfType('peer-connected').length, 1)
+  assert.equal(b.eventsOfType('peer-connected').length, 1)
+  assert.deepEqual(
+    [...a.eventsOfType('peer-disconnected'), ...b.eventsOfType('peer-disconnected')],
+    [],
+  )
 })
 
 test("a seed's name that stands for many hosts connects to all of them", async (t) => {
@@ -68,33 +74,33 @@ test("a seed's name that stands for many hosts connects to all of them", async (
     seeds: [`hosts:${port}`],
     lookUp: async () => ['127.0.0.2', '127.0.0.3', '127.0.0.4'],
   })
-  await Promise.all([c.connected(a), c.connected(b)])
+  await Promise.all([c.waitForConnect(a), c.waitForConnect(b)])
 })
 
 test('a peer that stops and returns on its port is redialled', async (t) => {
   const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!)
-  a.transport.connect([b.wanted])
-  await a.connected(b)
+  a.transport.setWantedPeers([b.asWantedPeer])
+  await a.waitForConnect(b)
   await b.transport.stop()
-  await a.disconnected(b)
+  await a.waitForDisconnect(b)
   const again = await startTestNode(t, high!, { port: b.port })
-  await a.connected(again, 2)
-  await again.connected(a)
+  await a.waitForConnect(again, 2)
+  await again.waitForConnect(a)
   await waitForGossip(again, a)
-  assert.equal(a.of('peer-disconnected').length, 1)
+  assert.equal(a.eventsOfType('peer-disconnected').length, 1)
 })
 
 test('a seed that stops and returns on its port is redialled by the higher node too', async (t) => {
   const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
-  await b.connected(a)
+  await b.waitForConnect(a)
   await a.transport.stop()
-  await b.disconnected(a)
+  await b.waitForDisconnect(a)
   const again = await startTestNode(t, low!, { port: a.port })
-  await Promise.all([b.connected(again, 2), again.connected(b)])
+  await Promise.all([b.waitForConnect(again, 2), again.waitForConnect(b)])
 })
 
 test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
@@ -103,12 +109,12 @@ test('a seed that is known as a member is left to its watchers once another peer
   const other = await startTestNode(t, otherKeys!)
   const a = await startTestNode(t, own!, {
     seeds: [`127.0.0.1:${port}`],
-    hasMember: () => true,
+    isDialableMember: () => true,
     memberAt: (address) => (address === `/ip4/127.0.0.1/tcp/${port}` ? seedKeys?.id : undefined),
   })
-  await a.event('problem-reported', ({ report }) => report.active)
-  a.transport.connect([other.wanted])
-  await a.event('problem-reported', ({ report }) => !report.active)
+  await a.waitForEvent('problem-reported', ({ report }) => report.active)
+  a.transport.setWantedPeers([other.asWantedPeer])
+  await a.waitForEvent('problem-reported', ({ report }) => !report.active)
 })
 
 test('sixteen nodes on one address form a full mesh that gossip reaches', async (t) => {
@@ -118,12 +124,16 @@ test('sixteen nodes on one address form a full mesh that gossip reaches', async 
   for (const pair of keys.slice(1)) {
     nodes.push(await startTestNode(t, pair, { seeds: [`127.0.0.1:${first.port}`] }))
   }
-  for (const each of nodes) each.transport.connect(nodes.map(({ wanted }) => wanted))
+  for (const each of nodes)
+    each.transport.setWantedPeers(nodes.map(({ asWantedPeer }) => asWantedPeer))
   await Promise.all(
     nodes.map((each) =>
-      each.until(() => each.of('peer-connected').length === 15, 'fifteen connected peers'),
+      each.until(
+        () => each.eventsOfType('peer-connected').length === 15,
+        'fifteen connected peers',
+      ),
     ),
   )
   await waitForGossip(nodes[7]!, ...nodes.filter((each) => each !== nodes[7]))
-  for (const each of nodes) assert.deepEqual(each.of('peer-disconnected'), [])
+  for (const each of nodes) assert.deepEqual(each.eventsOfType('peer-disconnected'), [])
 })

@@ -20,15 +20,15 @@ test('private, shared and link-local addresses are dialled, public and loopback 
 
 test('addresses near a seed are dialled, distant ones are not', () => {
   const networks = new DialAllowlist(undefined)
-  networks.seedAt('203.0.113.5')
-  networks.seedAt('2001:db8:0:1::5')
+  networks.allowSeedNetwork('203.0.113.5')
+  networks.allowSeedNetwork('2001:db8:0:1::5')
   assert.ok(networks.allows('203.0.113.255') && networks.allows('2001:db8:0:1:9::9'))
   assert.equal(networks.allows('203.0.114.1') || networks.allows('2001:db8:0:2::1'), false)
 })
 
 test('a configured value replaces the defaults', () => {
   const networks = new DialAllowlist([prefixOf('203.0.113.0/24')])
-  networks.seedAt('10.0.0.1')
+  networks.allowSeedNetwork('10.0.0.1')
   assert.ok(networks.allows('203.0.113.9'))
   assert.equal(networks.allows('10.0.0.1'), false)
 })

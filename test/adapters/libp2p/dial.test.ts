@@ -25,14 +25,14 @@ function world() {
         ...(signal && { signal }),
       })
     })
-  const sentinels = { post: () => undefined, stands: () => undefined }
+  const hungPeers = { openSentinel: () => undefined, checkStillHung: () => undefined }
   const dialler = new Dialler({
     clock,
-    sentinels,
+    hungPeers,
     self: 'self' as NodeId,
     keyCount: () => 1,
     dial,
-    prove: async () => undefined,
+    awaitMembershipProof: async () => undefined,
   })
   return { clock, dials, dialler }
 }
@@ -72,7 +72,7 @@ test('a probe ends without a verdict when the peer answers on its old connection
   const { dials, dialler } = world()
   const answer = dialler.probe(peer, at(1), 1_200)
   dials[0]?.accept()
-  dialler.recovered(peer)
+  dialler.handlePeerRecovered(peer)
   assert.deepEqual(await answer, { type: 'unknown' })
   assert.ok(dials[0]?.signal?.aborted)
 })

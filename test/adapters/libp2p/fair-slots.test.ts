@@ -4,11 +4,15 @@ import { FairConcurrencyLimiter } from '../../../src/adapters/libp2p/fair-slots.
 
 const holder = (name: string) => ({ name })
 
-function filled(loser: 'first' | 'last') {
-  const shares = new FairConcurrencyLimiter<{ name: string }>({ most: 4, mostEach: 3, loser })
+function filled(slotToEvict: 'first' | 'last') {
+  const shares = new FairConcurrencyLimiter<{ name: string }>({
+    totalMax: 4,
+    perAddressMax: 3,
+    slotToEvict,
+  })
   const names = ['a1', 'a2', 'a3', 'b1']
   for (const name of names) {
-    assert.deepEqual(shares.take(name.charAt(0), holder(name)), {
+    assert.deepEqual(shares.acquire(name.charAt(0), holder(name)), {
       admitted: true,
       displaced: undefined,
     })
@@ -17,12 +21,12 @@ function filled(loser: 'first' | 'last') {
 }
 
 test('at the limit of an address its first holder gives way, if the first loses', () => {
-  assert.equal(filled('first').take('a', holder('a4')).displaced?.name, 'a1')
+  assert.equal(filled('first').acquire('a', holder('a4')).displaced?.name, 'a1')
 })
 
 test('at the limit of an address the newcomer is refused, if the last loses', () => {
   const shares = filled('last')
-  assert.equal(shares.take('a', holder('a4')).admitted, false)
+  assert.equal(shares.acquire('a', holder('a4')).admitted, false)
   assert.equal(shares.size, 4)
 })
 
@@ -32,28 +36,28 @@ test('if all places are taken, the address with the most gives one to the others
     ['last', 'a3'],
   ] as const) {
     const shares = filled(loser)
-    const placed = shares.take('c', holder('c1'))
+    const placed = shares.acquire('c', holder('c1'))
     assert.deepEqual([placed.admitted, placed.displaced?.name], [true, displaced])
     assert.equal(shares.size, 4)
   }
 })
 
 test('if nobody has more than the newcomer, nobody gives way', () => {
-  const shares = new FairConcurrencyLimiter({ most: 2, mostEach: 2, loser: 'last' })
-  shares.take('a', holder('a1'))
-  shares.take('b', holder('b1'))
-  assert.equal(shares.take('b', holder('b2')).admitted, false)
+  const shares = new FairConcurrencyLimiter({ totalMax: 2, perAddressMax: 2, slotToEvict: 'last' })
+  shares.acquire('a', holder('a1'))
+  shares.acquire('b', holder('b1'))
+  assert.equal(shares.acquire('b', holder('b2')).admitted, false)
 })
 
 test('below the limit there is room again', () => {
   const shares = new FairConcurrencyLimiter<{ name: string }>({
-    most: 1,
-    mostEach: 1,
-    loser: 'last',
+    totalMax: 1,
+    perAddressMax: 1,
+    slotToEvict: 'last',
   })
   const first = holder('a')
-  shares.take('a', first)
-  assert.equal(shares.take('a', holder('b')).admitted, false)
-  shares.free(first)
-  assert.equal(shares.take('a', holder('b')).admitted, true)
+  shares.acquire('a', first)
+  assert.equal(shares.acquire('a', holder('b')).admitted, false)
+  shares.release(first)
+  assert.equal(shares.acquire('a', holder('b')).admitted, true)
 })

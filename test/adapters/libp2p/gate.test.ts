@@ -36,16 +36,16 @@ const nodesMax = 4_096
 
 function world(known: readonly string[] = [], phase = { joins: false }) {
   const clock = new FakeClock()
-  const knows = (node: NodeId) => known.includes(node)
+  const isKnownNode = (node: NodeId) => known.includes(node)
   const reports: ProblemReport[] = []
-  const accounts = new RateLimitersByPeer({
+  const rateLimiters = new RateLimitersByPeer({
     clock,
-    knows,
-    joins: () => phase.joins,
+    isKnownNode,
+    isJoining: () => phase.joins,
     nodesMax,
     report: (report) => reports.push(report),
   })
-  const gate = new ConnectionGate({ clock, accounts, knows })
+  const gate = new ConnectionGate({ clock, rateLimiters, knows: isKnownNode })
   const knock = (ip: string) => {
     const connection = new FakeConnection(ip)
     const denied = gate.denyInboundConnection(connection as unknown as MultiaddrConnection)
@@ -60,23 +60,23 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
     if (denied) connection.abort()
     return !denied
   }
-  return { clock, accounts, gate, knock, enter, reports }
+  return { clock, rateLimiters, gate, knock, enter, reports }
 }
 
 test('half-open connections from one address end oldest first, and do not block others', () => {
   const { knock } = world()
-  const { mostEach } = connectionGateLimits.halfOpen
+  const { perAddressMax } = connectionGateLimits.halfOpen
   const idle = Array.from({ length: 512 }, () => knock('10.0.1.9'))
-  assert.equal(idle.filter(({ aborted }) => !aborted).length, mostEach)
-  assert.ok(idle.slice(-mostEach).every(({ aborted }) => !aborted))
+  assert.equal(idle.filter(({ aborted }) => !aborted).length, perAddressMax)
+  assert.ok(idle.slice(-perAddressMax).every(({ aborted }) => !aborted))
   assert.equal(knock('10.0.1.10').aborted, false)
 })
 
 test('if many addresses take all half-open connections, the one with most loses one', () => {
   const { knock } = world()
-  const { most, mostEach } = connectionGateLimits.halfOpen
-  const idle = Array.from({ length: most }, (_, index) =>
-    knock(`10.0.2.${Math.floor(index / mostEach)}`),
+  const { totalMax, perAddressMax } = connectionGateLimits.halfOpen
+  const idle = Array.from({ length: totalMax }, (_, index) =>
+    knock(`10.0.2.${Math.floor(index / perAddressMax)}`),
   )
   assert.ok(idle.every(({ aborted }) => !aborted))
   assert.equal(knock('10.0.3.1').aborted, false)
@@ -111,9 +111,9 @@ test('a connection that sends too much is read more slowly, and continues', asyn
   const { clock, knock, enter } = world()
   const loud = knock('10.0.1.9')
   enter(loud, 'p')
-  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.bytes.burst))
+  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.readRate.burst))
   assert.equal(loud.socket.isPaused(), false)
-  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.bytes.perMinute / 60))
+  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.readRate.perMinute / 60))
   assert.equal(loud.socket.isPaused(), true)
   await clock.advance(1_000)
   assert.equal(loud.socket.isPaused(), false)
@@ -129,7 +129,9 @@ test('a connection whose bytes cannot be counted is refused', () => {
 
 test('a node may have only a few connections, until one of them ends', () => {
   const { knock, enter } = world()
-  const all = Array.from({ length: connectionGateLimits.ofPeer }, () => knock('10.0.1.9'))
+  const all = Array.from({ length: connectionGateLimits.connectionsPerPeer }, () =>
+    knock('10.0.1.9'),
+  )
   assert.ok(all.every((connection) => enter(connection, 'p')))
   assert.equal(enter(knock('10.0.1.9'), 'p'), false)
   assert.equal(enter(knock('10.0.1.9'), 'q'), true)
@@ -139,8 +141,8 @@ test('a node may have only a few connections, until one of them ends', () => {
 
 test('strangers from one address are limited, the newest lose, and a known node always gets in', () => {
   const { knock, enter } = world(['known'])
-  const { mostEach } = connectionGateLimits.strangers
-  const crowd = Array.from({ length: mostEach }, (_, index) => {
+  const { perAddressMax } = connectionGateLimits.unknownNodes
+  const crowd = Array.from({ length: perAddressMax }, (_, index) => {
     const connection = knock('10.0.1.9')
     assert.ok(enter(connection, `stranger-${index}`))
     return connection
@@ -154,11 +156,12 @@ test('strangers from one address are limited, the newest lose, and a known node 
 })
 
 test('more forgeries than an accident explains block a node for a minute, but not a known node at its address', async () => {
-  const { clock, accounts, knock, enter } = world(['known'])
-  const account = accounts.of('p' as NodeId, '10.0.1.9')
-  for (let index = 0; index < peerRateLimits.forgeries.burst; index += 1) account.noteForgery()
-  assert.equal(account.isBanned, false)
-  account.noteForgery()
+  const { clock, rateLimiters, knock, enter } = world(['known'])
+  const rateLimiter = rateLimiters.limiterFor('p' as NodeId, '10.0.1.9')
+  for (let index = 0; index < peerRateLimits.forgeries.burst; index += 1)
+    rateLimiter.recordForgery()
+  assert.equal(rateLimiter.isBanned, false)
+  rateLimiter.recordForgery()
   assert.equal(enter(knock('10.0.1.9'), 'p'), false)
   assert.equal(enter(knock('10.0.1.9'), 'another'), false)
   assert.equal(enter(knock('10.0.1.9'), 'known'), true)
@@ -168,53 +171,55 @@ test('more forgeries than an accident explains block a node for a minute, but no
 
 test('unknown identities per minute are limited, and known ones do not count', async () => {
   const known = testNode(1)
-  const { clock, accounts } = world([known.id])
-  const account = accounts.of('p' as NodeId, '10.0.1.9')
+  const { clock, rateLimiters } = world([known.id])
+  const rateLimiter = rateLimiters.limiterFor('p' as NodeId, '10.0.1.9')
   const stranger = makeRecord(testNode(2))
-  for (let index = 0; index < peerRateLimits.identities.burst; index += 1) {
-    assert.ok(account.mayCheck(stranger, 1))
+  for (let index = 0; index < peerRateLimits.newNodes.burst; index += 1) {
+    assert.ok(rateLimiter.mayVerify(stranger, 1))
   }
-  assert.equal(account.mayCheck(stranger, 1), false)
-  assert.equal(account.mayCheck(makeRecord(known), 1), true)
+  assert.equal(rateLimiter.mayVerify(stranger, 1), false)
+  assert.equal(rateLimiter.mayVerify(makeRecord(known), 1), true)
   await clock.advance(1_000)
-  assert.equal(account.mayCheck(stranger, 1), true)
+  assert.equal(rateLimiter.mayVerify(stranger, 1), true)
 })
 
 test('while a node joins, peers may introduce a whole cluster, and later only a few nodes', () => {
   const phase = { joins: true }
-  const { accounts } = world([], phase)
+  const { rateLimiters } = world([], phase)
   const brings = (address: string, count: number, signatures: number) =>
     Array.from({ length: count }).every(() =>
-      accounts.of('p' as NodeId, address).mayCheck(makeRecord(testNode(2)), signatures),
+      rateLimiters
+        .limiterFor('p' as NodeId, address)
+        .mayVerify(makeRecord(testNode(2)), signatures),
     )
   assert.ok(brings('10.0.1.9', nodesMax, 1))
   assert.ok(brings('10.0.1.9', 4 * nodesMax, 2))
-  assert.equal(brings('10.0.1.9', peerRateLimits.identities.burst + 1, 1), false)
+  assert.equal(brings('10.0.1.9', peerRateLimits.newNodes.burst + 1, 1), false)
   phase.joins = false
-  assert.equal(brings('10.0.1.10', peerRateLimits.identities.burst + 1, 1), false)
+  assert.equal(brings('10.0.1.10', peerRateLimits.newNodes.burst + 1, 1), false)
 })
 
 test('signature checks per minute are limited, for known nodes too', async () => {
   const known = testNode(1)
-  const { clock, accounts } = world([known.id])
-  const account = accounts.of(known.id, '10.0.1.9')
-  for (let index = 0; index < peerRateLimits.checks.burst; index += 1) {
-    assert.ok(account.mayCheck(makeRecord(known), 1))
+  const { clock, rateLimiters } = world([known.id])
+  const rateLimiter = rateLimiters.limiterFor(known.id, '10.0.1.9')
+  for (let index = 0; index < peerRateLimits.signatureChecks.burst; index += 1) {
+    assert.ok(rateLimiter.mayVerify(makeRecord(known), 1))
   }
-  assert.equal(account.mayCheck(makeRecord(known), 1), false)
+  assert.equal(rateLimiter.mayVerify(makeRecord(known), 1), false)
   await clock.advance(1_000)
-  assert.equal(account.mayCheck(makeRecord(known), 1), true)
+  assert.equal(rateLimiter.mayVerify(makeRecord(known), 1), true)
 })
 
 test('certificates and revocations count towards the limit on entries', async () => {
-  const { accounts, clock } = world(['peer'])
-  const account = accounts.of('peer' as NodeId, '10.0.1.9')
-  const { burst, perMinute } = peerRateLimits.checks
-  assert.ok(account.mayCheckCredentials(burst - 1))
-  assert.ok(!account.mayCheckCredentials(2))
-  assert.ok(account.mayCheckCredentials(1))
+  const { rateLimiters, clock } = world(['peer'])
+  const rateLimiter = rateLimiters.limiterFor('peer' as NodeId, '10.0.1.9')
+  const { burst, perMinute } = peerRateLimits.signatureChecks
+  assert.ok(rateLimiter.mayCheckCredentials(burst - 1))
+  assert.ok(!rateLimiter.mayCheckCredentials(2))
+  assert.ok(rateLimiter.mayCheckCredentials(1))
   await clock.advance(60_000)
-  assert.ok(account.mayCheckCredentials(perMinute))
+  assert.ok(rateLimiter.mayCheckCredentials(perMinute))
 })
 
 test('addresses of one IPv6 host count together, IPv4 addresses separately', () => {
@@ -226,10 +231,11 @@ test('addresses of one IPv6 host count together, IPv4 addresses separately', () 
 })
 
 test('a peer that sends too much is reported once, with its address, until a quiet minute has passed', async () => {
-  const { clock, accounts, reports } = world(['known'])
-  const account = accounts.of('p' as NodeId, '10.0.1.9')
+  const { clock, rateLimiters, reports } = world(['known'])
+  const rateLimiter = rateLimiters.limiterFor('p' as NodeId, '10.0.1.9')
   const flood = () => {
-    for (let index = 0; index <= peerRateLimits.forgeries.burst; index += 1) account.noteForgery()
+    for (let index = 0; index <= peerRateLimits.forgeries.burst; index += 1)
+      rateLimiter.recordForgery()
   }
   flood()
   flood()
@@ -241,14 +247,14 @@ test('a peer that sends too much is reported once, with its address, until a qui
   assert.equal(reports.length, 1)
   await clock.advance(60_000)
   assert.deepEqual(reports[1], { ...reported, reason: '', active: false })
-  assert.ok(!accounts.of('known' as NodeId, '10.0.1.10').mayCheckCredentials(100_000))
+  assert.ok(!rateLimiters.limiterFor('known' as NodeId, '10.0.1.10').mayCheckCredentials(100_000))
   assert.equal(reports[2]?.subject, 'known at 10.0.1.10')
 })
 
 test('strangers from many addresses fill no list', () => {
-  const { accounts, reports } = world()
+  const { rateLimiters, reports } = world()
   for (let index = 0; index < 100; index += 1) {
-    accounts.of('p' as NodeId, `10.0.2.${index}`).mayCheckCredentials(100_000)
+    rateLimiters.limiterFor('p' as NodeId, `10.0.2.${index}`).mayCheckCredentials(100_000)
   }
   assert.equal(reports.length, 16)
 })

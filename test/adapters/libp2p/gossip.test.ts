@@ -21,7 +21,7 @@ async function line(t: import('node:test').TestContext): Promise<[TestNode, Test
 
 const seqnosOf = (each: TestNode, origin: TestNode): number[] =>
   each
-    .of('gossip-received')
+    .eventsOfType('gossip-received')
     .filter(({ entry }) => entry.body.origin === origin.id)
     .map(({ entry }) => entry.body.version.seqno)
     .filter((seqno) => seqno < 1_000_000)
@@ -30,7 +30,7 @@ test('only entries that the core accepted are forwarded', async (t) => {
   const [a, b, c] = await line(t)
   const verdicts = { 1: 'reject', 2: 'ignore', 3: 'accept', 4: 'reject', 5: 'accept' } as const
   b.validateGossip = ({ entry }) => verdicts[entry.body.version.seqno as 1] ?? 'accept'
-  for (const seqno of [1, 2, 3, 4, 5]) a.transport.publish(a.entry(seqno))
+  for (const seqno of [1, 2, 3, 4, 5]) a.transport.publish(a.makeSignedRecord(seqno))
   await c.until(() => seqnosOf(c, a).includes(5), 'the last entry')
   assert.deepEqual(seqnosOf(b, a), [1, 2, 3, 4, 5])
   assert.deepEqual(seqnosOf(c, a), [3, 5])
@@ -39,8 +39,8 @@ test('only entries that the core accepted are forwarded', async (t) => {
 test('an entry is forwarded when its verdict comes late', async (t) => {
   const [a, b, c] = await line(t)
   b.validateGossip = () => undefined
-  a.transport.publish(a.entry(1))
-  const { id, from } = await b.event(
+  a.transport.publish(a.makeSignedRecord(1))
+  const { id, from } = await b.waitForEvent(
     'gossip-received',
     ({ entry }) => entry.body.version.seqno === 1,
   )
@@ -54,9 +54,12 @@ test('an entry is forwarded when its verdict comes late', async (t) => {
 
 test("an entry arrives as it was sent, with its sender's signature", async (t) => {
   const [a, b] = await line(t)
-  const sent = a.entry(7, 'the name')
+  const sent = a.makeSignedRecord(7, 'the name')
   a.transport.publish(sent)
-  const { entry } = await b.event('gossip-received', (event) => event.entry.hash === sent.hash)
+  const { entry } = await b.waitForEvent(
+    'gossip-received',
+    (event) => event.entry.hash === sent.hash,
+  )
   assert.deepEqual(entry.body, sent.body)
   assert.deepEqual(Buffer.from(entry.envelope), Buffer.from(sent.envelope))
 })
@@ -64,31 +67,31 @@ test("an entry arrives as it was sent, with its sender's signature", async (t) =
 test('malformed bytes and forged entries never reach the core, and close no connection', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
   const bad = await connectRoguePeer(t, testKeyPair(1), a)
-  await a.connected(bad)
+  await a.waitForConnect(bad)
   await waitForGossip(bad, a)
-  const envelope = decodeEnvelope(bad.entry(1).envelope)
+  const envelope = decodeEnvelope(bad.makeSignedRecord(1).envelope)
   const forged = encodeEnvelope({ ...envelope, publicKey: testKeyPair(2).publicKey })
-  const torn = bad.entry(2).envelope.subarray(0, 100)
+  const torn = bad.makeSignedRecord(2).envelope.subarray(0, 100)
   const long = new Uint8Array(20_000)
   for (const bytes of [forged, torn, long, new Uint8Array(0), new Uint8Array([0xc1])]) {
     await bad.publishBytes(bytes)
   }
-  bad.transport.publish(bad.entry(3))
+  bad.transport.publish(bad.makeSignedRecord(3))
   await a.until(() => seqnosOf(a, bad).includes(3), 'the entry after them')
   assert.deepEqual(seqnosOf(a, bad), [3])
-  assert.deepEqual(a.of('peer-disconnected'), [])
+  assert.deepEqual(a.eventsOfType('peer-disconnected'), [])
 })
 
 test('a suspended peer does not delay gossip with others', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
   const suspended = await connectRoguePeer(t, testKeyPair(1), a, 'mute')
-  const { unanswered } = suspended
-  await suspended.incoming
+  const { unansweredStreams } = suspended
+  await suspended.incomingStream
   const b = await startTestNode(t, testKeyPair(2), { seeds: [`127.0.0.1:${a.port}`] })
   await waitForGossip(a, b)
-  assert.ok(unanswered.length > 0, 'a speaks to the suspended one')
+  assert.ok(unansweredStreams.length > 0, 'a speaks to the suspended one')
   assert.ok(
-    unanswered.every(({ status }) => status === 'open'),
+    unansweredStreams.every(({ status }) => status === 'open'),
     'and still waits for its answer',
   )
 })
@@ -98,26 +101,26 @@ test('a record reaches a peer that gossip does not reach yet, and no other peer 
   const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${a.port}`] })
   const deltas = () =>
     a
-      .of('sync-received')
+      .eventsOfType('sync-received')
       .flatMap(({ message }) => (message.type === 'delta' ? message : []))
       .map(({ carried, last }) => ({ seqno: carried[0]?.entry.body.version.seqno, last }))
   // The first event of a connection comes before gossipsub has exchanged subscriptions.
-  await b.connected(a)
-  b.transport.publish(b.entry(1))
+  await b.waitForConnect(a)
+  b.transport.publish(b.makeSignedRecord(1))
   await a.until(() => deltas().length + seqnosOf(a, b).length > 0, 'the first record')
   assert.ok(deltas().every(({ seqno, last }) => seqno === 1 && !last))
 
   await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
   const { messages } = b.traffic.sync.sent.delta
-  b.transport.publish(b.entry(2))
+  b.transport.publish(b.makeSignedRecord(2))
   await a.until(() => seqnosOf(a, b).includes(2), 'the second record')
   assert.equal(b.traffic.sync.sent.delta.messages, messages)
 })
 
 test('publishing without connections is silent', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
-  a.transport.publish(a.entry(1))
-  a.transport.publish(a.entry(1))
+  a.transport.publish(a.makeSignedRecord(1))
+  a.transport.publish(a.makeSignedRecord(1))
   const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${a.port}`] })
   await waitForGossip(a, b)
   assert.deepEqual(seqnosOf(b, a), [])
@@ -133,11 +136,11 @@ test('sent and received messages are counted, whatever happens to them', async (
   const { received } = b.traffic.gossip
   const before = { sent: { ...sent }, received: { ...received } }
   b.validateGossip = ({ entry }) => (entry.body.version.seqno === 1 ? 'accept' : 'reject')
-  const entries = [a.entry(1), a.entry(2)]
+  const entries = [a.makeSignedRecord(1), a.makeSignedRecord(2)]
   for (const entry of entries) a.transport.publish(entry)
   await b.until(() => seqnosOf(b, a).length === 2, 'both')
   a.transport.send(b.id, { type: 'probe', root: '0123456789abcdef' })
-  await b.event('sync-received', ({ message }) => message.type === 'probe')
+  await b.waitForEvent('sync-received', ({ message }) => message.type === 'probe')
   const bytes = entries.reduce((sum, { envelope }) => sum + envelope.length, 0)
   assert.equal(b.traffic.verdicts.accept - verdicts.accept, 1)
   assert.equal(b.traffic.verdicts.reject - verdicts.reject, 1)

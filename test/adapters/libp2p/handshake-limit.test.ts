@@ -15,17 +15,17 @@ test('the limit grows while the process stays starved, and returns after 30 s of
   const { upgrader, connectionManager: manager } = Reflect.get(node, 'components')
   const assertLimit = (ms: number) =>
     assert.deepEqual(
-      [limit.ms, upgrader.inboundUpgradeTimeout, manager.dialQueue.addressDialTimeout],
+      [limit.currentMs, upgrader.inboundUpgradeTimeout, manager.dialQueue.addressDialTimeout],
       [ms, ms, ms],
     )
   assertLimit(5_000)
   for (const expected of [5_000, 15_000, 25_000, 25_000]) {
     await clock.advance(10_000)
-    limit.starved()
+    limit.handleCpuStarvation()
     assertLimit(expected)
   }
   await clock.advance(30_000)
   assertLimit(5_000)
-  limit.starved()
+  limit.handleCpuStarvation()
   assertLimit(5_000)
 })

@@ -14,7 +14,8 @@ const clock = new ManualClock()
 function readAtOnce(count: number, bytes: number): number[] {
   const inbox = new InboundMessageQueue(clock)
   const read: number[] = []
-  for (let at = 0; at < count; at += 1) inbox.gossiped('peer' as NodeId, bytes, () => read.push(at))
+  for (let at = 0; at < count; at += 1)
+    inbox.pushGossip('peer' as NodeId, bytes, () => read.push(at))
   return read
 }
 
@@ -29,7 +30,7 @@ test('a burst is read in order, a little in each turn of the event loop', async 
 
 test('more is read after a long turn, so that other work cannot starve the peers', async () => {
   const read = readAtOnce(100, 100)
-  clock.pass(200)
+  clock.advance(200)
   await nextTurn()
   assert.equal(read.length, 52)
 })
@@ -40,7 +41,7 @@ test('less than 8 MiB wait', () => {
 
 test('only the last part of a delta asks for entries and ends the comparison', () => {
   const carried = nodesInIdOrder(5).map((node) => ({
-    entry: node.seal(makeRecord(node)),
+    entry: node.signer(makeRecord(node)),
     remainMs: Number.POSITIVE_INFINITY,
   }))
   const delta = { type: 'delta', carried, want: ['x'], last: true, isSponsored: true } as const

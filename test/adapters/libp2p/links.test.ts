@@ -21,35 +21,35 @@ const peer = 'peer' as NodeId
 /** Returns a stream on which the answer to a heartbeat arrives. */
 async function pong(): Promise<Stream> {
   const [near, far] = await streamPair()
-  await lpStream(far).write(encodeHeartbeat({ asks: false, root: '0'.repeat(16) }))
+  await lpStream(far).write(encodeHeartbeat({ isPing: false, digest: '0'.repeat(16) }))
   return near
 }
 
 /** Links to one peer, with connections that do nothing by themselves. */
-function world(gossips = () => true) {
+function world(isGossipFlowing = () => true) {
   const clock = new FakeClock()
   const seen: string[] = []
   const lost: number[] = []
-  const accounts = new RateLimitersByPeer({
+  const rateLimiters = new RateLimitersByPeer({
     clock,
-    knows: () => true,
-    joins: () => false,
+    isKnownNode: () => true,
+    isJoining: () => false,
     nodesMax: 4_096,
     report: () => undefined,
   })
   const inbox = new InboundMessageQueue(clock)
   const links = new PeerLinks({
     inbox,
-    joins: () => false,
+    isJoining: () => false,
     clock,
     watchMs: 1_000,
     syncProtocol: '/sync',
     verified: new VerifiedEntryCache(),
     deliver: (event: TransportEvent) => void seen.push(event.type),
-    lost: (_peer, livedMs) => void lost.push(livedMs),
-    recovered: () => void seen.push('recovered'),
-    gossips,
-    account: () => accounts.of(peer, ''),
+    onPeerLost: (_peer, livedMs) => void lost.push(livedMs),
+    onPeerRecovered: () => void seen.push('recovered'),
+    isGossipFlowing,
+    rateLimiterFor: () => rateLimiters.limiterFor(peer, ''),
     traffic: emptyTrafficCounters(),
   })
   links.start()
@@ -65,7 +65,7 @@ function world(gossips = () => true) {
         this.status = 'aborted'
       },
     }
-    links.opened(connection as unknown as Connection)
+    links.handleConnectionOpened(connection as unknown as Connection)
     return connection as unknown as Connection
   }
   return { clock, seen, lost, links, inbox, connect }
@@ -74,11 +74,11 @@ function world(gossips = () => true) {
 test('a connection counts as a peer only once it speaks a protocol of this cluster', async () => {
   const { clock, seen, lost, links, connect } = world()
   const connection = connect()
-  links.closed(connection)
+  links.handleConnectionClosed(connection)
   await clock.advance(0)
   assert.deepEqual(seen, [])
   assert.deepEqual(lost, [0])
-  assert.equal(links.met(peer), false)
+  assert.equal(links.confirmMember(peer), false)
 })
 
 test('messages that wait in the inbox are delivered before their sender is reported gone', async () => {
@@ -87,13 +87,14 @@ test('messages that wait in the inbox are delivered before their sender is repor
   const [near, far] = await streamPair()
   // Another peer's burst keeps the inbox busy for a thousand turns.
   let others = 0
-  for (let at = 0; at < 2_000; at += 1) inbox.gossiped('other' as NodeId, 100, () => (others += 1))
-  links.read(near, connection)
+  for (let at = 0; at < 2_000; at += 1)
+    inbox.pushGossip('other' as NodeId, 100, () => (others += 1))
+  links.handleSyncStream(near, connection)
   await lpStream(far).write(encodeMessage({ type: 'clock', wallMs: 1 }))
   while (seen.length === 0) await nextTurn()
-  inbox.gossiped(peer, 100, () => seen.push('gossip'))
+  inbox.pushGossip(peer, 100, () => seen.push('gossip'))
   assert.deepEqual(seen, ['peer-connected'])
-  links.closed(connection)
+  links.handleConnectionClosed(connection)
   assert.deepEqual(seen, ['peer-connected', 'sync-received', 'gossip', 'peer-disconnected'])
   assert.ok(others < 2_000)
 })
@@ -102,7 +103,7 @@ test('two connections of a peer are one peer', () => {
   const { seen, links, connect } = world()
   connect()
   connect()
-  assert.ok(links.met(peer) && links.met(peer))
+  assert.ok(links.confirmMember(peer) && links.confirmMember(peer))
   assert.deepEqual(seen, ['peer-connected'])
 })
 
@@ -110,9 +111,9 @@ test('after one of two used connections closes, the other is closed too', () => 
   const { seen, lost, links, connect } = world()
   const first = connect()
   const second = connect()
-  links.met(peer)
-  links.closed(first)
-  links.closed(second)
+  links.confirmMember(peer)
+  links.handleConnectionClosed(first)
+  links.handleConnectionClosed(second)
   assert.equal(second.status, 'aborted')
   assert.deepEqual(seen, ['peer-connected', 'peer-disconnected'])
   assert.equal(lost.length, 1)
@@ -121,8 +122,8 @@ test('after one of two used connections closes, the other is closed too', () => 
 test('a second connection that the peer refused has no effect', () => {
   const { seen, lost, links, connect } = world()
   const first = connect()
-  links.met(peer)
-  links.closed(connect())
+  links.confirmMember(peer)
+  links.handleConnectionClosed(connect())
   assert.equal(first.status, 'open')
   assert.deepEqual(seen, ['peer-connected'])
   assert.deepEqual(lost, [])
@@ -131,8 +132,8 @@ test('a second connection that the peer refused has no effect', () => {
 test('a watched peer that does not answer is overdue within seconds, and reported once', async () => {
   const { clock, seen, links, connect } = world()
   const connection = connect()
-  links.watch([{ id: peer, addresses: [], watched: true }])
-  links.met(peer)
+  links.setWatchedPeers([{ id: peer, addresses: [], watched: true }])
+  links.confirmMember(peer)
   // The peer must open streams before its messages arrive.
   await clock.advance(7_000)
   assert.deepEqual(seen, ['peer-connected'])
@@ -141,7 +142,7 @@ test('a watched peer that does not answer is overdue within seconds, and reporte
   assert.equal(connection.status, 'open')
   // The new connection is open, but the old one stays silent: both are closed, and the peer is dialled again.
   const fresh = connect()
-  links.refreshed(peer)
+  links.handleProbeConnection(peer)
   assert.deepEqual([connection.status, fresh.status], ['aborted', 'aborted'])
   assert.deepEqual(seen, ['peer-connected', 'peer-overdue', 'peer-disconnected'])
 })
@@ -154,10 +155,10 @@ test('an overdue peer makes the others be asked, but not right after a false ala
   const receiveBoth = async () => {
     const received = () => seen.filter((type) => type === 'digest-received').length
     const wanted = received() + 2
-    for (const connection of [watched, other]) links.read(await pong(), connection)
+    for (const connection of [watched, other]) links.handleSyncStream(await pong(), connection)
     await until('both are heard', () => received() === wanted, 30_000)
   }
-  links.watch([{ id: peer, addresses: [], watched: true }])
+  links.setWatchedPeers([{ id: peer, addresses: [], watched: true }])
   await receiveBoth()
   await clock.advance(9_000)
   assert.equal(overdue(), 2)
@@ -173,9 +174,9 @@ test('an overdue peer makes the others be asked, but not right after a false ala
 test('a connection that answers again makes a new one beside it unnecessary', () => {
   const { seen, links, connect } = world()
   const connection = connect()
-  links.met(peer)
+  links.confirmMember(peer)
   const fresh = connect()
-  links.refreshed(peer)
+  links.handleProbeConnection(peer)
   assert.deepEqual([connection.status, fresh.status], ['open', 'aborted'])
   assert.deepEqual(seen, ['peer-connected'])
 })
@@ -183,8 +184,8 @@ test('a connection that answers again makes a new one beside it unnecessary', ()
 test('a peer that others watch may be silent for longer', async () => {
   const { clock, seen, links, connect } = world()
   const connection = connect()
-  links.watch([{ id: peer, addresses: [], watched: false }])
-  links.met(peer)
+  links.setWatchedPeers([{ id: peer, addresses: [], watched: false }])
+  links.confirmMember(peer)
   await clock.advance(29_000)
   assert.equal(connection.status, 'open')
   await clock.advance(2_000)
@@ -195,7 +196,7 @@ test('a peer that others watch may be silent for longer', async () => {
 test("silence while this process was suspended is not the peer's fault", async () => {
   const { clock, seen, links, connect } = world()
   const connection = connect()
-  links.met(peer)
+  links.confirmMember(peer)
   await clock.stall(60_000)
   await clock.advance(4_000)
   assert.equal(connection.status, 'open')
@@ -206,7 +207,7 @@ test('a peer that gossip cannot reach is dropped after some time', async () => {
   let attached = false
   const { clock, seen, links, connect } = world(() => attached)
   const connection = connect()
-  links.met(peer)
+  links.confirmMember(peer)
   const stallEvery = async (ms: number) => {
     for (let at = 0; at < ms; at += 4_000) await clock.stall(4_000)
   }

@@ -9,7 +9,7 @@ import { makeRecord, testNode } from '../../core/fixtures.ts'
 
 const self = testNode(1)
 const other = testNode(2)
-const own = self.seal(makeRecord(self))
+const own = self.signer(makeRecord(self))
 const root = '0123456789abcdef'
 
 function listening() {
@@ -20,13 +20,13 @@ function listening() {
     start: async (to) => {
       deliver = to
     },
-    goOnline: () => undefined,
+    setOnline: () => undefined,
     publish: () => sent.push('publish'),
     reportVerdict: () => sent.push('judge'),
     send: (_peer, message) => sent.push(JSON.stringify(message)),
-    digest: () => sent.push('digest'),
-    connect: () => sent.push('connect'),
-    seek: () => sent.push('seek'),
+    setDigest: () => sent.push('digest'),
+    setWantedPeers: () => sent.push('connect'),
+    setDiscoveredHosts: () => sent.push('seek'),
     probe: () => sent.push('probe'),
     dialBack: () => sent.push('dial back'),
     disconnect: () => sent.push('disconnect'),
@@ -53,15 +53,15 @@ describe('a transport that only listens', () => {
       { type: 'papers', credentials: [] },
     ]
     for (const message of messages) transport.send(other.id, message)
-    transport.connect([])
+    transport.setWantedPeers([])
     transport.probe(other.id, [])
-    transport.publish(other.seal(makeRecord(other)))
+    transport.publish(other.signer(makeRecord(other)))
     assert.deepEqual(sent, ['{"type":"probe","root":"ffffffffffffffff"}'])
   })
 
   it('takes equal buckets for agreement, although it did not ask', () => {
     const { transport, received, send } = listening()
-    transport.digest(root)
+    transport.setDigest(root)
     send({ type: 'buckets', root, buckets: [] })
     send({ type: 'buckets', root: 'a'.repeat(16), buckets: [] })
     const types = received.map((event) => event.type === 'sync-received' && event.message.type)
@@ -70,7 +70,7 @@ describe('a transport that only listens', () => {
 
   it('hears nothing about itself from others, except that it was ended', () => {
     const { received, send } = listening()
-    const entries = [own, other.seal(makeRecord(other))]
+    const entries = [own, other.signer(makeRecord(other))]
     const carried = entries.map((entry) => ({ entry, remainMs: 1 }))
     send({ type: 'delta', carried, want: [], last: true })
     const [event] = received
@@ -85,7 +85,7 @@ describe('a transport that only listens', () => {
     const { transport, sent, received, send } = listening()
     transport.publish(own)
     transport.send(other.id, { type: 'probe', root })
-    transport.digest(root)
+    transport.setDigest(root)
     send({ type: 'match', root })
     assert.deepEqual([sent, received], [['stop'], []])
   })

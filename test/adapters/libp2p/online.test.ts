@@ -11,15 +11,19 @@ test('a node that looks for its own identity elsewhere finds it, and is noticed 
   const copy = await startTestNode(t, testKeyPair(1))
   const stranger = await startTestNode(t, testKeyPair(2))
   const probe = (addresses: readonly string[]) => copy.transport.probe(copy.id, addresses)
-  probe(original.wanted.addresses)
-  assert.deepEqual((await copy.event('peer-probed')).answer, { type: 'connected' })
-  assert.equal((await original.event('self-met')).address.text, '127.0.0.1')
-  probe(stranger.wanted.addresses)
-  assert.deepEqual((await copy.event('peer-probed', undefined, 2)).answer, { type: 'displaced' })
+  probe(original.asWantedPeer.addresses)
+  assert.deepEqual((await copy.waitForEvent('peer-probed')).answer, { type: 'connected' })
+  assert.equal((await original.waitForEvent('self-met')).address.text, '127.0.0.1')
+  probe(stranger.asWantedPeer.addresses)
+  assert.deepEqual((await copy.waitForEvent('peer-probed', undefined, 2)).answer, {
+    type: 'displaced',
+  })
   // Others look for the identity even while its node is offline, and must find it.
-  original.transport.goOnline(false)
-  probe(original.wanted.addresses)
-  assert.deepEqual((await copy.event('peer-probed', undefined, 3)).answer, { type: 'connected' })
+  original.transport.setOnline(false)
+  probe(original.asWantedPeer.addresses)
+  assert.deepEqual((await copy.waitForEvent('peer-probed', undefined, 3)).answer, {
+    type: 'connected',
+  })
 })
 
 test('an offline node has no connections until it is online again', async (t) => {
@@ -27,15 +31,15 @@ test('an offline node has no connections until it is online again', async (t) =>
   assert.ok(low && high)
   const a = await startTestNode(t, low)
   const b = await startTestNode(t, high)
-  a.transport.connect([b.wanted])
-  await b.connected(a)
-  b.transport.goOnline(false)
-  await a.disconnected(b)
+  a.transport.setWantedPeers([b.asWantedPeer])
+  await b.waitForConnect(a)
+  b.transport.setOnline(false)
+  await a.waitForDisconnect(b)
   // Nodes that dial it meanwhile are turned away.
-  const before = b.of('peer-connected').length
-  a.transport.probe(b.id, b.wanted.addresses)
-  await a.event('peer-probed')
-  assert.equal(b.of('peer-connected').length, before)
-  b.transport.goOnline(true)
-  await b.connected(a, 2)
+  const before = b.eventsOfType('peer-connected').length
+  a.transport.probe(b.id, b.asWantedPeer.addresses)
+  await a.waitForEvent('peer-probed')
+  assert.equal(b.eventsOfType('peer-connected').length, before)
+  b.transport.setOnline(true)
+  await b.waitForConnect(a, 2)
 })

@@ -10,5 +10,5 @@ it('after a dropped delta it takes no other, because the last one says that the 
   while (outbox.pushDelta(new Uint8Array(50_000))) taken += 1
   assert.equal(taken, 20)
   assert.equal(outbox.pushDelta(new Uint8Array(10)), false)
-  assert.ok(outbox.beat({ asks: true, root: '0'.repeat(16) }))
+  assert.ok(outbox.pushHeartbeat({ isPing: true, digest: '0'.repeat(16) }))
 })

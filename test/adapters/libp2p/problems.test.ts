@@ -31,14 +31,17 @@ suite('troubles', { concurrency: 8 }, () => {
         clusterKeys: () => (ours ? [ours] : []),
         seeds: [seed],
       })
-      const { report } = await b.event('problem-reported')
+      const { report } = await b.waitForEvent('problem-reported')
       assert.equal(report.code, 'handshake-failed')
       assert.equal(report.subject, seed)
       assert.equal(report.active, true)
       assert.match(report.reason, /cluster key/)
       assert.equal(report.keysDiffer, true)
-      assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
-      assert.equal(b.of('problem-reported').length, 1)
+      assert.deepEqual(
+        [...a.eventsOfType('peer-connected'), ...b.eventsOfType('peer-connected')],
+        [],
+      )
+      assert.equal(b.eventsOfType('problem-reported').length, 1)
     })
   }
 
@@ -49,7 +52,7 @@ suite('troubles', { concurrency: 8 }, () => {
       clusterKeys: () => [keyA],
       seeds: [`127.0.0.1:${a.port}`],
     })
-    await Promise.all([a.connected(b), b.connected(a)])
+    await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
   })
 
   test('nodes of two clusters do not become peers', async (t) => {
@@ -60,9 +63,9 @@ suite('troubles', { concurrency: 8 }, () => {
     })
     const isReported = ({ report }: { report: ProblemReport }) =>
       /another cluster/.test(report.reason)
-    const { report } = await b.event('problem-reported', isReported)
+    const { report } = await b.waitForEvent('problem-reported', isReported)
     assert.equal(report.code, 'handshake-failed')
-    assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
+    assert.deepEqual([...a.eventsOfType('peer-connected'), ...b.eventsOfType('peer-connected')], [])
   })
 
   test('a seed that refuses is reported once, and again when it works', async (t) => {
@@ -70,13 +73,13 @@ suite('troubles', { concurrency: 8 }, () => {
     const port = await findFreePort()
     const seed = `127.0.0.1:${port}`
     const b = await startTestNode(t, high!, { seeds: [seed] })
-    const { report } = await b.event('problem-reported')
+    const { report } = await b.waitForEvent('problem-reported')
     assert.equal(report.code, 'seed-unreachable')
     assert.equal(report.subject, seed)
     assert.match(report.reason, /refused/)
     const a = await startTestNode(t, low!, { port })
-    await b.connected(a)
-    const over = await b.event('problem-reported', () => true, 2)
+    await b.waitForConnect(a)
+    const over = await b.waitForEvent('problem-reported', () => true, 2)
     assert.deepEqual(over.report, { ...report, active: false })
   })
 
@@ -91,12 +94,12 @@ suite('troubles', { concurrency: 8 }, () => {
         throw Object.assign(new Error('getaddrinfo'), { code: 'ENOTFOUND' })
       },
     })
-    const { report } = await b.event('problem-reported')
+    const { report } = await b.waitForEvent('problem-reported')
     assert.equal(report.code, 'seed-unresolvable')
     assert.match(report.reason, /nowhere does not exist/)
     addresses = ['127.0.0.1']
-    await b.connected(a)
-    await b.event('problem-reported', (event) => !event.report.active)
+    await b.waitForConnect(a)
+    await b.waitForEvent('problem-reported', (event) => !event.report.active)
   })
 
   test('a slow handshake is reported, and then its result', async (t) => {
@@ -109,8 +112,8 @@ suite('troubles', { concurrency: 8 }, () => {
     t.after(() => server.close())
     const { port } = server.address() as AddressInfo
     const a = await startTestNode(t, testKeyPair(0), { seeds: [`127.0.0.1:${port}`] })
-    await a.event('problem-reported', () => true, 2)
-    const [long, failed] = a.of('problem-reported').map(({ report }) => report)
+    await a.waitForEvent('problem-reported', () => true, 2)
+    const [long, failed] = a.eventsOfType('problem-reported').map(({ report }) => report)
     assert.match(long?.reason ?? '', /has not answered the handshake yet/)
     assert.doesNotMatch(failed?.reason ?? '', /has not answered the handshake yet/)
     assert.deepEqual({ ...failed, reason: '' }, { ...long, reason: '' })
@@ -126,8 +129,8 @@ suite('troubles', { concurrency: 8 }, () => {
         seeds,
         clusterKeys: () => (key ? [key] : []),
       })
-      await a.event('problem-reported', () => true, 2)
-      const notes = a.of('problem-reported').map(({ report }) => report)
+      await a.waitForEvent('problem-reported', () => true, 2)
+      const notes = a.eventsOfType('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)
       for (const note of [...notes, { code: 'join-held', seeds } as const]) {
         const { message, fix } = describe(note)
@@ -144,11 +147,11 @@ suite('troubles', { concurrency: 8 }, () => {
       listen: ['0.0.0.0'],
       seeds: [`127.0.0.1:${port}`, `127.0.0.2:${port}`],
     })
-    await a.event('seeds-are-self')
+    await a.waitForEvent('seeds-are-self')
     const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${port}`] })
-    await b.connected(a)
-    assert.equal(a.of('seeds-are-self').length, 1)
-    assert.deepEqual(a.of('problem-reported'), [])
+    await b.waitForConnect(a)
+    assert.equal(a.eventsOfType('seeds-are-self').length, 1)
+    assert.deepEqual(a.eventsOfType('problem-reported'), [])
   })
 
   test('with another seed beside its own address, a node does not think that it is alone', async (t) => {
@@ -159,10 +162,10 @@ suite('troubles', { concurrency: 8 }, () => {
       port,
       seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`],
     })
-    await a.event('problem-reported')
-    assert.deepEqual(a.of('seeds-are-self'), [])
+    await a.waitForEvent('problem-reported')
+    assert.deepEqual(a.eventsOfType('seeds-are-self'), [])
     const b = await startTestNode(t, high!, { port: other })
-    await a.connected(b)
+    await a.waitForConnect(b)
   })
 
   test('a port in use fails the start and says what to do', async (t) => {
@@ -171,8 +174,8 @@ suite('troubles', { concurrency: 8 }, () => {
     t.after(() => server.close())
     const taken = server.address()
     assert.ok(taken && typeof taken === 'object')
-    const made = new TestNode(testKeyPair(0), taken.port)
-    await assert.rejects(made.start(), (error) => {
+    const node = new TestNode(testKeyPair(0), taken.port)
+    await assert.rejects(node.start(), (error) => {
       assert.ok(error instanceof CodedError)
       assert.equal(error.code, 'listen-failed')
       assert.match(error.message, new RegExp(`127\\.0\\.0\\.1, port ${taken.port}.*taken`))
@@ -181,15 +184,15 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('an address that the host does not have fails the start', async () => {
-    const made = new TestNode(testKeyPair(0), await findFreePort(), { listen: ['192.0.2.1'] })
-    await assert.rejects(made.start(), /no such address/)
+    const node = new TestNode(testKeyPair(0), await findFreePort(), { listen: ['192.0.2.1'] })
+    await assert.rejects(node.start(), /no such address/)
   })
 
   test('a node that listens on both families can be reached through both', async (t) => {
     const [low, high] = keyPairsInIdOrder(2)
     const a = await startTestNode(t, low!, { listen: ['0.0.0.0', '::'] })
     const b = await startTestNode(t, high!, { seeds: [`[::1]:${a.port}`] })
-    const { address } = await b.connected(a)
+    const { address } = await b.waitForConnect(a)
     assert.equal(address, `[::1]:${a.port}`)
   })
 })

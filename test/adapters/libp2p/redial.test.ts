@@ -17,10 +17,13 @@ class World {
     return this.#clock.advance(ms)
   }
 
-  task(outcome: () => boolean | Promise<boolean>, restMs = Number.POSITIVE_INFINITY): RedialTask {
+  task(
+    outcome: () => boolean | Promise<boolean>,
+    repeatAfterMs = Number.POSITIVE_INFINITY,
+  ): RedialTask {
     return {
       key: 'a',
-      restMs,
+      repeatAfterMs,
       attempt: async () => {
         this.began.push(this.now)
         return outcome()

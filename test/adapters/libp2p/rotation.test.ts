@@ -43,7 +43,7 @@ describe('two nodes', () => {
   ] as const) {
     it(`connect: ${name}`, async (t) => {
       const [a, b] = await pair(t, dialler, listener)
-      await Promise.all([a.connected(b), b.connected(a)])
+      await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
     })
   }
 
@@ -55,14 +55,14 @@ describe('two nodes', () => {
       admitsKey: (_peer, keyId) => keyId !== oldId,
       seeds: [`127.0.0.1:${b.port}`],
     })
-    assert.match(JSON.stringify(await a.event('problem-reported')), /is locked out/)
-    assert.deepEqual(a.of('peer-connected'), [])
+    assert.match(JSON.stringify(await a.waitForEvent('problem-reported')), /is locked out/)
+    assert.deepEqual(a.eventsOfType('peer-connected'), [])
   })
 
   it('do not connect without a common key, and the one that dials says so', async (t) => {
     const [a, b] = await pair(t, [before], [after, foreign])
-    const { report } = await a.event('problem-reported')
+    const { report } = await a.waitForEvent('problem-reported')
     assert.equal(report.code, 'handshake-failed')
-    assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
+    assert.deepEqual([...a.eventsOfType('peer-connected'), ...b.eventsOfType('peer-connected')], [])
   })
 })

@@ -18,9 +18,9 @@ async function hanging(t: TestContext, port: number) {
   agent.kill('SIGSTOP')
   const watcher = await startTestNode(t, testKeyPair(0), { port: port + 100 })
   const probe = async (): Promise<string> => {
-    const count = watcher.of('peer-probed').length
+    const count = watcher.eventsOfType('peer-probed').length
     watcher.transport.probe(testKeyPair(1).id, [`/ip4/127.0.0.1/tcp/${port}`])
-    return (await watcher.event('peer-probed', () => true, count + 1)).answer.type
+    return (await watcher.waitForEvent('peer-probed', () => true, count + 1)).answer.type
   }
   for (let count = 0; count < 3; count += 1) assert.equal(await probe(), 'hung')
   const turns = (type: string) =>

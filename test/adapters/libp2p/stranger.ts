@@ -17,15 +17,15 @@ export class RoguePeer extends TestNode {
    * Resolves with the sync stream that the node under test opens to this peer. If this peer is `mute` (it never
    * responds), resolves with the first incoming stream of any protocol.
    */
-  readonly incoming: Promise<Stream>
+  readonly incomingStream: Promise<Stream>
   connection: Connection | undefined
   /** The incoming streams that this peer has left unanswered in `mute` mode. */
-  readonly unanswered: Stream[] = []
+  readonly unansweredStreams: Stream[] = []
 
-  constructor(keys: KeyPair, port: number, node: Libp2pNode, incoming: Promise<Stream>) {
+  constructor(keys: KeyPair, port: number, node: Libp2pNode, incomingStream: Promise<Stream>) {
     super(keys, port)
     this.node = node
-    this.incoming = incoming
+    this.incomingStream = incomingStream
   }
 
   async publishBytes(bytes: Uint8Array): Promise<void> {
@@ -46,7 +46,7 @@ export async function connectRoguePeer(
   t: TestContext,
   keys: KeyPair,
   other: TestNode,
-  manner: 'polite' | 'mute' = 'polite',
+  mode: 'polite' | 'mute' = 'polite',
 ): Promise<RoguePeer> {
   const options = {
     keys,
@@ -56,9 +56,9 @@ export async function connectRoguePeer(
     topic,
     gater: {},
     handshakes: {
-      reached: () => undefined,
-      keyRefused: () => undefined,
-      protectedBy: () => undefined,
+      onTcpConnected: () => undefined,
+      onKeyRefused: () => undefined,
+      onKeyChosen: () => undefined,
     },
     refused: () => undefined,
     selfMet: () => undefined,
@@ -69,29 +69,31 @@ export async function connectRoguePeer(
   await startNode(node, options)
   t.after(() => node.stop())
   node.services.gossip.subscribe(topic)
-  const made = new RoguePeer(keys, options.port, node, promise)
-  made.transport.publish = (entry) => void made.publishBytes(entry.envelope)
-  if (manner === 'mute')
-    node.addEventListener('connection:open', ({ detail }) => mute(detail, made.unanswered, resolve))
-  made.connection = await node.dial(multiaddr(`/ip4/127.0.0.1/tcp/${other.port}`))
-  return made
+  const roguePeer = new RoguePeer(keys, options.port, node, promise)
+  roguePeer.transport.publish = (entry) => void roguePeer.publishBytes(entry.envelope)
+  if (mode === 'mute')
+    node.addEventListener('connection:open', ({ detail }) =>
+      ignoreIncomingStreams(detail, roguePeer.unansweredStreams, resolve),
+    )
+  roguePeer.connection = await node.dial(multiaddr(`/ip4/127.0.0.1/tcp/${other.port}`))
+  return roguePeer
 }
 
 /** The internals of a libp2p connection that accept incoming streams. libp2p's own type declares them private. */
-interface Receiver {
+interface ConnectionInternals {
   readonly muxer: StreamMuxer
   onIncomingStream(event: MessageEvent): void
 }
 
-function mute(
+function ignoreIncomingStreams(
   connection: Connection,
   unanswered: Stream[],
-  received: (first: Stream) => void,
+  onStream: (first: Stream) => void,
 ): void {
-  const { muxer, onIncomingStream } = connection as unknown as Receiver
+  const { muxer, onIncomingStream } = connection as unknown as ConnectionInternals
   muxer.removeEventListener('stream', onIncomingStream as never)
   muxer.addEventListener('stream', ({ detail }) => {
     unanswered.push(detail)
-    received(detail)
+    onStream(detail)
   })
 }

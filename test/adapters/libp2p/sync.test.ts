@@ -23,7 +23,7 @@ async function pair(
   const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`], ...options })
-  await Promise.all([a.connected(b), b.connected(a)])
+  await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
   return [a, b]
 }
 
@@ -37,7 +37,7 @@ const padded = (n: number, bytes: number): SyncMessage => ({
 })
 
 const rootsOf = (each: TestNode): string[] =>
-  each.of('sync-received').map(({ message }) => ('root' in message ? message.root : ''))
+  each.eventsOfType('sync-received').map(({ message }) => ('root' in message ? message.root : ''))
 
 test('sync messages arrive in order in both directions', async (t) => {
   const [a, b] = await pair(t)
@@ -50,7 +50,7 @@ test('sync messages arrive in order in both directions', async (t) => {
   await a.until(() => rootsOf(a).length === 300, '300 messages')
   assert.deepEqual(rootsOf(b), numbers.map(String))
   assert.deepEqual(rootsOf(a), numbers.map(String))
-  assert.deepEqual(b.of('sync-received')[0], {
+  assert.deepEqual(b.eventsOfType('sync-received')[0], {
     type: 'sync-received',
     peer: a.id,
     message: probe(0),
@@ -61,9 +61,9 @@ test('a message sent as soon as a peer connects arrives', async (t) => {
   const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
-  await b.connected(a)
+  await b.waitForConnect(a)
   b.transport.send(a.id, probe(1))
-  await a.event('sync-received')
+  await a.waitForEvent('sync-received')
   assert.equal(
     a.events.findIndex(({ type }) => type === 'peer-connected'),
     0,
@@ -71,13 +71,13 @@ test('a message sent as soon as a peer connects arrives', async (t) => {
 })
 
 test('a joining node hears of all nodes of a large cluster at once, later only of as many as may join per minute', async (t) => {
-  const many = peerRateLimits.identities.burst + 200
+  const many = peerRateLimits.newNodes.burst + 200
   const entries = Array.from({ length: many }, (_, n) => {
     const keys = keyPairFromSeed(Buffer.alloc(32, `seed ${n}`))
     return createEntrySigner(keys)(makeNodeRecord(keys.id, 1, `h${n}`))
   })
   for (const joins of [true, false]) {
-    const [a, b] = await pair(t, { joins: () => joins })
+    const [a, b] = await pair(t, { isJoining: () => joins })
     for (let from = 0; from < many; from += 100) {
       const part = entries.slice(from, from + 100)
       const carried = part.map((entry) => ({ entry, remainMs: Number.POSITIVE_INFINITY }))
@@ -85,9 +85,9 @@ test('a joining node hears of all nodes of a large cluster at once, later only o
     }
     const isLast = ({ message }: EventOf<'sync-received'>) =>
       message.type === 'delta' && message.last
-    await b.event('sync-received', isLast)
+    await b.waitForEvent('sync-received', isLast)
     const received = b
-      .of('sync-received')
+      .eventsOfType('sync-received')
       .flatMap(({ message }) => (message.type === 'delta' ? message.carried : []))
     assert.ok(
       joins ? received.length === many : received.length < many,
@@ -103,24 +103,24 @@ test('a message that is too long or has no receiver is dropped without harm', as
   a.transport.send(b.id, {
     type: 'delta',
     carried: Array.from({ length: 20 }, (_, n) => ({
-      entry: { ...a.entry(n), envelope: new Uint8Array(8_000) },
+      entry: { ...a.makeSignedRecord(n), envelope: new Uint8Array(8_000) },
       remainMs: Number.POSITIVE_INFINITY,
     })),
     want: [],
     last: true,
   })
   a.transport.send(b.id, probe(2))
-  await b.event('sync-received')
+  await b.waitForEvent('sync-received')
   assert.deepEqual(rootsOf(b), ['2'])
-  assert.deepEqual(b.of('peer-disconnected'), [])
+  assert.deepEqual(b.eventsOfType('peer-disconnected'), [])
 })
 
 test('the queue for a peer that does not read is limited, and the rest keeps its order', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
   const slow = await connectRoguePeer(t, testKeyPair(1), a)
-  const incoming = await slow.incoming
+  const incoming = await slow.incomingStream
   incoming.pause()
-  await a.connected(slow)
+  await a.waitForConnect(slow)
   const message = padded(0, 4_096)
   const size = encodeMessage(message).length
   for (let n = 0; n < 1_000; n += 1)
@@ -151,31 +151,31 @@ test('an unknown message is ignored, and a frame above the limit ends only the s
   const frames = lpStream(stream)
   await frames.write(new Uint8Array([0xc1, 1, 2, 3]))
   await frames.write(encodeMessage(probe(1)))
-  await a.event('sync-received')
+  await a.waitForEvent('sync-received')
   const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
   await frames.write(new Uint8Array(70_000)).catch(() => undefined)
   await closed
   const again = lpStream(await rude.openStream())
   await again.write(encodeMessage(probe(2)))
-  await a.event('sync-received', () => true, 2)
+  await a.waitForEvent('sync-received', () => true, 2)
   assert.deepEqual(rootsOf(a), ['1', '2'])
-  assert.deepEqual(a.of('peer-disconnected'), [])
+  assert.deepEqual(a.eventsOfType('peer-disconnected'), [])
 })
 
 test('a node asked for a sign of life answers, and both exchange their digests', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
-  a.transport.digest('00112233445566ff')
+  a.transport.setDigest('00112233445566ff')
   const asking = await connectRoguePeer(t, testKeyPair(1), a)
-  const answers = lpStream(await asking.incoming)
+  const answers = lpStream(await asking.incomingStream)
   const frames = lpStream(await asking.openStream())
   const ping = [1, 0xab, 0xcd, 0, 0, 0, 0, 0, 0x12]
   // Messages that are too long or cut short are invalid.
   for (const wrong of [[], [1], ping.slice(1), [...ping, 0]])
     await frames.write(Uint8Array.from(wrong))
   await frames.write(Uint8Array.from(ping))
-  const { root } = await a.event('digest-received')
+  const { root } = await a.waitForEvent('digest-received')
   assert.equal(root, 'abcd000000000012')
-  assert.equal(a.of('digest-received').length, 1)
+  assert.equal(a.eventsOfType('digest-received').length, 1)
   for (;;) {
     // The node asks as well, because it has received nothing for long.
     const [kind, ...sent] = (await answers.read()).subarray()
@@ -187,7 +187,7 @@ test('a node asked for a sign of life answers, and both exchange their digests',
 test('a watched peer that falls silent is overdue within seconds', async (t) => {
   const a = await startTestNode(t, testKeyPair(0))
   const mute = await connectRoguePeer(t, testKeyPair(1), a)
-  await a.connected(mute)
-  a.transport.connect([{ id: mute.id, addresses: [], watched: true }])
-  await a.event('peer-overdue', ({ peer }) => peer === mute.id)
+  await a.waitForConnect(mute)
+  a.transport.setWantedPeers([{ id: mute.id, addresses: [], watched: true }])
+  await a.waitForEvent('peer-overdue', ({ peer }) => peer === mute.id)
 })

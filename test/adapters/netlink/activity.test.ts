@@ -50,7 +50,7 @@ if (await rerunInNamespace(import.meta.url)) {
     t.after(() => reader.close())
     await assert.rejects(reader.read([4]), /ENOENT/)
     const table = new ManagedNftTable(['inet starling-paths'])
-    await table.keep(contents)
+    await table.reconcile(contents)
     const seen = new Set<string>()
     for (const [from, to, port] of [
       ['172.16.5.9', '172.16.11.3'],

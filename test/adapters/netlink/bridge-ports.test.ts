@@ -8,41 +8,41 @@ describe('ports of a bridge', () => {
   beforeEach(() => {
     ports = new BridgePortTracker('starling0')
     // As in a dump, a port may come before its bridge.
-    ports.read([link(3, 'a', 4), link(4, 'starling0'), link(5, 'b', 4), link(6, 'c')])
+    ports.observeAll([link(3, 'a', 4), link(4, 'starling0'), link(5, 'b', 4), link(6, 'c')])
   })
 
   it('are loose when the bridge is deleted, whether they are reported before or after it', () => {
     ports.observe(link(3, 'a'))
     ports.observe({ ...link(4, 'starling0'), removed: true })
     ports.observe(link(5, 'b'))
-    assert.deepEqual([...ports.loose].sort(), [3, 5])
-    assert.deepEqual(ports.takeStrays(), [], 'the bridge is missed, not its ports')
+    assert.deepEqual([...ports.detachedIndexes].sort(), [3, 5])
+    assert.deepEqual(ports.takeRecentlyDetached(), [], 'the bridge is missed, not its ports')
   })
 
   it('are strays when somebody detaches them, but not when they end', () => {
     ports.observe(link(3, 'a'))
     ports.observe(link(5, 'b'))
     ports.observe({ ...link(5, 'b'), removed: true })
-    assert.deepEqual(ports.takeStrays(), [{ ifindex: 3, name: 'a' }])
-    assert.deepEqual(ports.takeStrays(), [])
-    assert.deepEqual(ports.loose, [3])
+    assert.deepEqual(ports.takeRecentlyDetached(), [{ ifindex: 3, name: 'a' }])
+    assert.deepEqual(ports.takeRecentlyDetached(), [])
+    assert.deepEqual(ports.detachedIndexes, [3])
   })
 
   it('are not loose on another bridge', () => {
     ports.observe(link(3, 'a', 9))
-    assert.deepEqual([ports.loose, ports.takeStrays()], [[], []])
+    assert.deepEqual([ports.detachedIndexes, ports.takeRecentlyDetached()], [[], []])
     ports.observe(link(5, 'b'))
     ports.observe(link(5, 'b', 9))
-    assert.deepEqual([ports.loose, ports.takeStrays()], [[], []])
+    assert.deepEqual([ports.detachedIndexes, ports.takeRecentlyDetached()], [[], []])
   })
 
   it('are no longer loose once attached to the next one', () => {
     ports.observe({ ...link(4, 'starling0'), removed: true })
     ports.observe({ ...link(3, 'a'), removed: true })
-    ports.read([link(5, 'b', 7), link(7, 'starling0')])
-    assert.deepEqual(ports.loose, [])
+    ports.observeAll([link(5, 'b', 7), link(7, 'starling0')])
+    assert.deepEqual(ports.detachedIndexes, [])
     ports.observe({ ...link(7, 'starling0'), removed: true })
-    assert.deepEqual(ports.loose, [5])
+    assert.deepEqual(ports.detachedIndexes, [5])
   })
 })
 

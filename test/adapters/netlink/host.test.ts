@@ -77,7 +77,7 @@ function bridges(): void {
   })
 
   test('a bridge answers only for the addresses that it is told', async () => {
-    const answering = (answers: NeighbourProxyConfig) =>
+    const answering = (proxyConfig: NeighbourProxyConfig) =>
       host.kernel.configureBridge({
         name: 'starling0',
         addresses: [
@@ -85,7 +85,7 @@ function bridges(): void {
           { address: addressOf('fd00:10:0:4::1'), length: 64 },
         ],
         former: [],
-        answers,
+        answers: proxyConfig,
       })
     const setting = (path: string) =>
       readFileSync(`/proc/sys/net/${path.replace('IF', 'starling0')}`, 'utf8').trim()
@@ -106,14 +106,14 @@ function bridges(): void {
     )
     assert.match((await proxies()).join(), /^fd00:10:0:4::5 +proxy/)
     // When the last container leaves, the bridge loses its carrier. A new bridge has one for a moment.
-    await log.change('a bridge without containers', isCarrier('starling0', false))
+    await log.waitForChange('a bridge without containers', isCarrier('starling0', false))
     for (const [port, carrier] of [
       ['master starling0', true],
       ['nomaster', false],
     ] as const) {
       log.clear()
-      await ip(`link set ${host.link}p ${port}`)
-      await log.change(port, isCarrier('starling0', carrier))
+      await ip(`link set ${host.linkName}p ${port}`)
+      await log.waitForChange(port, isCarrier('starling0', carrier))
     }
     assert.match((await proxies()).join(), /^fd00:10:0:4::5 +proxy/)
     await ip('-6 neigh add proxy fd00:10:0:4::9 dev starling0')
@@ -132,16 +132,16 @@ function bridges(): void {
 
   test('a correct bridge is not written to', async () => {
     assert.equal(await configure(), undefined)
-    await log.change('the address', (change) => change.type === 'address-added')
+    await log.waitForChange('the address', (change) => change.type === 'address-added')
     await ip('address add 10.0.2.5/24 dev starling0')
-    await log.change(
+    await log.waitForChange(
       'a first mark',
       (change) => change.type === 'address-added' && change.address.address.text === '10.0.2.5',
     )
     log.clear()
     assert.equal(await configure(), undefined)
     await ip('address del 10.0.2.5/24 dev starling0')
-    await log.change('a second mark', (change) => change.type === 'address-removed')
+    await log.waitForChange('a second mark', (change) => change.type === 'address-removed')
     const reported = log.changes.filter(
       (change) =>
         change.type !== 'address-removed' &&
@@ -160,8 +160,8 @@ function bridges(): void {
   test('a bridge keeps its hardware address when ports are added', async () => {
     assert.equal(await configure(), undefined)
     const before = await macAddress()
-    await ip(`link set ${host.link}p address 00:00:00:00:00:01`)
-    await ip(`link set ${host.link}p master starling0`)
+    await ip(`link set ${host.linkName}p address 00:00:00:00:00:01`)
+    await ip(`link set ${host.linkName}p master starling0`)
     assert.equal(await macAddress(), before)
   })
 
@@ -169,7 +169,10 @@ function bridges(): void {
     assert.equal(await configure(), undefined)
     const before = await macAddress()
     await ip('link del starling0')
-    const removed = await log.change('the removal', (change) => change.type === 'link-removed')
+    const removed = await log.waitForChange(
+      'the removal',
+      (change) => change.type === 'link-removed',
+    )
     assert.equal(removed.type === 'link-removed' && removed.name, 'starling0')
     assert.equal(await configure(), undefined)
     assert.equal(await macAddress(), before, 'containers know it as their neighbour')
@@ -186,7 +189,7 @@ function bridges(): void {
     await ip('link set stays master starling0')
     await host.kernel.dump()
     await ip('link del starling0')
-    await log.change('the removal', (change) => change.type === 'link-removed')
+    await log.waitForChange('the removal', (change) => change.type === 'link-removed')
     assert.equal(await configure(), undefined)
     assert.equal(await masterOf('stays'), 'starling0')
     await ip('link del stays')
@@ -270,12 +273,12 @@ function bridges(): void {
     await ip('link set ends master starling0')
     // Once this change arrives, no older news about ports is on its way.
     await ip('link add last type bridge')
-    await log.change('the last link', isNamed('last'))
+    await log.waitForChange('the last link', isNamed('last'))
     await ip('link del last')
     await host.kernel.dump()
     await ip('link del ends')
     await ip('link set stays nomaster')
-    const reported = await log.change('the port', (change) => change.type === 'port-left')
+    const reported = await log.waitForChange('the port', (change) => change.type === 'port-left')
     assert.equal(reported.type === 'port-left' && reported.name, 'stays')
     assert.equal(await configure(), undefined)
     assert.match(await ip('link show stays'), /master starling0/)
@@ -319,14 +322,14 @@ function uplinks(): void {
     return [name, ...nextHops.map(({ text }) => text)]
   }
   const seeds = (...texts: string[]) => ({
-    seedAddresses: () => Promise.resolve(texts.map(addressOf)),
+    resolveSeedAddresses: () => Promise.resolve(texts.map(addressOf)),
   })
 
   test('is where the seeds are, with the address that the kernel would send from', async () => {
     await ip('address add 10.0.6.1/24 dev other0')
     assert.deepEqual((await locate(seeds('10.0.6.9'))).slice(0, 2), ['other0', '10.0.6.1'])
-    assert.deepEqual(await locate(seeds('10.0.1.71')), [host.link, '10.0.1.70', 'fd00:1::70'])
-    assert.deepEqual(await locate(seeds('fd00:1::71')), [host.link, '10.0.1.70', 'fd00:1::70'])
+    assert.deepEqual(await locate(seeds('10.0.1.71')), [host.linkName, '10.0.1.70', 'fd00:1::70'])
+    assert.deepEqual(await locate(seeds('fd00:1::71')), [host.linkName, '10.0.1.70', 'fd00:1::70'])
   })
 
   test('is found even if a seed is this host itself', async () => {
@@ -335,15 +338,18 @@ function uplinks(): void {
 
   test('does not take a floating address named as a seed for its own', async () => {
     for (const floating of ['10.0.1.100/32', '10.0.1.100/24']) {
-      await ip(`address add ${floating} dev ${host.link}`)
-      assert.deepEqual((await locate(seeds('10.0.1.100'))).slice(0, 2), [host.link, '10.0.1.70'])
-      await ip(`address del ${floating} dev ${host.link}`)
+      await ip(`address add ${floating} dev ${host.linkName}`)
+      assert.deepEqual((await locate(seeds('10.0.1.100'))).slice(0, 2), [
+        host.linkName,
+        '10.0.1.70',
+      ])
+      await ip(`address del ${floating} dev ${host.linkName}`)
     }
   })
 
   test('ignores a seed without a route, or on loopback', async () => {
     assert.deepEqual(await locate(seeds('203.0.113.1', '127.0.0.1', '10.0.1.71')), [
-      host.link,
+      host.linkName,
       '10.0.1.70',
       'fd00:1::70',
     ])
@@ -364,12 +370,16 @@ function uplinks(): void {
     await ip('link del lan1')
     assert.deepEqual(nextHops, [])
     assert.ok(lack?.type === 'several')
-    assert.deepEqual([...lack.names].sort(), ['lan1', host.link])
+    assert.deepEqual([...lack.names].sort(), ['lan1', host.linkName])
   })
 
   test('is the only LAN with an address, whatever bridges exist and even if seeds do not resolve', async () => {
-    const seedAddresses = () => Promise.reject(new Error('no such name'))
-    assert.deepEqual(await locate({ seedAddresses }), [host.link, '10.0.1.70', 'fd00:1::70'])
+    const resolveSeedAddresses = () => Promise.reject(new Error('no such name'))
+    assert.deepEqual(await locate({ resolveSeedAddresses }), [
+      host.linkName,
+      '10.0.1.70',
+      'fd00:1::70',
+    ])
   })
 
   test('prefers a configured interface to the seeds', async () => {
@@ -378,15 +388,15 @@ function uplinks(): void {
   })
 
   test('has no next hop on a configured interface that does not exist, and names those that do', async () => {
-    await ip(`link property add dev ${host.link} altname enp3s0f1-uplink`)
+    await ip(`link property add dev ${host.linkName} altname enp3s0f1-uplink`)
     const kernel = makeKernel({ interface: 'absent0' })
     const { lack } = await kernel.locateUplink([])
     await kernel.stop()
     assert.ok(lack?.type === 'absent' && lack.wanted === 'absent0')
     assert.ok(lack.names.includes('other0'))
-    assert.ok(lack.names.includes(`${host.link} or enp3s0f1-uplink`))
+    assert.ok(lack.names.includes(`${host.linkName} or enp3s0f1-uplink`))
     assert.deepEqual((await locate({ interface: 'enp3s0f1-uplink' })).slice(0, 2), [
-      host.link,
+      host.linkName,
       '10.0.1.70',
     ])
   })
@@ -399,10 +409,10 @@ function uplinks(): void {
       former: [],
       answers: disabledNeighbourProxyConfig,
     })
-    assert.equal((await kernel.locateUplink([])).name, host.link)
+    assert.equal((await kernel.locateUplink([])).name, host.linkName)
     await ip('address add 172.16.0.8/22 dev other0')
     await ip('address del 10.0.5.1/24 dev other0')
-    assert.equal((await kernel.locateUplink([prefixOf('172.16.0.0/22')])).name, host.link)
+    assert.equal((await kernel.locateUplink([prefixOf('172.16.0.0/22')])).name, host.linkName)
     await kernel.stop()
   })
 
@@ -415,7 +425,7 @@ function uplinks(): void {
 
   test('uses a configured next hop even if no interface has it', async () => {
     const options = { nextHops: [addressOf('192.0.2.77')], ...seeds('10.0.1.71') }
-    assert.deepEqual(await locate(options), [host.link, '192.0.2.77', 'fd00:1::70'])
+    assert.deepEqual(await locate(options), [host.linkName, '192.0.2.77', 'fd00:1::70'])
   })
 }
 
@@ -431,17 +441,17 @@ function forwarding(): void {
     writeFileSync(v4, '0')
     writeFileSync(v6, '0')
     await ip('link add other0 type bridge')
-    assert.deepEqual([believes(host.link), believes('other0')], ['1', '1'])
-    assert.equal((await host.kernel.locateUplink([])).name, host.link)
-    assert.deepEqual(await host.kernel.checkForwarding([4], []), {
+    assert.deepEqual([believes(host.linkName), believes('other0')], ['1', '1'])
+    assert.equal((await host.kernel.locateUplink([])).name, host.linkName)
+    assert.deepEqual(await host.kernel.ensureForwarding([4], []), {
       restored: ['net.ipv4.ip_forward'],
     })
     assert.deepEqual([read(v4), read(v6)], ['1', '0'])
-    assert.deepEqual(await host.kernel.checkForwarding([4, 6], []), {
+    assert.deepEqual(await host.kernel.ensureForwarding([4, 6], []), {
       restored: ['net.ipv6.conf.all.forwarding'],
     })
     assert.deepEqual([read(v4), read(v6)], ['1', '1'])
-    assert.deepEqual([believes(host.link), believes('other0')], ['2', '1'])
+    assert.deepEqual([believes(host.linkName), believes('other0')], ['2', '1'])
     await host.stop()
   })
 
@@ -450,19 +460,19 @@ function forwarding(): void {
     writeFileSync(v6, '1')
     writeFileSync('/proc/sys/net/ipv6/conf/all/accept_ra', '1')
     await host.kernel.locateUplink([])
-    await host.kernel.checkForwarding([6], [])
-    assert.equal(believes(host.link), '1')
+    await host.kernel.ensureForwarding([6], [])
+    assert.equal(believes(host.linkName), '1')
     writeFileSync(v6, '0')
-    await host.kernel.checkForwarding([6], [])
-    assert.equal(believes(host.link), '2')
-    await ip(`link del ${host.link}`)
-    await ip(`link add ${host.link} type veth peer name ${host.link}p`)
-    await ip(`link set ${host.link} up`)
-    await ip(`address add 10.0.1.70/24 dev ${host.link}`)
-    assert.equal(believes(host.link), '1')
+    await host.kernel.ensureForwarding([6], [])
+    assert.equal(believes(host.linkName), '2')
+    await ip(`link del ${host.linkName}`)
+    await ip(`link add ${host.linkName} type veth peer name ${host.linkName}p`)
+    await ip(`link set ${host.linkName} up`)
+    await ip(`address add 10.0.1.70/24 dev ${host.linkName}`)
+    assert.equal(believes(host.linkName), '1')
     await host.kernel.locateUplink([])
-    await host.kernel.checkForwarding([6], [])
-    assert.equal(believes(host.link), '2')
+    await host.kernel.ensureForwarding([6], [])
+    assert.equal(believes(host.linkName), '2')
     await host.stop()
   })
 }

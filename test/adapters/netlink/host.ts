@@ -84,8 +84,10 @@ export function makeSingleAddressRouteKeys(count: number, metric = 0): RouteKey[
 }
 
 /** Waits until a condition holds. It polls often, because kernel state is cheap to read. */
-export const eventually = (what: string, holds: () => boolean | Promise<boolean>): Promise<true> =>
-  until(what, holds, 60_000, { pauseMs: 5 })
+export const eventually = (
+  what: string,
+  condition: () => boolean | Promise<boolean>,
+): Promise<true> => until(what, condition, 60_000, { pauseMs: 5 })
 
 /** Runs many `ip` commands in one batch, and ignores those that fail. */
 export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): Promise<void> {
@@ -115,8 +117,8 @@ export async function makeKernelFixture(
   const kernel = makeKernel(uplink, reader)
   return {
     kernel,
-    hand,
-    link: uplinkName,
+    externalEditor,
+    linkName: uplinkName,
     stop: async () => {
       await kernel.stop()
       await removeHost()
@@ -124,15 +126,15 @@ export async function makeKernelFixture(
   }
 }
 
-export function makeKernel(uplink: Partial<UplinkOptions> = {}, reader?: string): Kernel {
+export function makeKernel(uplink: Partial<UplinkOptions> = {}, monitorPath?: string): Kernel {
   return new NetlinkKernel({
-    reader,
+    monitorPath,
     node: 'test',
     scope: routesOfInterestInTests,
     uplink: {
       nextHops: [],
       bridge: 'starling0',
-      seedAddresses: () => Promise.resolve([]),
+      resolveSeedAddresses: () => Promise.resolve([]),
       ...uplink,
     },
   })
@@ -150,9 +152,9 @@ async function removeHost(): Promise<void> {
   }
 }
 
-const hand: ExternalKernelEditor = {
-  addRoute: async (route) => void (await ip(`route add ${routeText(route)}`)),
-  removeRoute: async (route) => void (await ip(`route del ${routeText(route)}`)),
+const externalEditor: ExternalKernelEditor = {
+  addRoute: async (route) => void (await ip(`route add ${formatRouteArgs(route)}`)),
+  removeRoute: async (route) => void (await ip(`route del ${formatRouteArgs(route)}`)),
   setLink: async (name, state) => void (await ip(`link set ${name} ${state}`)),
   addAddress: async (name, text) => void (await ip(`address add ${text} dev ${name}`)),
   removeAddress: async (name, text) => void (await ip(`address del ${text} dev ${name}`)),
@@ -171,7 +173,7 @@ const hand: ExternalKernelEditor = {
   },
 }
 
-function routeText({ prefix, via, metric, protocol, table }: ExternalRoute): string {
+function formatRouteArgs({ prefix, via, metric, protocol, table }: ExternalRoute): string {
   const number = protocol === 'ours' ? routesOfInterestInTests.protocol : 'static'
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }

@@ -15,7 +15,7 @@ export class RouteModel {
   readonly log = new EventLog()
   readonly #kernel: Kernel
   #routes = new Map<string, KernelRoute>()
-  #reading: Promise<void> = Promise.resolve()
+  #pendingDump: Promise<void> = Promise.resolve()
   overruns = 0
 
   constructor(kernel: Kernel) {
@@ -25,7 +25,7 @@ export class RouteModel {
   readonly deliver = (event: KernelEvent): void => {
     if (event.type === 'kernel-overrun') {
       this.overruns += 1
-      this.#reading = this.read()
+      this.#pendingDump = this.reloadFromKernel()
     }
     if (event.type === 'kernel-changed') {
       for (const change of event.changes) {
@@ -36,12 +36,12 @@ export class RouteModel {
     this.log.deliver(event)
   }
 
-  async read(): Promise<void> {
+  async reloadFromKernel(): Promise<void> {
     const { routes } = await this.#kernel.dump()
     this.#routes = new Map(routes.map((route) => [keyOf(route), route]))
   }
 
-  answer(results: readonly RouteChangeResult[]): void {
+  applyResults(results: readonly RouteChangeResult[]): void {
     for (const { change, outcome } of results) {
       if (outcome !== 'done') continue
       if (change.type === 'remove') this.#routes.delete(keyOf(change.key))
@@ -54,14 +54,14 @@ export class RouteModel {
    * Asserts that the routes reconstructed from the netlink adapter's reports match the kernel's real routes. Waits for
    * any pending route dump first.
    */
-  async check(): Promise<void> {
-    await this.#reading
-    const believed = textsOf(this.#routes.values())
-    assert.deepEqual(believed, textsOf((await this.#kernel.dump()).routes))
+  async assertMatchesKernel(): Promise<void> {
+    await this.#pendingDump
+    const modelledRoutes = formatRoutes(this.#routes.values())
+    assert.deepEqual(modelledRoutes, formatRoutes((await this.#kernel.dump()).routes))
   }
 }
 
-const textsOf = (routes: Iterable<KernelRoute>): string[] =>
+const formatRoutes = (routes: Iterable<KernelRoute>): string[] =>
   [...routes]
     .map((route) => {
       const { target } = route

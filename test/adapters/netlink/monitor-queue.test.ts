@@ -81,11 +81,11 @@ function linkWith(flags: number, mtu = 1500): Buffer {
 
 /** Passes notifications from the reader to the queue. */
 class GatewayProbe {
-  readonly #sieve = new NotificationFilter()
+  readonly #filter = new NotificationFilter()
   readonly #queue = new KernelNotificationQueue()
 
   watch(watched: readonly string[]): void {
-    this.#sieve.order = {
+    this.#filter.config = {
       ownPort,
       readsRoutes: true,
       scope: serializeRoutesOfInterest(routesOfInterestInTests),
@@ -96,20 +96,20 @@ class GatewayProbe {
   offer(...messages: Buffer[]): void {
     for (const bytes of messages) {
       walkMessages(bytes, (message) => {
-        for (const passed of this.#sieve.offer(message)) this.#pass(passed)
+        for (const passed of this.#filter.offer(message)) this.#pass(passed)
       })
     }
   }
 
   take(): NotificationBatch {
-    if (this.#sieve.hasForeign) {
-      this.#pass(headerOnlyMessage(messageType.noop, { seq: this.#sieve.takeForeign() }))
+    if (this.#filter.hasForeignChanges) {
+      this.#pass(headerOnlyMessage(messageType.noop, { seq: this.#filter.takeForeignCount() }))
     }
-    return this.#queue.take()
+    return this.#queue.takeBatch()
   }
 
   get hasNews(): boolean {
-    return this.#queue.hasNews
+    return this.#queue.hasPending
   }
 
   #pass(bytes: Buffer): void {
@@ -124,15 +124,15 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
   return way
 }
 
-function textsOf(news: NotificationBatch, watched: readonly string[] = []): string[] {
+function textsOf(batch: NotificationBatch, watched: readonly string[] = []): string[] {
   const { protocol } = routesOfInterestInTests
   const filter = new RelevantRouteFilter(serializeRoutesOfInterest(routesOfInterestInTests))
   for (const key of watched) filter.watch(key)
-  return decodeNotifications(news.notifications, {
+  return decodeNotifications(batch.notifications, {
     interner: new AddressInterner(),
     filter,
     protocol,
-    linkSeen: () => undefined,
+    onLink: () => undefined,
   }).map(({ change, seq }) => {
     if (change.type === 'route-added' || change.type === 'route-removed') {
       const { prefix, target, owned } = change.route
@@ -155,8 +155,8 @@ test('routes outside the interest are counted, but not link-local ones', () => {
     route({ type: 'add', prefix: 'fe80::/64', via: 'fd00:1::1' }),
   )
   assert.equal(way.hasNews, false)
-  assert.equal(way.take().foreign, 4)
-  assert.equal(way.take().foreign, 0)
+  assert.equal(way.take().foreignCount, 4)
+  assert.equal(way.take().foreignCount, 0)
 })
 
 test('a route equal to or inside the interest is kept, and an owned one anywhere', () => {
@@ -198,9 +198,9 @@ test('own writes are counted, not kept, and mark what follows them', () => {
     route({ type: 'remove', prefix: '172.16.8.0/22' }),
     route({ type: 'add', seq: 42, ...own }),
   )
-  const news = way.take()
-  assert.deepEqual(textsOf(news).at(-1), '41 route-removed 172.16.8.0/22')
-  assert.equal(news.seq, 41)
+  const batch = way.take()
+  assert.deepEqual(textsOf(batch).at(-1), '41 route-removed 172.16.8.0/22')
+  assert.equal(batch.seq, 41)
   for (let seq = 43; seq <= 106; seq += 1) way.offer(route({ type: 'add', seq, ...own }))
   assert.deepEqual([way.hasNews, way.take().seq], [true, 105])
 })

@@ -50,8 +50,9 @@ function suite(reader: string): void {
     host = await makeKernelFixture({}, reader)
     model = new RouteModel(host.kernel)
     await host.kernel.start(model.deliver)
-    ifindex = (await host.kernel.dump()).links.find(({ name }) => name === host.link)?.ifindex ?? 0
-    await model.read()
+    ifindex =
+      (await host.kernel.dump()).links.find(({ name }) => name === host.linkName)?.ifindex ?? 0
+    await model.reloadFromKernel()
   })
   afterEach(() => host.stop())
 
@@ -63,7 +64,7 @@ function suite(reader: string): void {
   const remove = (key: RouteKey): RouteChange => ({ type: 'remove', key })
   const apply = async (changes: readonly RouteChange[]) => {
     const results = await host.kernel.apply(changes)
-    model.answer(results)
+    model.applyResults(results)
     return results.map(({ outcome }) => outcome)
   }
   const pidOfMonitor = () => {
@@ -71,7 +72,8 @@ function suite(reader: string): void {
     assert.ok(pid, 'the monitor runs')
     return pid
   }
-  const overrun = () => model.log.event('the overrun', (event) => event.type === 'kernel-overrun')
+  const overrun = () =>
+    model.log.waitForEvent('the overrun', (event) => event.type === 'kernel-overrun')
   const reports = () =>
     model.log.events.flatMap((event) =>
       event.type === 'problem-reported' ? [[event.report.code, event.report.active]] : [],
@@ -90,16 +92,16 @@ function suite(reader: string): void {
     await alien.write([...keys.map(add), ...keys.slice(100).map(remove)])
     process.kill(pid, 'SIGCONT')
     await overrun()
-    await model.check()
+    await model.assertMatchesKernel()
     assert.deepEqual(reports(), [])
     model.log.clear()
     await alien.write(keys.slice(0, 100).map(remove))
-    await model.log.change(
+    await model.log.waitForChange(
       'the last removal',
       (change) =>
         change.type === 'route-removed' && change.route.prefix.text === keys[99]?.prefix.text,
     )
-    await model.check()
+    await model.assertMatchesKernel()
   })
 
   test('writes continue without delay while it is stopped', async () => {
@@ -119,7 +121,7 @@ function suite(reader: string): void {
     }
     process.kill(pid, 'SIGCONT')
     await overrun()
-    await model.check()
+    await model.assertMatchesKernel()
   })
 
   test('a killed monitor is replaced, then a resync is requested, and the trouble ends', async () => {
@@ -128,7 +130,7 @@ function suite(reader: string): void {
     await ip('route add 172.20.0.0/22 via 10.0.1.80')
     await overrun()
     assert.notEqual(pidOfMonitor(), pid)
-    await model.log.event(
+    await model.log.waitForEvent(
       'the end of the trouble',
       (event) => event.type === 'problem-reported' && !event.report.active,
     )
@@ -136,40 +138,40 @@ function suite(reader: string): void {
       ['monitor-died', true],
       ['monitor-died', false],
     ])
-    await model.check()
+    await model.assertMatchesKernel()
     await ip('route del 172.20.0.0/22 via 10.0.1.80')
-    await model.log.change('a removal', (change) => change.type === 'route-removed')
-    await model.check()
+    await model.log.waitForChange('a removal', (change) => change.type === 'route-removed')
+    await model.assertMatchesKernel()
   })
 
   test('prefixes watched outside the interest survive a restart', async () => {
     await ip('route add 192.168.7.0/24 via 10.0.1.80')
     const key = { prefix: prefixOf('192.168.7.0/24'), metric: 0 }
     assert.deepEqual(await apply([add(key)]), ['exists'])
-    await model.log.change('the alien', (change) => change.type === 'route-added')
+    await model.log.waitForChange('the alien', (change) => change.type === 'route-added')
     process.kill(pidOfMonitor(), 'SIGKILL')
     await overrun()
     await ip('route del 192.168.7.0/24')
-    await model.log.change('its removal', (change) => change.type === 'route-removed')
-    await model.check()
+    await model.log.waitForChange('its removal', (change) => change.type === 'route-removed')
+    await model.assertMatchesKernel()
   })
 
   test('it ignores the signals of a terminal', async () => {
     const pid = pidOfMonitor()
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.kill(pid, signal)
     await ip('route add 172.20.0.0/22 via 10.0.1.80')
-    await model.log.change('the addition', (change) => change.type === 'route-added')
+    await model.log.waitForChange('the addition', (change) => change.type === 'route-added')
     assert.equal(pidOfMonitor(), pid)
   })
 
   test('a link that goes down and up at once is reported as both', async () => {
     await apply([add({ prefix: prefixOf('172.16.4.0/22'), metric: 0 })])
-    await ip(`link set ${host.link} down`)
-    await ip(`link set ${host.link} up`)
+    await ip(`link set ${host.linkName} down`)
+    await ip(`link set ${host.linkName} up`)
     const isState = (up: boolean) => (change: KernelChange) =>
       change.type === 'link-changed' && change.link.ifindex === ifindex && change.link.up === up
-    await model.log.change('down', isState(false))
-    await model.log.change('up', isState(true))
+    await model.log.waitForChange('down', isState(false))
+    await model.log.waitForChange('up', isState(true))
     const states = model.log.changes.flatMap((change) =>
       change.type === 'link-changed' && change.link.ifindex === ifindex ? [change.link.up] : [],
     )
@@ -208,9 +210,9 @@ function readers(): void {
     const model = new RouteModel(host.kernel)
     try {
       await host.kernel.start(model.deliver)
-      await model.log.event('the watch', (event) => event.type === 'kernel-overrun')
+      await model.log.waitForEvent('the watch', (event) => event.type === 'kernel-overrun')
       await ip('route add 172.20.0.0/22 via 10.0.1.80')
-      await model.log.change('the addition', (change) => change.type === 'route-added')
+      await model.log.waitForChange('the addition', (change) => change.type === 'route-added')
       assert.ok(model.log.events.every(({ type }) => type !== 'problem-reported'))
     } finally {
       await host.stop()
@@ -230,19 +232,19 @@ function readers(): void {
     const processes = output.map(
       ({ program, texts }) =>
         new NetlinkMonitorProcess(program, {
-          order: () => encodeNetlinkMonitorConfig(config),
-          message: (message) => {
+          encodeConfig: () => encodeNetlinkMonitorConfig(config),
+          onMessage: (message) => {
             const { type, seq, data, start, end } = message
             const isForeign = type === messageType.noop
             texts.push(isForeign ? `foreign ${seq}` : data.toString('hex', start, end))
           },
-          rest: () => undefined,
-          overrun: () => assert.fail('nothing is lost'),
-          ended: () => undefined,
+          onChunkEnd: () => undefined,
+          onOverrun: () => assert.fail('nothing is lost'),
+          onExit: () => undefined,
         }),
     )
     try {
-      const sizes = await Promise.all(processes.map((process) => process.order()))
+      const sizes = await Promise.all(processes.map((process) => process.updateConfig()))
       assert.ok(sizes.every((size) => size !== undefined && size > 0))
       const via = ['10.0.1.71', 'fd00:1::71']
       const v4 = [
@@ -261,10 +263,10 @@ function readers(): void {
         }
       }
       await ip('route add 192.168.0.0/16 via 10.0.1.71 proto 83')
-      await ip(`link set ${host.link} mtu 1400`)
+      await ip(`link set ${host.linkName} mtu 1400`)
       await ip('rule add priority 100 lookup 77')
       await ip('rule del priority 100 lookup 77')
-      await ip(`link set ${host.link} down`)
+      await ip(`link set ${host.linkName} down`)
       const [native, node] = output.map(({ texts }) => texts)
       const sum = (texts: readonly string[] = []) =>
         texts.reduce((total, text) => total + Number(/^foreign (\d+)/.exec(text)?.[1] ?? 0), 0)

@@ -42,7 +42,11 @@ if (await rerunInNamespace(import.meta.url))
       knownLinks: () => knownLinks(),
     })
     const read = async (...expected: readonly number[]) => {
-      const question = { bridge: 'br0', isSettled: () => true, expectedMacs: expected.map(macOf) }
+      const question = {
+        bridge: 'br0',
+        isSafeToCache: () => true,
+        expectedMacs: expected.map(macOf),
+      }
       return [...(await reader.read(question)).macs.values()]
     }
     assert.equal((await read()).length, 100)

@@ -35,8 +35,9 @@ function suite(): void {
     host = await makeKernelFixture()
     model = new RouteModel(host.kernel)
     await host.kernel.start(model.deliver)
-    ifindex = (await host.kernel.dump()).links.find(({ name }) => name === host.link)?.ifindex ?? 0
-    await model.read()
+    ifindex =
+      (await host.kernel.dump()).links.find(({ name }) => name === host.linkName)?.ifindex ?? 0
+    await model.reloadFromKernel()
   })
   afterEach(() => host.stop())
 
@@ -53,7 +54,7 @@ function suite(): void {
   const remove = (key: RouteKey): RouteChange => ({ type: 'remove', key })
   const apply = async (changes: readonly RouteChange[]) => {
     const results = await host.kernel.apply(changes)
-    model.answer(results)
+    model.applyResults(results)
     return results.map(({ outcome }) => outcome)
   }
   /**
@@ -76,7 +77,7 @@ function suite(): void {
       change.type === type &&
       change.route.prefix.text === '172.31.255.0/24' &&
       change.route.metric === metric
-    const reported = await model.log.event(
+    const reported = await model.log.waitForEvent(
       `the fence: ${type}`,
       (event) =>
         event.type === 'kernel-overrun' ||
@@ -90,9 +91,9 @@ function suite(): void {
     assert.ok((await apply(keys.map((key) => add(key)))).every((outcome) => outcome === 'done'))
     const { routes } = await host.kernel.dump()
     assert.equal(routes.filter(({ owned }) => owned).length, 10_000)
-    await model.check()
+    await model.assertMatchesKernel()
     assert.ok((await apply(keys.map(remove))).every((outcome) => outcome === 'done'))
-    await model.check()
+    await model.assertMatchesKernel()
   })
 
   test('in a large batch each failure belongs to its own change', async () => {
@@ -138,9 +139,9 @@ function suite(): void {
       { ...other, target: { type: 'unreachable' }, owned: true },
     ])
     await ip('-6 route del fd00:10:0:4::/64')
-    await model.log.change('its removal', (change) => change.type === 'route-removed')
+    await model.log.waitForChange('its removal', (change) => change.type === 'route-removed')
     assert.deepEqual(await apply([remove(other)]), ['done'])
-    await model.check()
+    await model.assertMatchesKernel()
   })
 
   test('a link-local next hop is looked up on the given interface', async () => {
@@ -157,7 +158,7 @@ function suite(): void {
   })
 
   test('an alien route of another kind is reported as such', async () => {
-    await ip(`route add 172.20.0.0/24 dev ${host.link}`)
+    await ip(`route add 172.20.0.0/24 dev ${host.linkName}`)
     await ip('route add blackhole 172.20.1.0/24')
     await ip('route add 172.20.2.0/24 nexthop via 10.0.1.81 nexthop via 10.0.1.82')
     await ip('route add 172.20.3.0/24 via 10.0.1.80 table 77')
@@ -172,7 +173,7 @@ function suite(): void {
       ],
     )
     await settle()
-    await model.check()
+    await model.assertMatchesKernel()
     await ip('route del 172.20.1.0/24')
   })
 
@@ -180,13 +181,13 @@ function suite(): void {
     const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
     await apply([add(key)])
     await ip('route replace 172.16.4.0/22 via 10.0.1.80')
-    const added = await model.log.change('it', (change) => change.type === 'route-added')
+    const added = await model.log.waitForChange('it', (change) => change.type === 'route-added')
     assert.deepEqual(added, {
       type: 'route-added',
       route: { ...key, target: via('10.0.1.80'), owned: false },
     })
     assert.deepEqual(await apply([remove(key)]), ['absent'])
-    await model.check()
+    await model.assertMatchesKernel()
   })
 
   test('answers and events together are right while another process writes the same keys', async () => {
@@ -211,7 +212,7 @@ function suite(): void {
     }
     await meddler
     await settle()
-    await model.check()
+    await model.assertMatchesKernel()
     assert.equal(model.overruns, 0)
   })
 
@@ -220,15 +221,15 @@ function suite(): void {
     const pid = kernelMonitorPid()
     const keys = makeSingleAddressRouteKeys(capacityMax)
     await apply(keys.map((key) => add(key)))
-    await model.log.event('the overrun', (event) => event.type === 'kernel-overrun')
+    await model.log.waitForEvent('the overrun', (event) => event.type === 'kernel-overrun')
     await ip(`route del ${keys[5]?.prefix.text}`)
-    await model.log.change(
+    await model.log.waitForChange(
       'a removal after it',
       (change) =>
         change.type === 'route-removed' && change.route.prefix.text === keys[5]?.prefix.text,
     )
     assert.equal(kernelMonitorPid(), pid)
-    await model.check()
+    await model.assertMatchesKernel()
     assert.equal(model.overruns, 1)
   })
 
@@ -245,7 +246,7 @@ function suite(): void {
       batch.filter((_, i) => i % 3 === 0).map((key) => remove({ ...key, metric: 9 })),
     )
     await settle()
-    await model.check()
+    await model.assertMatchesKernel()
     await ipBatch(['route flush table main proto 4', 'route flush table main proto 83'])
   })
 
@@ -253,7 +254,7 @@ function suite(): void {
     const key = { prefix: prefixOf('fd00:10:4::/64'), metric: 1024 }
     await apply([add(key, 'fd00:1::71')])
     await ip('-6 route append fd00:10:4::/64 via fd00:1::99 proto static')
-    const fib = FibView.of((await host.kernel.dump()).routes)
+    const fib = FibView.fromRoutes((await host.kernel.dump()).routes)
     const changes = reconcileRoute(key, undefined, fib, { removals: 'allowed' })
     const results = await host.kernel.apply(changes)
     assert.deepEqual(

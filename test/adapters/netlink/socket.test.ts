@@ -9,38 +9,41 @@ import {
   NetlinkRequestSocket,
 } from '../../../src/adapters/netlink/socket.ts'
 
-function dump(socket: NetlinkRequestSocket, visit: NetlinkRequestBatch['visit']): Promise<void> {
+function dump(
+  socket: NetlinkRequestSocket,
+  onResponse: NetlinkRequestBatch['onResponse'],
+): Promise<void> {
   const writer = new MessageWriter(64)
-  const seq = socket.reserve(1)
+  const seq = socket.reserveSequenceNumbers(1)
   writer.seq = seq
   encodeLinkQuery(writer)
-  return socket.exchange({ bytes: writer.bytes, firstSeq: seq, lastSeq: seq, visit })
+  return socket.exchange({ bytes: writer.bytes, firstSeq: seq, lastSeq: seq, onResponse })
 }
 
 /** The kernel never answers NOOP messages. */
 function ask(socket: NetlinkRequestSocket): Promise<void> {
   const writer = new MessageWriter(64)
-  const seq = socket.reserve(1)
+  const seq = socket.reserveSequenceNumbers(1)
   writer.seq = seq
   writer.begin(1)
   return socket.exchange({
     bytes: writer.bytes,
     firstSeq: seq,
     lastSeq: seq,
-    visit: () => undefined,
+    onResponse: () => undefined,
   })
 }
 
 test('a missing answer is a failure, and the next exchange works on the same port', async () => {
   const socket = new NetlinkRequestSocket(32_768, { timeoutMs: 20 })
-  const { port } = socket
+  const { portId } = socket
   await assert.rejects(ask(socket), { code: 'ETIMEDOUT' })
   let links = 0
   await dump(socket, () => {
     links += 1
   })
   assert.ok(links > 1)
-  assert.equal(socket.port, port)
+  assert.equal(socket.portId, portId)
   await socket.close()
 })
 

@@ -44,7 +44,7 @@ test('every body within its limits fits an envelope, a message and the state fil
       fc.nat(),
       fc.array(anyPrefix),
       (body, incarnation, announced) => {
-        const entry = self.seal(body)
+        const entry = self.signer(body)
         assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })
         const remainMs = body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000
         const carried = [{ entry, remainMs }]
@@ -80,7 +80,7 @@ test('others can read a record with everything at its limit', () => {
         addressBits(6),
       ),
     )
-  const entry = self.seal(
+  const entry = self.signer(
     makeRecord(self, {
       name: 'n'.repeat(recordLimits.nameLength),
       software: 's'.repeat(recordLimits.nameLength),
@@ -114,7 +114,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
         const isRecord = entry.body.kind === 'record'
         set.merge({ entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs }, 0)
       }
-      const all = set.allCarried(0)
+      const all = set.allEntriesWithTtl(0)
       assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(all))), all)
       const empty = new RecordMap(60_000)
       for (const summary of answerBucketDigests(empty, set.buckets)) {
@@ -132,8 +132,8 @@ test("a record set can always be stored and sent within its readers' limits", ()
 })
 
 test('a list of known nodes at its limit is read whole, and a longer one as far as it fits, so that the agent starts', () => {
-  const one = self.seal(makeRecord(self))
-  const another = testNode(2).seal(makeRecord(testNode(2)))
+  const one = self.signer(makeRecord(self))
+  const another = testNode(2).signer(makeRecord(testNode(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
   const full = Array.from({ length: maxCachedNodeEntries }, () => item)
   const beyond = [...full, { ...item, entry: another }]

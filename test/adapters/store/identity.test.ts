@@ -83,8 +83,8 @@ describe('identity', () => {
     it(`is not created again if \`${name}\` of a former one is left`, () =>
       withTempDirectory(async (directory) => {
         const store = await openStore(directory, (await loadOrCreateIdentity(directory, seed)).id)
-        if (name === 'own') await store.persistOwn(sampleOwnState(1))
-        else await store.persistKnown([])
+        if (name === 'own') await store.persistOwnState(sampleOwnState(1))
+        else await store.persistKnownEntries([])
         await rm(join(directory, 'identity'))
         const error = await refusal(directory)
         assert.equal(error.code, 'missing-identity')

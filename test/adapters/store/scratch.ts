@@ -17,11 +17,11 @@ export async function withTempDirectory<T>(use: (directory: string) => Promise<T
   }
 }
 
-const writer = fileURLToPath(new URL('./writer.ts', import.meta.url))
+const writerScript = fileURLToPath(new URL('./writer.ts', import.meta.url))
 
 /** Starts a process that writes into `directory`. See writer.ts for the modes. */
 export const spawnStoreWriter = (mode: string, directory: string): ChildProcess =>
-  spawn(process.execPath, [writer, mode, directory], { stdio: ['ignore', 'pipe', 'inherit'] })
+  spawn(process.execPath, [writerScript, mode, directory], { stdio: ['ignore', 'pipe', 'inherit'] })
 
 /** Like `spawnStoreWriter`, but on a tmpfs that is mounted at `directory` for that process only. */
 export const spawnStoreWriterOnTmpfs = (
@@ -39,7 +39,7 @@ export const spawnStoreWriterOnTmpfs = (
       mount.options,
       directory,
       process.execPath,
-      writer,
+      writerScript,
       mount.mode,
     ],
     { stdio: ['ignore', 'pipe', 'inherit'] },

@@ -21,7 +21,7 @@ testStoreConformance('a directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))
   return {
     store: await openStore(directory, keyPairOfStoreOwner.id),
-    crash: () => openStore(directory, keyPairOfStoreOwner.id),
+    crashAndReopen: () => openStore(directory, keyPairOfStoreOwner.id),
     close: () => rm(directory, { recursive: true, force: true }),
   }
 })
@@ -30,8 +30,8 @@ const files = ['own', 'known'] as const
 
 async function fill(directory: string): Promise<void> {
   const store = await openStore(directory, keyPairOfStoreOwner.id)
-  await store.persistOwn(sampleOwnState(3))
-  await store.persistKnown([{ entry: makeSignedRecord(testKeyPair(2), 1), remainMs: 5_000 }])
+  await store.persistOwnState(sampleOwnState(3))
+  await store.persistKnownEntries([{ entry: makeSignedRecord(testKeyPair(2), 1), remainMs: 5_000 }])
 }
 
 /** Returns the error with which the directory is refused. */
@@ -119,7 +119,10 @@ describe('state files', () => {
   it('refuses an own state whose record another node wrote', () =>
     withTempDirectory(async (directory) => {
       const store = await openStore(directory, keyPairOfStoreOwner.id)
-      await store.persistOwn({ ...sampleOwnState(1), entry: makeSignedRecord(testKeyPair(2), 1) })
+      await store.persistOwnState({
+        ...sampleOwnState(1),
+        entry: makeSignedRecord(testKeyPair(2), 1),
+      })
       assert.equal((await refusal(directory)).code, 'foreign-key')
     }))
 
@@ -149,9 +152,11 @@ describe('state files', () => {
     withTempDirectory(async (directory) => {
       const state = join(directory, 'state')
       const store = await openStore(state, keyPairOfStoreOwner.id)
-      await assert.rejects(async () => store.persistOwn(sampleOwnState(1)), { code: 'unwritable' })
+      await assert.rejects(async () => store.persistOwnState(sampleOwnState(1)), {
+        code: 'unwritable',
+      })
       await mkdir(state)
-      await store.persistOwn(sampleOwnState(2))
+      await store.persistOwnState(sampleOwnState(2))
       assert.equal((await store.load()).own.incarnation, 2)
     }))
 })

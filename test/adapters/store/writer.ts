@@ -18,33 +18,33 @@ const seed = () => keyPairOfStoreOwner.seed
  * Stores the node's state in an endless loop, with an increasing incarnation number. Prints each number once it is on
  * disk.
  */
-async function loop(state: string): Promise<void> {
-  const keys = await loadOrCreateIdentity(state, seed)
-  const store = await openStore(state, keys.id)
+async function writeForever(stateDir: string): Promise<void> {
+  const keys = await loadOrCreateIdentity(stateDir, seed)
+  const store = await openStore(stateDir, keys.id)
   const first = (await store.load()).own.incarnation
   process.stdout.write('ready\n')
   for (let incarnation = first + 1; ; incarnation += 1) {
-    await store.persistOwn(sampleOwnState(incarnation))
+    await store.persistOwnState(sampleOwnState(incarnation))
     process.stdout.write(`${incarnation}\n`)
   }
 }
 
 /** Runs each store operation once and prints its result: `ok`, or the StoreError. */
-async function once(state: string): Promise<void> {
-  const keys = await attempt('identity', () => loadOrCreateIdentity(state, seed))
-  const store = await openStore(state, keys?.id ?? keyPairOfStoreOwner.id)
-  await attempt('own', () => store.persistOwn(sampleOwnState(1)))
+async function runEachOperation(stateDir: string): Promise<void> {
+  const keys = await runAndReport('identity', () => loadOrCreateIdentity(stateDir, seed))
+  const store = await openStore(stateDir, keys?.id ?? keyPairOfStoreOwner.id)
+  await runAndReport('own', () => store.persistOwnState(sampleOwnState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({
     entry: sampleOwnState(index).entry,
     remainMs: 1,
   })).flatMap(({ entry, remainMs }) => (entry ? [{ entry, remainMs }] : []))
-  await attempt('known', () => store.persistKnown(big))
-  await attempt('own again', () => store.persistOwn(sampleOwnState(2)))
+  await runAndReport('known', () => store.persistKnownEntries(big))
+  await runAndReport('own again', () => store.persistOwnState(sampleOwnState(2)))
   const { own } = await store.load()
   process.stdout.write(`loaded ${own.incarnation}\n`)
 }
 
-async function attempt<T>(step: string, action: () => AsyncResult<T>): Promise<T | undefined> {
+async function runAndReport<T>(step: string, action: () => AsyncResult<T>): Promise<T | undefined> {
   try {
     const value = await action()
     process.stdout.write(`${step}: ok\n`)
@@ -56,10 +56,10 @@ async function attempt<T>(step: string, action: () => AsyncResult<T>): Promise<T
   }
 }
 
-if (mode === 'loop') await loop(directory)
-else if (mode === 'once') await once(directory)
+if (mode === 'loop') await writeForever(directory)
+else if (mode === 'once') await runEachOperation(directory)
 else if (mode === 'unprivileged') {
   chmodSync(directory, 0o555)
   process.seteuid?.(65_534)
-  await once(directory)
+  await runEachOperation(directory)
 }

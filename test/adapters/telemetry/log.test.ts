@@ -119,8 +119,8 @@ describe('the log', () => {
     const pipe = openSync(path, 'r+')
     const out = log({ fd: pipe })
     for (let line = 0; line < 5_000; line += 1) out.info(`line ${line}`)
-    const { lost } = out
-    assert.ok(lost > 3_000 && lost < 5_000)
+    const { droppedLineCount } = out
+    assert.ok(droppedLineCount > 3_000 && droppedLineCount < 5_000)
     const bytes = Buffer.alloc(1_000_000)
     const read = () => bytes.toString('utf8', 0, readSync(pipe, bytes))
     const first = read()
@@ -133,10 +133,10 @@ describe('the log', () => {
       output.slice(-2).map((line) => [line.msg, line.lost]),
       [
         ['again', undefined],
-        [`${lost} lines were lost: nobody read the log`, lost],
+        [`${droppedLineCount} lines were lost: nobody read the log`, droppedLineCount],
       ],
     )
-    assert.equal(output.length, 5_000 - lost + 2, 'no line is cut')
+    assert.equal(output.length, 5_000 - droppedLineCount + 2, 'no line is cut')
     closeSync(pipe)
   })
 
@@ -145,7 +145,7 @@ describe('the log', () => {
     const { fd: socket } = (deaf.stdin as unknown as { _handle: { fd: number } })._handle
     const out = log({ fd: socket })
     for (let line = 0; line < 20_000; line += 1) out.info(`line ${line}`)
-    assert.ok(out.lost > 0 && out.lost < 20_000)
+    assert.ok(out.droppedLineCount > 0 && out.droppedLineCount < 20_000)
     deaf.kill()
   })
 

@@ -18,7 +18,7 @@ let agent: FakeAgent
 before(async () => {
   const view = viewWithProblems()
   agent = await startFakeAgent({ ...view, name: 'a-node-of-ours' })
-  agent.recent = [
+  agent.recentNotes = [
     { note: { code: 'node-joined', node: view.self, name: 'long-gone' }, timeMs: 0 },
     { note: { code: 'bridge-failed', name: 'starling0', error: `${key} ${token}` }, timeMs: 0 },
     {

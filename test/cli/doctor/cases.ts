@@ -22,18 +22,18 @@ export const factsWithIptablesRules = (...lines: readonly string[]) => ({
     {
       family: 4 as const,
       program: 'iptables-nft',
-      saved: ['*filter', ...lines, 'COMMIT'].join('\n'),
+      saveOutput: ['*filter', ...lines, 'COMMIT'].join('\n'),
     },
   ]),
 })
 
 export function registerTestsForDoctorChecks<Known extends DoctorFacts>(
   checks: readonly DoctorCheck<Known>[],
-  sound: () => Known,
+  healthyFacts: () => Known,
   cases: readonly DoctorCase<Known>[],
 ): void {
   test('finds nothing wrong with a healthy host', () => {
-    const findings = checks.flatMap(({ evaluate }) => evaluate(sound()))
+    const findings = checks.flatMap(({ evaluate }) => evaluate(healthyFacts()))
     assert.deepEqual(
       findings.filter(({ verdict }) => verdict !== 'ok'),
       [],
@@ -44,7 +44,7 @@ export function registerTestsForDoctorChecks<Known extends DoctorFacts>(
     test(`${code} is ${verdict}: ${what.source}`, () => {
       const findings = checks
         .filter((check) => check.code === code)
-        .flatMap(({ evaluate }) => evaluate({ ...sound(), ...change }))
+        .flatMap(({ evaluate }) => evaluate({ ...healthyFacts(), ...change }))
       const finding = findings.find(({ message }) => what.test(message))
       assert.equal(finding?.verdict, verdict, JSON.stringify(findings))
       assert.equal(finding?.mend === '', verdict === 'ok', 'what is not well has a fix')

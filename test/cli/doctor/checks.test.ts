@@ -57,15 +57,15 @@ const forwarding = (
     name: 'f',
     hook: 'forward',
     policy: 'accept',
-    others: new Map(),
+    tableChains: new Map(),
   } as const
   return { forwarding: knownFact([{ ...chain, verdicts, ...change }]) }
 }
 const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
   reachability: {
-    from: ['172.16.0.1'],
+    sourceAddresses: ['172.16.0.1'],
     probed: [{ name: 'b', gateway: '172.16.4.1', outcome, ms: 1 }],
-    left: 3,
+    unprobedCount: 3,
   },
 })
 const seed = (facts: Partial<DoctorFacts['seeds'][number]>) => ({
@@ -97,8 +97,18 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /nft_masq, so .* outside/,
     kernel({ nft_masq: 'replaced' }, { masquerades: true }),
   ],
-  ['kernel', 'warn', /vxlan, so hosts behind/, kernel({ vxlan: 'not-installed' }, { wraps: true })],
-  ['kernel', 'warn', /xt_comment/, kernel({ xt_comment: 'not-installed' }, { opens: true })],
+  [
+    'kernel',
+    'warn',
+    /vxlan, so hosts behind/,
+    kernel({ vxlan: 'not-installed' }, { isTunnelEnabled: true }),
+  ],
+  [
+    'kernel',
+    'warn',
+    /xt_comment/,
+    kernel({ xt_comment: 'not-installed' }, { opensForwarding: true }),
+  ],
   [
     'state-space',
     'fail',
@@ -395,7 +405,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /1 of them behind routers/,
     {
       ...noAgent,
-      setup: { ...doctorSettings, wraps: true },
+      setup: { ...doctorSettings, isTunnelEnabled: true },
       seeds: [{ seed: 'h2', addresses: ['10.9.0.2'], answer: dropped }],
     },
   ],
@@ -479,7 +489,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
   ],
   ['forward-unlimited', 'warn', /IPv4 and IPv6 forwarding/, { unlimited: [4, 6] }],
   ['agent', 'unknown', /no agent listens/, noAgent],
-  ['agent-here', 'unknown', /namespace/, { agent: { ...agentFacts(), isHere: false } }],
+  ['agent-here', 'unknown', /namespace/, { agent: { ...agentFacts(), isInThisNamespace: false } }],
   [
     'convergence',
     'warn',
@@ -646,8 +656,11 @@ test('suggests no setting that is already on, and never opens the host to the LA
     fixOf(routes(makeHostRoute('172.31.0.0/16', 'eth0'))) ?? '',
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
-  assert.match(fixOf({ setup: { ...doctorSettings, wraps: true } }) ?? '', /--add-port=4790\/udp/)
-  const opens = { setup: { ...doctorSettings, opens: true } }
+  assert.match(
+    fixOf({ setup: { ...doctorSettings, isTunnelEnabled: true } }) ?? '',
+    /--add-port=4790\/udp/,
+  )
+  const opens = { setup: { ...doctorSettings, opensForwarding: true } }
   for (const change of [
     factsWithIptablesRules(':FORWARD DROP [0:0]'),
     forwarding('t', ['drop', 'drop']),

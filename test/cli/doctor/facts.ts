@@ -20,11 +20,11 @@ export const doctorSettings: DoctorSettings = {
   protocol: 83,
   seeds: [],
   masquerades: false,
-  opens: false,
-  written: new Map(),
+  opensForwarding: false,
+  valuesByKey: new Map(),
   tunnelPort: 4790,
   wireguardPort: 0,
-  wraps: false,
+  isTunnelEnabled: false,
 }
 
 export const makeHostRoute = (
@@ -44,7 +44,7 @@ export function agentFacts(): AgentFacts {
     routes: [],
     peers: view.nodes.map(toPeerInfo),
     settings: [],
-    isHere: true,
+    isInThisNamespace: true,
   }
 }
 
@@ -98,7 +98,9 @@ export function doctorFactsOfHealthyHost(): DoctorFacts {
     networkd: knownFact({ isRunning: false, managesForeignRoutes: true, bridgeFile: '' }),
     networkManager: knownFact({ isRunning: false, unmanaged: [] }),
     docker: knownFact({ isThere: false, pools: undefined }),
-    iptables: knownFact([{ family: 4, program: 'iptables-nft', saved: emptyIptables.join('\n') }]),
+    iptables: knownFact([
+      { family: 4, program: 'iptables-nft', saveOutput: emptyIptables.join('\n') },
+    ]),
     forwarding: knownFact([]),
     unlimited: [],
     seeds: [
@@ -109,9 +111,9 @@ export function doctorFactsOfHealthyHost(): DoctorFacts {
       },
     ],
     reachability: {
-      from: ['172.16.0.1'],
+      sourceAddresses: ['172.16.0.1'],
       probed: [{ name: 'b', gateway: '172.16.4.1', outcome: 'answered', ms: 0.4 }],
-      left: 0,
+      unprobedCount: 0,
     },
     unprobed: undefined,
   }

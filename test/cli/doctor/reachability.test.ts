@@ -39,8 +39,8 @@ describe('a thousand gateways', () => {
     const some = await ask(port, false)
     const all = await ask(port, true)
     server.close()
-    assert.deepEqual([some.probed.length, some.left], [64, 936])
-    assert.deepEqual([all.probed.length, all.left], [1_000, 0])
+    assert.deepEqual([some.probed.length, some.unprobedCount], [64, 936])
+    assert.deepEqual([all.probed.length, all.unprobedCount], [1_000, 0])
     const outcome = (name: string) => all.probed.find((probe) => probe.name === name)?.outcome
     assert.deepEqual([outcome('h0'), outcome('h999')], ['answered', 'refused'])
   })
@@ -48,9 +48,9 @@ describe('a thousand gateways', () => {
   test('are not checked for hosts that are down, or without an address to ask from', async () => {
     const down = { ...thousand, peers: [{ ...peer, liveness: 'host-down' }] }
     assert.deepEqual(await probeGateways(down, 1, true), {
-      from: ['127.0.0.1'],
+      sourceAddresses: ['127.0.0.1'],
       probed: [],
-      left: 0,
+      unprobedCount: 0,
     })
     const early = { ...thousand, status: { ...status, claims: [] } }
     assert.match(String(await probeGateways(early, 1, true)), /no confirmed subnet/)

@@ -33,17 +33,17 @@ export class AllocatorFixture {
   readonly #problems: ProblemsByTopic = new Map()
   context: AgentContext
   bootId = 'boot'
-  readonly table = new LeaseTable()
+  readonly leaseTable = new LeaseTable()
   /** The lease changes of the store write that is in progress, if any. */
-  pending: readonly LeaseChange[] | undefined
+  pendingChanges: readonly LeaseChange[] | undefined
   ipam: Ipam
   /** The effects that the allocator has emitted, except for command replies and lease writes. */
-  readonly others: Effect[] = []
-  readonly #reserve: readonly ReservedRange[]
+  readonly otherEffects: Effect[] = []
+  readonly #reservedRanges: readonly ReservedRange[]
   readonly #rng: () => number
-  readonly #witnessed: boolean
+  readonly #hasWitnesses: boolean
   #subnets: readonly string[]
-  #ids = 0
+  #lastCommandId = 0
   readonly #replies = new Map<number, CommandResult>()
 
   constructor(
@@ -56,11 +56,11 @@ export class AllocatorFixture {
     } = {},
   ) {
     this.#subnets = subnets
-    this.#reserve = options.reserve ?? []
+    this.#reservedRanges = options.reserve ?? []
     this.#rng = options.rng ?? (() => 0)
-    this.#witnessed = options.witnessed ?? false
-    this.context = this.#open(0)
-    this.ipam = this.#make(options.stored ?? this.table.stored())
+    this.#hasWitnesses = options.witnessed ?? false
+    this.context = this.#createContext(0)
+    this.ipam = this.#createIpam(options.stored ?? this.leaseTable.snapshot())
   }
 
   get now(): number {
@@ -77,84 +77,84 @@ export class AllocatorFixture {
 
   /** Simulates a crash: changes that the store has not written are lost. */
   restart(): void {
-    this.pending = undefined
-    this.context = this.#open(this.now)
-    this.ipam = this.#make(this.table.stored())
+    this.pendingChanges = undefined
+    this.context = this.#createContext(this.now)
+    this.ipam = this.#createIpam(this.leaseTable.snapshot())
   }
 
-  serve(subnets: readonly string[]): void {
+  serveSubnets(subnets: readonly string[]): void {
     this.#subnets = subnets
-    this.ipam.allocator.serve(subnets.map(prefixOf))
-    this.perform()
+    this.ipam.allocator.setActiveSubnets(subnets.map(prefixOf))
+    this.processEffects()
   }
 
-  /** Requests addresses for container `id`. Returns the command id, for use with `answer`. */
+  /** Requests addresses for container `id`. Returns the command id, for use with `replyTo`. */
   request(id: string, requested: AllocationOptions = {}): number {
-    this.#ids += 1
+    this.#lastCommandId += 1
     const request = makeLeaseRequest(id, requested)
-    const inode = requested.inode ?? `4:${this.#ids}`
+    const inode = requested.inode ?? `4:${this.#lastCommandId}`
     const witness = { bootId: this.bootId, path: `/run/netns/${id}`, inode }
-    this.ipam.allocate(this.#ids, this.#witnessed ? { ...request, witness } : request)
-    this.perform()
-    return this.#ids
+    this.ipam.allocate(this.#lastCommandId, this.#hasWitnesses ? { ...request, witness } : request)
+    this.processEffects()
+    return this.#lastCommandId
   }
 
-  requestRelease(id: string, only?: string): number {
-    this.#ids += 1
-    const address = only === undefined ? undefined : addressOf(only)
-    this.ipam.release(this.#ids, makeAttachment(id), address)
-    this.perform()
-    return this.#ids
+  requestRelease(id: string, onlyAddress?: string): number {
+    this.#lastCommandId += 1
+    const address = onlyAddress === undefined ? undefined : addressOf(onlyAddress)
+    this.ipam.release(this.#lastCommandId, makeAttachment(id), address)
+    this.processEffects()
+    return this.#lastCommandId
   }
 
   requestAdopt(held: readonly { id: string; address: Address }[]): number {
-    this.#ids += 1
+    this.#lastCommandId += 1
     const all = held.map(({ id, address }) => ({ ...makeLeaseRequest(id, {}), address }))
-    this.ipam.adopt(this.#ids, all)
-    this.perform()
-    return this.#ids
+    this.ipam.rebuildLeases(this.#lastCommandId, all)
+    this.processEffects()
+    return this.#lastCommandId
   }
 
   /** Completes the pending store write, or fails it with `error`. */
-  write(error?: string): void {
-    const changes = this.pending
+  completeWrite(error?: string): void {
+    const changes = this.pendingChanges
     assert.ok(changes, 'the store was asked')
-    this.pending = undefined
-    if (error === undefined) this.table.apply(changes)
-    this.ipam.persisted(error)
-    this.perform()
+    this.pendingChanges = undefined
+    if (error === undefined) this.leaseTable.apply(changes)
+    this.ipam.handleWriteResult(error)
+    this.processEffects()
   }
 
-  writeAll(): void {
-    while (this.pending) this.write()
+  completeAllWrites(): void {
+    while (this.pendingChanges) this.completeWrite()
   }
 
-  wait(ms: number): void {
+  advance(ms: number): void {
     this.now += ms
-    this.context.runDue()
+    this.context.runDueTimers()
     assert.ok(this.context.nextDeadline().at > this.now, 'the deadline is satisfied')
-    this.perform()
+    this.processEffects()
   }
 
-  answer(question: number): CommandResult | undefined {
-    return this.#replies.get(question)
+  replyTo(commandId: number): CommandResult | undefined {
+    return this.#replies.get(commandId)
   }
 
   /** Requests an address and completes the store writes. Returns the granted addresses, or the error code. */
-  get(id: string, requested: AllocationOptions = {}): string {
-    const question = this.request(id, requested)
-    this.writeAll()
-    return formatAllocationResult(this.answer(question))
+  allocate(id: string, requested: AllocationOptions = {}): string {
+    const commandId = this.request(id, requested)
+    this.completeAllWrites()
+    return formatAllocationResult(this.replyTo(commandId))
   }
 
-  free(id: string, only?: string): string {
-    const question = this.requestRelease(id, only)
-    this.writeAll()
-    return formatAllocationResult(this.answer(question))
+  release(id: string, onlyAddress?: string): string {
+    const commandId = this.requestRelease(id, onlyAddress)
+    this.completeAllWrites()
+    return formatAllocationResult(this.replyTo(commandId))
   }
 
-  #open(now: number): AgentContext {
-    const own = { reserve: this.#reserve, wallOffsetMs: 1e12, bootId: this.bootId }
+  #createContext(now: number): AgentContext {
+    const own = { reserve: this.#reservedRanges, wallOffsetMs: 1e12, bootId: this.bootId }
     this.#problems.clear()
     return new AgentContext(
       { ...makeCoreConfig(testNode(1)), ...own },
@@ -164,28 +164,28 @@ export class AllocatorFixture {
     )
   }
 
-  #make(stored: StoredLeases | string): Ipam {
+  #createIpam(stored: StoredLeases | string): Ipam {
     const ipam = new Ipam(this.context, stored)
     ipam.start()
-    ipam.allocator.serve(this.#subnets.map(prefixOf))
-    this.#take(ipam)
+    ipam.allocator.setActiveSubnets(this.#subnets.map(prefixOf))
+    this.#collectEffects(ipam)
     return ipam
   }
 
-  perform(): void {
-    this.#take(this.ipam)
+  processEffects(): void {
+    this.#collectEffects(this.ipam)
   }
 
-  #take(ipam: Ipam): void {
+  #collectEffects(ipam: Ipam): void {
     ipam.flush()
     for (const effect of this.context.takeEffects()) {
       if (effect.type === 'reply') {
         assert.ok(!this.#replies.has(effect.id), 'nobody is answered twice')
         this.#replies.set(effect.id, effect.result)
       } else if (effect.type === 'persist-leases') {
-        assert.equal(this.pending, undefined, 'one write at a time')
-        this.pending = effect.changes
-      } else this.others.push(effect)
+        assert.equal(this.pendingChanges, undefined, 'one write at a time')
+        this.pendingChanges = effect.changes
+      } else this.otherEffects.push(effect)
     }
   }
 }

@@ -64,17 +64,17 @@ class World {
         this.#open.set(desk.requestRelease(step.id, step.address ?? undefined), step)
         break
       case 'write':
-        if (desk.pending) desk.write(step.fails ? 'EIO' : undefined)
+        if (desk.pendingChanges) desk.completeWrite(step.fails ? 'EIO' : undefined)
         break
       case 'wait':
-        desk.wait(step.ms)
+        desk.advance(step.ms)
         break
       case 'crash':
         desk.restart()
         this.#open.clear()
         break
       case 'serve':
-        desk.serve(step.subnet === '' ? [] : [step.subnet])
+        desk.serveSubnets(step.subnet === '' ? [] : [step.subnet])
         break
     }
     this.#receive()
@@ -83,7 +83,7 @@ class World {
 
   /** Once the disk has answered, so has the allocator. */
   settle(): void {
-    this.desk.writeAll()
+    this.desk.completeAllWrites()
     this.#receive()
     assert.equal(this.#open.size, 0, 'everybody was answered')
     this.#check()
@@ -91,7 +91,7 @@ class World {
 
   #receive(): void {
     for (const [question, { id, type }] of this.#open) {
-      const result = this.desk.answer(question)
+      const result = this.desk.replyTo(question)
       if (!result) continue
       this.#open.delete(question)
       if (type !== 'allocate' || !result.ok) continue
@@ -107,7 +107,9 @@ class World {
 
   #check(): void {
     const durable = new Map(
-      this.desk.table.stored().leases.map((lease) => [lease.address.text, lease.attachment.id]),
+      this.desk.leaseTable
+        .snapshot()
+        .leases.map((lease) => [lease.address.text, lease.attachment.id]),
     )
     for (const [id, addresses] of this.held) {
       for (const address of addresses.keys()) {
@@ -128,11 +130,11 @@ it('granted addresses are durable, and belong to one container each', () => {
       for (const each of steps) world.perform(each)
       world.settle()
       // No address is lost either: everything that nobody holds can be granted.
-      world.desk.serve(['172.16.8.0/29'])
-      world.desk.writeAll()
+      world.desk.serveSubnets(['172.16.8.0/29'])
+      world.desk.completeAllWrites()
       const open = world.desk.ipam.view().subnets[0]
       let count = 0
-      while (world.desk.get(`last-${count}`).startsWith('172')) count += 1
+      while (world.desk.allocate(`last-${count}`).startsWith('172')) count += 1
       assert.equal(BigInt(count), BigInt(open?.resting ?? 0) + (open?.free ?? 0n))
     }),
     { numRuns: 5_000 },

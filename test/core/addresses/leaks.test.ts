@@ -29,7 +29,7 @@ class Scene {
 
   /** Starts a container and returns its address. */
   start(id: string, life: ContainerLivenessResult['life'] = 'alive', inode?: string): string {
-    const address = this.desk.get(id, inode === undefined ? {} : { inode })
+    const address = this.desk.allocate(id, inode === undefined ? {} : { inode })
     this.seen.set(address, life)
     this.run()
     return address
@@ -41,7 +41,7 @@ class Scene {
       const next = this.desk.context.nextDeadline().at
       if (next > until) break
       this.desk.now = Math.max(this.desk.now, next)
-      this.desk.context.runDue()
+      this.desk.context.runDueTimers()
       this.run()
     }
     this.desk.now = until
@@ -51,7 +51,7 @@ class Scene {
     for (let effects = this.#flush(); effects.length > 0; effects = this.#flush()) {
       for (const effect of effects) this.#perform(effect)
     }
-    this.desk.writeAll()
+    this.desk.completeAllWrites()
   }
 
   /** Restarts the agent with what is stored. */
@@ -62,7 +62,7 @@ class Scene {
   }
 
   answer(): void {
-    this.leaks.probed(this.#asked.filter(({ text }) => !this.answering.has(text)))
+    this.leaks.handleProbeResult(this.#asked.filter(({ text }) => !this.answering.has(text)))
   }
 
   get held(): string[] {
@@ -74,8 +74,8 @@ class Scene {
 
   #flush(): Effect[] {
     this.leaks.flush()
-    this.desk.perform()
-    return this.desk.others.splice(0)
+    this.desk.processEffects()
+    return this.desk.otherEffects.splice(0)
   }
 
   #perform(effect: Effect): void {
@@ -87,7 +87,7 @@ class Scene {
           by: this.view,
         }),
       )
-      return this.leaks.inspected(answers)
+      return this.leaks.handleInspectionResults(answers)
     }
     if (effect.type === 'note' && codes.includes(effect.note.code)) {
       this.notes.push(effect.note.code)
@@ -114,7 +114,7 @@ describe('leaks', () => {
     scene.pass(leakMs)
     assert.deepEqual(scene.held, [])
     assert.deepEqual(scene.notes, ['lease-leaked'])
-    assert.equal(scene.desk.table.stored().leases.length, 0)
+    assert.equal(scene.desk.leaseTable.snapshot().leases.length, 0)
   })
 
   it('keeps the lease of a running container', () => {
@@ -222,8 +222,8 @@ describe('leaks', () => {
   it('never frees a lease that was granted to somebody else meanwhile', () => {
     scene.seen.delete(a)
     scene.pass(leakMs)
-    scene.desk.free('a')
-    assert.equal(scene.desk.get('b', { addresses: [a] }), a)
+    scene.desk.release('a')
+    assert.equal(scene.desk.allocate('b', { addresses: [a] }), a)
     scene.seen.set(a, 'alive')
     scene.pass(10 * leakMs)
     assert.deepEqual(scene.held, [a])
@@ -254,7 +254,7 @@ describe('leaks', () => {
     for (const address of all) scene.seen.delete(address)
     scene.pass(3 * leakMs)
     assert.deepEqual(scene.leaks.problems(), [{ code: 'leaks-held-back', leases: 9 }])
-    for (let index = 0; index < 9; index += 1) scene.desk.free(`c${index}`)
+    for (let index = 0; index < 9; index += 1) scene.desk.release(`c${index}`)
     assert.deepEqual(scene.leaks.problems(), [])
   })
 
@@ -284,21 +284,21 @@ describe('leaks', () => {
   })
 
   it("checks Docker's leases even if there are no others", () => {
-    scene.desk.free('a')
+    scene.desk.release('a')
     grant(scene, 'docker', '172.16.8.201')
     scene.pass(12 * leakMs)
     assert.deepEqual(scene.held, [])
   })
 
   it('ends leases from before a boot, and remembers their names', () => {
-    const web = scene.desk.get('w', { name: 'default/web' })
+    const web = scene.desk.allocate('w', { name: 'default/web' })
     scene.desk.requestAdopt([{ id: 'adopted', address: addressOf('172.16.8.200') }])
     scene.run()
     assert.ok(scene.held.includes('172.16.8.200'))
     scene.desk.bootId = 'next'
     scene.restart()
     assert.deepEqual(scene.held, [])
-    assert.equal(scene.desk.get('v', { name: 'default/web' }), web)
+    assert.equal(scene.desk.allocate('v', { name: 'default/web' }), web)
   })
 })
 
@@ -318,4 +318,4 @@ function grant(scene: Scene, grantor: 'docker' | 'manual', text: string): void {
 }
 
 const inodeOf = ({ desk }: Scene, address: string): string =>
-  desk.ipam.lease(addressOf(address))?.witness.inode ?? ''
+  desk.ipam.leaseAt(addressOf(address))?.witness.inode ?? ''

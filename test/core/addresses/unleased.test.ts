@@ -21,44 +21,44 @@ describe('the search for containers without a lease', () => {
   /** The addresses that were probed since the last call. */
   const asked = (): Address[] => {
     unleased.flush()
-    fixture.perform()
-    return fixture.others
+    fixture.processEffects()
+    return fixture.otherEffects
       .splice(0)
       .flatMap((effect) => (effect.type === 'scan-bridge' ? effect.questions : []))
       .map(({ address }) => address)
   }
   const scan = (subnet: string, ...answering: readonly string[]): void => {
     unleased.start([prefixOf(subnet)])
-    while (unleased.subnets.length > 0) {
+    while (unleased.subnetsBeingSearched.length > 0) {
       const found = asked().filter(({ text }) => answering.includes(text))
-      unleased.scanned({ answering: found, silentPorts: [7] })
+      unleased.handleScanResult({ answering: found, silentPorts: [7] })
     }
-    fixture.perform()
-    fixture.writeAll()
+    fixture.processEffects()
+    fixture.completeAllWrites()
   }
 
   it('asks for addresses that nobody holds, and grants none that answer', () => {
-    const held = fixture.get('a')
+    const held = fixture.allocate('a')
     scan('172.16.8.0/29', held, '172.16.8.4')
-    const granted = ['b', 'c', 'd'].map((id) => fixture.get(id))
+    const granted = ['b', 'c', 'd'].map((id) => fixture.allocate(id))
     assert.ok(!granted.includes('172.16.8.4'))
-    assert.equal(fixture.get('e'), 'exhausted')
+    assert.equal(fixture.allocate('e'), 'exhausted')
     assert.equal(fixture.ipam.view().subnets[0]?.free, 0n)
   })
 
   it('stops asking a full subnet once every port has answered', () => {
     fixture = new AllocatorFixture(['172.16.8.0/22'])
     unleased = new UnleasedAddressScanner(fixture.context, fixture.ipam)
-    for (let count = 0; count < 500; count += 1) fixture.get(`c${count}`)
+    for (let count = 0; count < 500; count += 1) fixture.allocate(`c${count}`)
     unleased.start([prefixOf('172.16.8.0/22')])
-    unleased.scanned({ answering: asked(), silentPorts: [] })
-    assert.deepEqual([asked(), unleased.subnets], [[], []])
+    unleased.handleScanResult({ answering: asked(), silentPorts: [] })
+    assert.deepEqual([asked(), unleased.subnetsBeingSearched], [[], []])
   })
 
   it('grants an address to its container when that asks for it', () => {
     scan('172.16.8.0/29', '172.16.8.4')
-    assert.equal(fixture.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
-    assert.equal(fixture.get('b', { addresses: ['172.16.8.4'] }), 'address-taken')
+    assert.equal(fixture.allocate('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
+    assert.equal(fixture.allocate('b', { addresses: ['172.16.8.4'] }), 'address-taken')
     assert.equal(fixture.ipam.view().subnets[0]?.used, 1)
     fixture.restart()
     assert.deepEqual(
@@ -72,7 +72,7 @@ describe('the search for containers without a lease', () => {
 
   it('keeps addresses of a subnet that is not served, as on a former node', () => {
     scan('172.16.0.0/24', '172.16.0.9')
-    const [stray] = fixture.ipam.strays([prefixOf('172.16.8.0/29')])
+    const [stray] = fixture.ipam.leasesInLostSubnets([prefixOf('172.16.8.0/29')])
     assert.equal(stray?.address.text, '172.16.0.9')
   })
 
@@ -80,10 +80,10 @@ describe('the search for containers without a lease', () => {
     unleased.start([prefixOf('172.16.0.0/22')])
     for (const count of [0, 400, 400, 221]) {
       assert.equal(asked().length, count)
-      unleased.scanned({ answering: [], silentPorts: [7] })
+      unleased.handleScanResult({ answering: [], silentPorts: [7] })
     }
-    assert.deepEqual(unleased.subnets, [])
+    assert.deepEqual(unleased.subnetsBeingSearched, [])
     unleased.start([prefixOf('172.16.0.0/16'), prefixOf('fd00::/64')])
-    assert.deepEqual(unleased.subnets, [])
+    assert.deepEqual(unleased.subnetsBeingSearched, [])
   })
 })

@@ -18,9 +18,12 @@ export const untrustedOperatorKeyPair = keyPairFromSeed(new Uint8Array(32).fill(
 
 export const verifyTestCredential = createCredentialVerifier([operatorKeyPair.publicKey])
 
-type Content = Omit<Certificate, 'kind' | 'token'>
+type CertificateContent = Omit<Certificate, 'kind' | 'token'>
 
-export const certificateContentFor = (node: NodeFixture, more: Partial<Content> = {}): Content => ({
+export const certificateContentFor = (
+  node: NodeFixture,
+  overrides: Partial<CertificateContent> = {},
+): CertificateContent => ({
   cluster: testClusterName,
   serial: 1,
   node: node.id,
@@ -28,27 +31,32 @@ export const certificateContentFor = (node: NodeFixture, more: Partial<Content> 
   pinned: [],
   announce: [],
   notAfterMs: undefined,
-  ...more,
+  ...overrides,
 })
 
 export const certificateFor = (
   node: NodeFixture,
-  more: Partial<Content> = {},
-  by = operatorKeyPair,
-): Uint8Array => signCertificate(certificateContentFor(node, more), by)
+  overrides: Partial<CertificateContent> = {},
+  signer = operatorKeyPair,
+): Uint8Array => signCertificate(certificateContentFor(node, overrides), signer)
 
 export const makeRevocation = (
   node: Pick<NodeFixture, 'id'>,
   serial = 2,
-  by = operatorKeyPair,
-): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, by)
+  signer = operatorKeyPair,
+): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, signer)
 
 export const makeJoinToken = (
   number: number,
-  more: { names?: string; notAfterMs?: number } = {},
+  options: { names?: string; notAfterMs?: number } = {},
 ): JoinToken =>
   createJoinToken(
-    { cluster: testClusterName, serial: 1, names: more.names ?? '*', notAfterMs: more.notAfterMs },
+    {
+      cluster: testClusterName,
+      serial: 1,
+      names: options.names ?? '*',
+      notAfterMs: options.notAfterMs,
+    },
     operatorKeyPair,
     new Uint8Array(32).fill(number),
   )
@@ -65,7 +73,7 @@ export const configRequiringCertificates = (
 ): { admission: AdmissionConfig } => ({
   admission: {
     mode: 'signed',
-    read: verifyTestCredential,
+    verifyCredential: verifyTestCredential,
     listen: [],
     ...(certificate ? { certificate } : {}),
   },

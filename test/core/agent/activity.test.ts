@@ -15,30 +15,30 @@ const recordNumber = (number: number) =>
 
 function amongFour() {
   const cluster = new TestCluster()
-  const host = cluster.running(testNode(1), {})
+  const host = cluster.startHost(testNode(1), {})
   const join = (number: number) => {
-    host.receive(testNode(number).seal(recordNumber(number)))
-    cluster.pass(20_000)
+    host.receive(testNode(number).signer(recordNumber(number)))
+    cluster.advance(20_000)
   }
   for (const number of [2, 3, 4]) join(number)
-  return { table: cluster, host, join }
+  return { cluster, host, join }
 }
 
 it('the activity table exists only from five nodes on, and covers announced prefixes', () => {
-  const { table, host, join } = amongFour()
+  const { cluster, host, join } = amongFour()
   assert.deepEqual(
-    [host.desired(trafficActivityTable), host.of('read-activity')],
+    [host.desiredStates(trafficActivityTable), host.effectsOfType('read-activity')],
     [[undefined], []],
   )
   join(5)
-  assert.deepEqual(host.desired(trafficActivityTable).at(-1)?.groups, [
+  assert.deepEqual(host.desiredStates(trafficActivityTable).at(-1)?.groups, [
     { within: [prefixOf('172.16.0.0/12')], length: 22 },
     { within: [prefixOf('192.168.7.0/24')], length: 24 },
   ])
-  host.receive(testNode(5).seal(makeTombstone(recordNumber(5))))
-  table.pass(60_000)
-  assert.equal(host.desired(trafficActivityTable).at(-1), undefined)
-  assert.equal(host.of('read-activity').length, 5)
+  host.receive(testNode(5).signer(makeTombstone(recordNumber(5))))
+  cluster.advance(60_000)
+  assert.equal(host.desiredStates(trafficActivityTable).at(-1), undefined)
+  assert.equal(host.effectsOfType('read-activity').length, 5)
 })
 
 for (const failure of [
@@ -46,27 +46,27 @@ for (const failure of [
   { error: 'nft did not end' },
 ]) {
   it(`the table is a problem while ${failure.error}`, () => {
-    const { table, host, join } = amongFour()
-    host.firewallAnswers.activity = failure
+    const { cluster, host, join } = amongFour()
+    host.firewallResults.activity = failure
     join(5)
     assert.deepEqual(host.problems('firewall-failed'), [
       { code: 'firewall-failed', part: 'paths', ...failure },
     ])
-    assert.deepEqual(host.of('read-activity'), [])
-    host.firewallAnswers = {}
-    table.pass(60_000)
+    assert.deepEqual(host.effectsOfType('read-activity'), [])
+    host.firewallResults = {}
+    cluster.advance(60_000)
     assert.deepEqual(host.problems('firewall-failed'), [])
   })
 }
 
 it('sets that cannot be read twice in a row are a problem, until they can or the table goes', () => {
-  const { table, host, join } = amongFour()
+  const { cluster, host, join } = amongFour()
   join(5)
   const problemsAfter = (reads: number, state: 'fail' | 'work') => {
-    Object.defineProperty(host.kernel, 'activity', {
+    Object.defineProperty(host.kernel, 'recentTraffic', {
       get: () => (state === 'work' ? { sent: [], heard: [] } : assert.fail('ENOENT')),
     })
-    table.pass(reads * 4_000)
+    cluster.advance(reads * 4_000)
     return host.problems('firewall-failed').length
   }
   assert.deepEqual(
@@ -78,6 +78,6 @@ it('sets that cannot be read twice in a row are a problem, until they can or the
     ],
     [0, 1, 0, 1],
   )
-  host.receive(testNode(5).seal(makeTombstone(recordNumber(5))))
+  host.receive(testNode(5).signer(makeTombstone(recordNumber(5))))
   assert.equal(problemsAfter(1, 'fail'), 0)
 })

@@ -34,22 +34,22 @@ function cluster(
   nodes: readonly NodeFixture[],
   certify: (node: NodeFixture) => Uint8Array | undefined = (node) => certificateFor(node),
   options: TestHostOptions = {},
-): { table: TestCluster; hosts: TestHost[] } {
+): { cluster: TestCluster; hosts: TestHost[] } {
   const testCluster = new TestCluster()
   const hosts: TestHost[] = []
   for (const node of nodes) {
-    const seeded = hosts.length > 0
+    const hasSeeds = hosts.length > 0
     hosts.push(
-      testCluster.running(node, {
-        seeded,
+      testCluster.startHost(node, {
+        hasSeeds,
         ...configRequiringCertificates(certify(node)),
         ...options,
       }),
     )
     testCluster.connectAll()
-    testCluster.pass(3_000)
+    testCluster.advance(3_000)
   }
-  return { table: testCluster, hosts }
+  return { cluster: testCluster, hosts }
 }
 
 function asked(testCluster: TestCluster, host: TestHost, command: AgentCommand): string {
@@ -77,14 +77,14 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('gives the seeds their full time when a certificate arrives just before the timeout', () => {
-    const { table, hosts } = cluster([a])
-    const late = table.running(b, { seeded: true, ...configRequiringCertificates(undefined) })
-    table.pass(29_990)
+    const { cluster: table, hosts } = cluster([a])
+    const late = table.startHost(b, { hasSeeds: true, ...configRequiringCertificates(undefined) })
+    table.advance(29_990)
     late.command({ type: 'install', credentials: [certificateFor(b)] })
-    table.pass(10_000)
+    table.advance(10_000)
     assert.deepEqual(late.claims, [])
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(
       [...hosts, late].map(({ claims }) => claims),
       [['172.16.0.0/22'], ['172.16.4.0/22']],
@@ -92,7 +92,7 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('accepts no record from a node without a certificate, or with a contradicting one', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const claims = [makeClaim('172.16.8.0/22')]
     const plain = makeRecord(b, { claims })
@@ -122,39 +122,39 @@ describe('a cluster of certified nodes', () => {
         },
       ],
     ] as const) {
-      host.receive(b.seal(record))
+      host.receive(b.signer(record))
       table.settle()
       assert.deepEqual(host.routes, [], why)
       assert.deepEqual(host.notes('record-refused').at(-1)?.why, why)
-      assert.deepEqual(host.of('verdict').at(-1)?.verdict, 'ignore', why)
+      assert.deepEqual(host.effectsOfType('verdict').at(-1)?.verdict, 'ignore', why)
     }
     assert.deepEqual(names(host), [a.name])
   })
 
   it('reports a refused record for ten minutes after it last heard it', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     for (let round = 0; round < 2; round += 1) {
-      host.receive(b.seal(makeRecord(b)))
-      table.pass(590_000)
+      host.receive(b.signer(makeRecord(b)))
+      table.advance(590_000)
       assert.equal(host.problems('record-refused').length, 1)
     }
-    table.pass(20_000)
+    table.advance(20_000)
     assert.deepEqual(host.problems('record-refused'), [])
   })
 
   it('does not report a refused record that an admitted one has replaced', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const version = { incarnation: 9, seqno: 1 }
-    host.receive(b.seal(makeRecord(b, { version, certificate: certificateFor(b) })))
-    host.receive(b.seal(makeRecord(b)))
+    host.receive(b.signer(makeRecord(b, { version, certificate: certificateFor(b) })))
+    host.receive(b.signer(makeRecord(b)))
     table.settle()
     assert.deepEqual([names(host).length, host.problems('record-refused')], [2, []])
   })
 
   it('accepts what a certificate allows, and certificates that ended within the last day', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, {
       pinned: [prefixOf('172.16.8.0/22')],
@@ -163,9 +163,9 @@ describe('a cluster of certified nodes', () => {
     })
     const claims = [makeClaim('172.16.8.0/22')]
     host.receive(
-      b.seal(makeRecord(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })),
+      b.signer(makeRecord(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })),
     )
-    table.pass(1_000)
+    table.advance(1_000)
     assert.deepEqual(host.routes, [
       `172.16.8.0/22 via ${b.nextHop.text}`,
       `192.168.7.0/24 via ${b.nextHop.text}`,
@@ -173,81 +173,81 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('removes a node one day after its certificate has expired', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')], certificate })))
-    table.pass(60_000)
+    host.receive(b.signer(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')], certificate })))
+    table.advance(60_000)
     assert.equal(host.routes.length, 1)
-    table.pass(180_000)
+    table.advance(180_000)
     assert.deepEqual(host.routes, [])
     assert.equal(host.notes('node-expelled')[0]?.why, 'expired')
   })
 
   it('has room for another node once one is removed', () => {
-    const { table, hosts } = cluster([a], undefined, { limits: { nodes: 2, routes: 4 } })
+    const { cluster: table, hosts } = cluster([a], undefined, { limits: { nodes: 2, routes: 4 } })
     const [host] = hosts as [TestHost]
     const isFull = () => host.agent.view().problems.some(({ code }) => code === 'nodes-full')
     const ending = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.receive(b.seal(makeRecord(b, { certificate: ending })))
-    host.receive(c.seal(makeRecord(c, { certificate: certificateFor(c) })))
-    table.pass(60_000)
+    host.receive(b.signer(makeRecord(b, { certificate: ending })))
+    host.receive(c.signer(makeRecord(c, { certificate: certificateFor(c) })))
+    table.advance(60_000)
     assert.ok(isFull())
-    table.pass(180_000)
+    table.advance(180_000)
     assert.ok(!isFull())
   })
 
   it('gives a node the subnet that the operator pinned to it, whoever has held it', () => {
     const subnet = prefixOf('172.16.0.0/22')
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
-    table.pass(120_000)
+    table.advance(120_000)
     assert.deepEqual(first.claims, [subnet.text])
-    const late = table.running(c, {
-      seeded: true,
+    const late = table.startHost(c, {
+      hasSeeds: true,
       ...configRequiringCertificates(certificateFor(c, { pinned: [subnet] })),
     })
     table.connectAll()
-    table.pass(5_000)
+    table.advance(5_000)
     assert.deepEqual(late.claims, [subnet.text])
     assert.deepEqual(first.claims, ['172.16.8.0/22'])
     assert.ok(second.routes.includes(`${subnet.text} via ${c.nextHop.text}`))
     // Nobody else chooses the subnet while its node is away.
-    for (const host of [first, second]) table.cut(late, host)
-    table.pass(60_000)
+    for (const host of [first, second]) table.cutLink(late, host)
+    table.advance(60_000)
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
-    table.pass(11_000)
-    const newcomer = table.running(d, {
-      seeded: true,
+    table.advance(11_000)
+    const newcomer = table.startHost(d, {
+      hasSeeds: true,
       ...configRequiringCertificates(certificateFor(d)),
     })
     table.connect(newcomer, first)
     table.connect(newcomer, second)
-    table.pass(5_000)
+    table.advance(5_000)
     assert.notDeepEqual(newcomer.claims, [subnet.text])
   })
 
   it('accepts an eviction only from a certified author', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const victim = makeRecord(b, {
       claims: [makeClaim('172.16.8.0/22')],
       certificate: certificateFor(b),
     })
-    host.receive(b.seal(victim))
-    table.pass(1_000)
+    host.receive(b.signer(victim))
+    table.advance(1_000)
     const tombstone = makeTombstone(victim, c.id)
-    host.receive(c.seal(tombstone))
-    table.pass(61_000)
+    host.receive(c.signer(tombstone))
+    table.advance(61_000)
     assert.equal(host.routes.length, 1)
-    host.receive(c.seal({ ...tombstone, certificate: certificateFor(c) }))
-    table.pass(61_000)
+    host.receive(c.signer({ ...tombstone, certificate: certificateFor(c) }))
+    table.advance(61_000)
     assert.deepEqual(host.routes, [])
   })
 
   for (const when of ['during its handshake', 'before its record arrives']) {
     it(`disconnects a peer that is revoked ${when}, and no other`, () => {
-      const { table, hosts } = cluster([a])
+      const { cluster: table, hosts } = cluster([a])
       const [host] = hosts as [TestHost]
       const revoke = () => asked(table, host, { type: 'install', credentials: [makeRevocation(b)] })
       if (when === 'during its handshake') revoke()
@@ -258,27 +258,27 @@ describe('a cluster of certified nodes', () => {
       if (when === 'before its record arrives') revoke()
       table.settle()
       assert.deepEqual(
-        host.of('disconnect').map(({ peer }) => peer),
+        host.effectsOfType('disconnect').map(({ peer }) => peer),
         [b.id],
       )
     })
   }
 
   it('drops an eviction whose author was revoked before it took effect', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
-    for (const host of [first, second]) table.cut(third, host)
+    for (const host of [first, second]) table.cutLink(third, host)
     const by = { reason: 'evicted', author: d.id, certificate: certificateFor(d) } as const
-    first.receive(d.seal(endOf(entry, by)))
-    table.pass(5_000)
+    first.receive(d.signer(endOf(entry, by)))
+    table.advance(5_000)
     assert.ok(codes(second).includes('eviction-pending'))
     assert.match(
       asked(table, first, { type: 'install', credentials: [makeRevocation(d)] }),
       /revoked/,
     )
-    table.pass(180_000)
+    table.advance(180_000)
     for (const host of [first, second]) {
       assert.equal(host.routes.length, 2)
       assert.ok(!codes(host).includes('eviction-pending'))
@@ -286,16 +286,16 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('ignores fences that others refuse, even while it hears of its own end', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [, , third] = hosts as [TestHost, TestHost, TestHost]
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
     const forger = testNode(950)
-    third.receive(forger.seal(endOf(entry, { reason: 'evicted', author: forger.id })))
-    table.pass(60_000)
+    third.receive(forger.signer(endOf(entry, { reason: 'evicted', author: forger.id })))
+    table.advance(60_000)
     third.restart()
     table.connectAll()
-    table.pass(60_000)
+    table.advance(60_000)
     for (const host of hosts) {
       assert.equal(host.agent.view().fences, 0)
       assert.ok(host.agent.view().convergence.converged)
@@ -303,21 +303,21 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('lets a node leave, and evicts one that is gone', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     assert.deepEqual(names(first), [a.name, c.name].sort())
-    table.cut(first, third)
-    table.pass(60_000)
+    table.cutLink(first, third)
+    table.advance(60_000)
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
-    table.pass(11_000)
+    table.advance(11_000)
     assert.deepEqual(names(first), [a.name])
-    const late = table.running(d, {
-      seeded: true,
+    const late = table.startHost(d, {
+      hasSeeds: true,
       ...configRequiringCertificates(certificateFor(d)),
     })
     table.connect(first, late)
-    table.pass(5_000)
+    table.advance(5_000)
     assert.deepEqual(names(late), [a.name, d.name].sort())
     assert.equal(late.agent.view().root, first.agent.view().root)
   })
@@ -325,27 +325,27 @@ describe('a cluster of certified nodes', () => {
 
 describe('a node without a certificate', () => {
   it('claims nothing, says which command helps, and joins once it has one', () => {
-    const { table, hosts } = cluster([a])
-    const host = table.running(b, { seeded: true, ...configRequiringCertificates() })
-    table.pass(120_000)
+    const { cluster: table, hosts } = cluster([a])
+    const host = table.startHost(b, { hasSeeds: true, ...configRequiringCertificates() })
+    table.advance(120_000)
     assert.deepEqual([host.claims, host.routes], [[], []])
     assert.deepEqual(codes(host), ['not-admitted-self'])
     assert.deepEqual(host.notes('joined-alone'), [], 'it is not alone, it is not admitted')
     const message = asked(table, host, { type: 'install', credentials: [certificateFor(b)] })
     assert.match(message, /installed the certificate/)
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
     assert.equal(hosts[0]?.routes.length, 1)
     assert.deepEqual(codes(host), [])
     host.restart(configRequiringCertificates())
-    table.pass(100)
+    table.advance(100)
     assert.deepEqual(codes(host), [], 'it keeps its certificate')
   })
 
   it('refuses a certificate that would not admit it', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(b, { seeded: true, ...configRequiringCertificates() })
+    const host = testCluster.startHost(b, { hasSeeds: true, ...configRequiringCertificates() })
     for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
@@ -367,7 +367,7 @@ describe('a node without a certificate', () => {
       announce: [prefixOf('192.168.7.0/24')],
     })
     const announce = [prefixOf('192.168.7.0/25'), prefixOf('10.9.0.0/16')]
-    const { table, hosts } = cluster(
+    const { cluster: table, hosts } = cluster(
       [a, b],
       (node) => (node === b ? certificate : certificateFor(node)),
       {
@@ -386,12 +386,12 @@ describe('a node without a certificate', () => {
   })
 
   it('moves to the subnet that a later certificate pins', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     const pinned = [prefixOf('172.16.40.0/22')]
     const later = certificateFor(b, { serial: 2, pinned })
     asked(table, second, { type: 'install', credentials: [later] })
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(second.claims, ['172.16.40.0/22'])
     assert.deepEqual(first.routes, [`172.16.40.0/22 via ${b.nextHop.text}`])
     const earlier = certificateFor(b)
@@ -407,14 +407,14 @@ describe('a pin that a later certificate removes', () => {
     const subnet = prefixOf('172.16.0.0/22')
     const testCluster = new TestCluster()
     const pinned = certificateFor(b, { pinned: [subnet] })
-    const first = testCluster.running(a, configRequiringCertificates(certificateFor(a)))
-    const second = testCluster.running(b, configRequiringCertificates(pinned))
-    testCluster.pass(5_000)
+    const first = testCluster.startHost(a, configRequiringCertificates(certificateFor(a)))
+    const second = testCluster.startHost(b, configRequiringCertificates(pinned))
+    testCluster.advance(5_000)
     asked(testCluster, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     assert.deepEqual([first.claims, second.claims], [[subnet.text], [subnet.text]])
     testCluster.connectAll()
-    testCluster.pass(10_000)
+    testCluster.advance(10_000)
     const [winner, loser] = first.claims[0] === subnet.text ? [first, second] : [second, first]
     assert.notDeepEqual(loser.claims, [subnet.text])
     assert.deepEqual(loser.routes, [`${subnet.text} via ${winner.node.nextHop.text}`])
@@ -424,7 +424,7 @@ describe('a pin that a later certificate removes', () => {
 
 describe('a revocation', () => {
   it("makes way for another node's prefix inside the revoked node's one", () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const wide = prefixOf('10.1.0.0/16')
     const narrow = prefixOf('10.1.2.0/24')
@@ -433,17 +433,17 @@ describe('a revocation', () => {
       [c, narrow],
     ] as const) {
       const certificate = certificateFor(node, { announce: [extra] })
-      host.receive(node.seal(makeRecord(node, { extras: [extra], certificate })))
+      host.receive(node.signer(makeRecord(node, { extras: [extra], certificate })))
     }
-    table.pass(1_000)
+    table.advance(1_000)
     assert.deepEqual(host.routes, [`${wide.text} via ${b.nextHop.text}`])
     asked(table, host, { type: 'install', credentials: [makeRevocation(b)] })
-    table.pass(1_000)
+    table.advance(1_000)
     assert.deepEqual(host.routes, [`${narrow.text} via ${c.nextHop.text}`])
   })
 
   it('answers the commands of its node that were waiting', () => {
-    const { table, hosts } = cluster([a, b], (node) =>
+    const { cluster: table, hosts } = cluster([a, b], (node) =>
       certificateFor(node, { announce: [prefixOf('10.0.0.0/8')] }),
     )
     const [, second] = hosts as [TestHost, TestHost]
@@ -453,55 +453,55 @@ describe('a revocation', () => {
       peer: a.id,
       message: { type: 'papers', credentials: [makeRevocation(b)] },
     })
-    table.pass(1_000)
+    table.advance(1_000)
     assert.ok(second.replies.has(id))
     assert.deepEqual(codes(second), ['not-admitted-self'])
   })
 
   it('removes a node everywhere, even if it is heard of later, and survives restarts', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    for (const host of [first, second]) table.cut(host, third)
+    for (const host of [first, second]) table.cutLink(host, third)
     const out = makeRevocation(b)
     assert.match(
       asked(table, first, { type: 'install', credentials: [out] }),
       /the cluster is told/,
     )
-    table.pass(100)
+    table.advance(100)
     assert.deepEqual(first.routes, [`172.16.8.0/22 via ${c.nextHop.text}`])
     assert.deepEqual(
-      first.of('disconnect').map(({ peer }) => peer),
+      first.effectsOfType('disconnect').map(({ peer }) => peer),
       [b.id],
     )
     assert.deepEqual(codes(second), ['not-admitted-self'], 'it heard the word about itself')
-    table.cut(first, second)
+    table.cutLink(first, second)
     assert.equal(third.routes.length, 2)
     table.connect(first, third)
-    table.pass(1_000)
+    table.advance(1_000)
     assert.deepEqual(third.routes, [`172.16.0.0/22 via ${a.nextHop.text}`])
     for (const host of [first, third]) {
       host.restart()
-      table.pass(1_000)
+      table.advance(1_000)
       assert.equal(
-        host.agent.forTransport.refusal(b.id, certificateFor(b)),
+        host.agent.transportView.refusalReason(b.id, certificateFor(b)),
         'the operator revoked it',
       )
-      host.receive(b.seal(makeRecord(b, { certificate: certificateFor(b) })))
-      table.pass(100)
+      host.receive(b.signer(makeRecord(b, { certificate: certificateFor(b) })))
+      table.advance(100)
       assert.ok(!names(host).includes(b.name))
     }
   })
 
   it('reaches a node that was down, whose kernel is then correct', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    for (const host of [first, second]) table.cut(host, third)
+    for (const host of [first, second]) table.cutLink(host, third)
     asked(table, first, { type: 'install', credentials: [makeRevocation(b)] })
-    table.cut(first, second)
-    table.pass(1_000)
-    third.restart({ seeded: true })
+    table.cutLink(first, second)
+    table.advance(1_000)
+    third.restart({ hasSeeds: true })
     table.connect(first, third)
-    table.pass(10_000)
+    table.advance(10_000)
     assert.deepEqual(third.routes, [`172.16.0.0/22 via ${a.nextHop.text}`])
     const { convergence } = third.agent.view()
     assert.deepEqual(convergence, {
@@ -514,18 +514,18 @@ describe('a revocation', () => {
   })
 
   it('ends certificates signed before it, but not later ones', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     asked(table, first, { type: 'install', credentials: [makeRevocation(b, 5)] })
     const again = certificateFor(b, { serial: 6 })
     assert.match(asked(table, second, { type: 'install', credentials: [again] }), /installed/)
-    table.pass(3_000)
+    table.advance(3_000)
     assert.equal(first.routes.length, 1)
     assert.deepEqual(codes(second), [])
   })
 
   it('by another operator has no effect', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first] = hosts as [TestHost]
     first.push({
       type: 'sync-received',
@@ -547,14 +547,14 @@ describe('a join token', () => {
       [b, c],
       [c, b],
     ].map((order) => {
-      const { table, hosts } = cluster([a])
+      const { cluster: table, hosts } = cluster([a])
       const [host] = hosts as [TestHost]
       for (const node of order) {
         const claims = [makeClaim(node === b ? '172.16.8.0/22' : '172.16.12.0/22')]
         host.receive(
-          node.seal(makeRecord(node, { claims, certificate: certificateFromToken(token, node) })),
+          node.signer(makeRecord(node, { claims, certificate: certificateFromToken(token, node) })),
         )
-        table.pass(1_000)
+        table.advance(1_000)
       }
       const note = host.notes('token-used-twice')[0]
       assert.deepEqual(
@@ -575,7 +575,7 @@ describe('a join token', () => {
 
   it("admits none once it is revoked, and a node's own certificate takes precedence", () => {
     const token = makeJoinToken(8)
-    const { table, hosts } = cluster([a, b], (node) =>
+    const { cluster: table, hosts } = cluster([a, b], (node) =>
       node === a ? certificateFor(a) : certificateFromToken(token, node),
     )
     const [first, second] = hosts as [TestHost, TestHost]
@@ -586,18 +586,18 @@ describe('a join token', () => {
     )
     const out = makeRevocation({ id: credential.token })
     asked(table, first, { type: 'install', credentials: [out] })
-    table.pass(100)
+    table.advance(100)
     assert.deepEqual(first.routes, [])
     const own = certificateFor(b, { serial: 3 })
     asked(table, second, { type: 'install', credentials: [own] })
-    table.pass(3_000)
+    table.advance(3_000)
     assert.equal(first.routes.length, 1)
   })
 })
 
 describe('what an operator sees', () => {
   it('names every refused node, once per address, until it is admitted', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const none = new Uint8Array()
     for (const port of [1, 2]) {
@@ -616,19 +616,23 @@ describe('what an operator sees', () => {
     host.push({ type: 'peer-connected', peer: b.id, address: '10.0.1.9:5' })
     table.settle()
     assert.equal(codes(host).length, 15)
-    table.pass(700_000)
+    table.advance(700_000)
     assert.deepEqual(codes(host), [])
   })
 
   it('warns that admission is open if the internet can reach it', () => {
     const open = (listen: string) => ({
-      admission: { mode: 'open' as const, read: verifyTestCredential, listen: [addressOf(listen)] },
+      admission: {
+        mode: 'open' as const,
+        verifyCredential: verifyTestCredential,
+        listen: [addressOf(listen)],
+      },
     })
     const testCluster = new TestCluster()
-    assert.deepEqual(codes(testCluster.running(a, open('0.0.0.0'))), [])
-    assert.deepEqual(codes(testCluster.running(b, open('127.0.0.1'))), [])
-    assert.deepEqual(codes(testCluster.running(c, open('192.0.2.1'))), ['open-admission'])
-    const atHome = testCluster.running(b, open('10.0.0.1'))
+    assert.deepEqual(codes(testCluster.startHost(a, open('0.0.0.0'))), [])
+    assert.deepEqual(codes(testCluster.startHost(b, open('127.0.0.1'))), [])
+    assert.deepEqual(codes(testCluster.startHost(c, open('192.0.2.1'))), ['open-admission'])
+    const atHome = testCluster.startHost(b, open('10.0.0.1'))
     atHome.push({
       type: 'uplink-located',
       uplink: { ifindex: 2, name: 'wan0', nextHops: [addressOf('192.0.2.1')] },

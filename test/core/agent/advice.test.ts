@@ -16,16 +16,16 @@ function cluster(
   options: TestHostOptions = {},
 ): TestHost[] {
   return nodes.map((node) => {
-    const host = testCluster.running(node, { seeded: node.id !== a.id, ...options })
+    const host = testCluster.startHost(node, { hasSeeds: node.id !== a.id, ...options })
     testCluster.connectAll()
-    testCluster.pass(3_000)
+    testCluster.advance(3_000)
     return host
   })
 }
 
 function asked(testCluster: TestCluster, host: TestHost, command: AgentCommand): CommandResult {
   const id = host.command(command)
-  testCluster.pass(5_000)
+  testCluster.advance(5_000)
   const result = host.replies.get(id)
   assert.ok(result)
   return result
@@ -40,14 +40,14 @@ describe('the advice to evict', () => {
   it('hits the lost node, although its name has gone to another one since', () => {
     const testCluster = new TestCluster()
     const [first, lost] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
-    testCluster.cut(first, lost)
-    testCluster.pass(70_000)
-    lost.end()
+    testCluster.cutLink(first, lost)
+    testCluster.advance(70_000)
+    lost.kill()
     const [node = ''] = adviceOf(first, 'node-down')
-    testCluster.connect(first, testCluster.running({ ...c, name: b.name }, { seeded: true }))
-    testCluster.pass(3_000)
+    testCluster.connect(first, testCluster.startHost({ ...c, name: b.name }, { hasSeeds: true }))
+    testCluster.advance(3_000)
     assert.match(asked(testCluster, first, { type: 'evict', node }).message, /evicted/)
-    testCluster.pass(70_000)
+    testCluster.advance(70_000)
     assert.deepEqual(members(first).sort(), [a.id, c.id])
   })
 
@@ -60,19 +60,19 @@ describe('the advice to evict', () => {
       TestHost,
       TestHost,
     ]
-    for (const host of lost) testCluster.cut(first, host)
-    testCluster.pass(120_000)
+    for (const host of lost) testCluster.cutLink(first, host)
+    testCluster.advance(120_000)
     for (const node of adviceOf(first, 'reclaim-held'))
       asked(testCluster, first, { type: 'evict', node })
-    testCluster.pass(70_000)
+    testCluster.advance(70_000)
     assert.deepEqual(members(first), [a.id])
   })
 
   it("is not misled by a node whose name is another one's id", () => {
     const testCluster = new TestCluster()
     const [first, lost] = cluster(testCluster, [a, b, { ...c, name: b.id }]) as [TestHost, TestHost]
-    lost.end()
-    testCluster.pass(70_000)
+    lost.kill()
+    testCluster.advance(70_000)
     assert.ok(asked(testCluster, first, { type: 'evict', node: b.id }).ok)
   })
 
@@ -82,8 +82,8 @@ describe('the advice to evict', () => {
       TestHost,
       TestHost,
     ]
-    lost.end()
-    testCluster.pass(70_000)
+    lost.kill()
+    testCluster.advance(70_000)
     const { message } = asked(testCluster, first, { type: 'evict', node: b.name })
     assert.match(message, new RegExp(`${b.id} \\(${b.name}, \\w+-down\\), ${d.id} \\(.*, alive\\)`))
   })
@@ -103,8 +103,8 @@ describe('the answer to leave', () => {
     it(`says how to free the subnet if the peer ${peer}`, () => {
       const testCluster = new TestCluster()
       const [stayer, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
-      testCluster.cut(stayer, leaver)
-      testCluster.pass(20_000)
+      testCluster.cutLink(stayer, leaver)
+      testCluster.advance(20_000)
       if (peer === 'does not answer')
         leaver.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
       const result = asked(testCluster, leaver, { type: 'leave' })
@@ -113,7 +113,7 @@ describe('the answer to leave', () => {
       assert.equal(leaver.exitCode, 0)
       const [node = ''] = evictedBy(result.message)
       assert.ok(asked(testCluster, stayer, { type: 'evict', node }).ok)
-      testCluster.pass(70_000)
+      testCluster.advance(70_000)
       assert.deepEqual(members(stayer), [a.id])
     })
   }
@@ -129,10 +129,10 @@ describe('the answer to leave', () => {
   it('misses the confirmation on a member that has restarted alone', () => {
     const testCluster = new TestCluster()
     const [stayer, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
-    testCluster.pass(60_000)
-    testCluster.cut(stayer, leaver)
+    testCluster.advance(60_000)
+    testCluster.cutLink(stayer, leaver)
     leaver.restart()
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     const result = asked(testCluster, leaver, { type: 'leave' })
     assert.ok(result.ok && result.isUnconfirmed)
   })
@@ -140,7 +140,7 @@ describe('the answer to leave', () => {
   it('does not say that routes are removed if the kernel has not answered', () => {
     const testCluster = new TestCluster()
     const [, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
-    leaver.kernelIsSlow = true
+    leaver.isKernelStalled = true
     assert.match(asked(testCluster, leaver, { type: 'leave' }).message, /routes may remain/)
   })
 })

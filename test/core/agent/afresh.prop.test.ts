@@ -8,7 +8,7 @@ import { fc } from '../../seed.ts'
 import { addressOf, makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
+const tunnel = { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false }
 const subnets = [20, 24, 28].map((third) => `172.16.${third}.0/22`)
 
 const change = fc.record({
@@ -17,15 +17,15 @@ const change = fc.record({
   lan: fc.constantFrom('10.0.7', '10.9.0', '10.8.0'),
   isClaiming: fc.boolean(),
   extras: fc.subarray(['192.168.7.0/24', '192.168.8.0/24']),
-  offer: fc.option(fc.record({ isAlways: fc.boolean(), hasGateway: fc.boolean() })),
+  offer: fc.option(fc.record({ isUsedOnLan: fc.boolean(), hasGateway: fc.boolean() })),
   pauseMs: fc.constantFrom(0, 0, 300, 2_000),
 })
 
-function started(): { table: TestCluster; host: TestHost } {
+function started(): { cluster: TestCluster; host: TestHost } {
   const cluster = new TestCluster()
-  const host = cluster.running(testNode(1), { tunnel })
-  cluster.pass(1_000)
-  return { table: cluster, host }
+  const host = cluster.startHost(testNode(1), { tunnel })
+  cluster.advance(1_000)
+  return { cluster, host }
 }
 
 function factsOf({ kernel, agent }: TestHost): unknown {
@@ -62,18 +62,18 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
           extras: extras.map(prefixOf),
           ...(offer && { tunnel: { port: 4790, ...offer } }),
         })
-        const entries: SignedEntry[] = [node.seal(record)]
+        const entries: SignedEntry[] = [node.signer(record)]
         const author = kind === 'left' ? node : testNode(400)
         if (kind !== 'record')
-          entries.push(author.seal({ ...makeTombstone(record), reason: kind, author: author.id }))
+          entries.push(author.signer({ ...makeTombstone(record), reason: kind, author: author.id }))
         latest.set(index, entries)
         grown.host.receive(...entries)
-        grown.table.pass(pauseMs)
+        grown.cluster.advance(pauseMs)
       }
       afresh.host.receive(...[...latest.values()].flat())
       // Before the evictions take effect, and afterwards.
       for (const ms of [10_000, 90_000]) {
-        for (const { table } of [grown, afresh]) table.pass(ms)
+        for (const { cluster } of [grown, afresh]) cluster.advance(ms)
         assert.deepEqual(factsOf(grown.host), factsOf(afresh.host))
       }
     }),

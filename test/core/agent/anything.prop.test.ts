@@ -163,19 +163,19 @@ function happen(cluster: TestCluster, host: TestHost, what: Happening): void {
       host.push(what.event)
       break
     case 'hear':
-      host.gossip(what.entry, what.from)
+      host.receiveGossip(what.entry, what.from)
       break
     case 'ask':
       host.command(what.command)
       break
     case 'slow':
-      host.kernelIsSlow = what.slow
+      host.isKernelStalled = what.slow
       break
     case 'restart':
       host.restart()
       break
     case 'pass':
-      cluster.pass(what.ms)
+      cluster.advance(what.ms)
       return
   }
   // The harness fails on a broken contract, and on deadlines that do not move.
@@ -187,9 +187,9 @@ const config = { pools: [poolOf('172.16.0.0/18', 22)], timing: { joinTimeoutMs: 
 describe('an agent under random events', () => {
   it('neither throws nor loops, and keeps its contract', () => {
     fc.assert(
-      fc.property(fc.array(happening, { maxLength: 40 }), fc.boolean(), (happenings, seeded) => {
+      fc.property(fc.array(happening, { maxLength: 40 }), fc.boolean(), (happenings, hasSeeds) => {
         const cluster = new TestCluster()
-        const host = cluster.running(self, { ...config, seeded })
+        const host = cluster.startHost(self, { ...config, hasSeeds })
         for (const what of happenings) happen(cluster, host, what)
       }),
       { numRuns: 300 },
@@ -204,12 +204,12 @@ describe('an agent under random events', () => {
     fc.assert(
       fc.property(fc.array(calm, { maxLength: 30 }), (happenings) => {
         const cluster = new TestCluster()
-        const host = cluster.running(self, config)
+        const host = cluster.startHost(self, config)
         for (const what of happenings) happen(cluster, host, what)
-        host.kernelIsSlow = false
+        host.isKernelStalled = false
         host.command({ type: 'resync' })
         // A contest between claims lasts the tenure time, which begins once the observations are published.
-        cluster.pass(80_000)
+        cluster.advance(80_000)
         if (host.exitCode !== undefined) return
         const { phase, routes, convergence } = host.agent.view()
         const wanted = routes
@@ -219,9 +219,9 @@ describe('an agent under random events', () => {
         assert.equal(phase, 'in-sync')
         assert.deepEqual(owned.sort(), wanted.sort())
         assert.ok(convergence.kernelEqual || routes.some(({ state }) => state !== 'installed'))
-        const writes = host.writes.length
-        cluster.pass(600_000)
-        assert.equal(host.writes.length, writes, 'not quiet')
+        const writes = host.routeChanges.length
+        cluster.advance(600_000)
+        assert.equal(host.routeChanges.length, writes, 'not quiet')
       }),
       { numRuns: 100 },
     )

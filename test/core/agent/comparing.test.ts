@@ -17,20 +17,20 @@ import { TestCluster, type TestHost } from './harness.ts'
 const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 
 const sent = (hosts: readonly TestHost[]) =>
-  hosts.reduce((sum, host) => sum + host.of('send').length, 0)
+  hosts.reduce((sum, host) => sum + host.effectsOfType('send').length, 0)
 
 /** Connects two hosts, and a third one that only the second sees. */
-function chain(): { table: TestCluster; hosts: [TestHost, TestHost, TestHost] } {
+function chain(): { cluster: TestCluster; hosts: [TestHost, TestHost, TestHost] } {
   const cluster = new TestCluster()
-  const first = cluster.running(a)
-  cluster.pass(1_000)
-  const second = cluster.running(b, { seeded: true })
+  const first = cluster.startHost(a)
+  cluster.advance(1_000)
+  const second = cluster.startHost(b, { hasSeeds: true })
   cluster.connect(first, second)
-  cluster.pass(3_000)
-  const third = cluster.running(c, { seeded: true })
+  cluster.advance(3_000)
+  const third = cluster.startHost(c, { hasSeeds: true })
   cluster.connect(second, third)
-  cluster.pass(10_000)
-  return { table: cluster, hosts: [first, second, third] }
+  cluster.advance(10_000)
+  return { cluster, hosts: [first, second, third] }
 }
 
 describe('agents that compare', () => {
@@ -42,9 +42,9 @@ describe('agents that compare', () => {
   })
 
   it('send little once they agree: a question and an answer now and then', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const before = sent(hosts)
-    table.pass(60_000)
+    cluster.advance(60_000)
     // Each host asks one neighbour about every five seconds.
     assert.ok(sent(hosts) - before <= 2 * 3 * 17, `${sent(hosts) - before} messages`)
   })
@@ -53,107 +53,108 @@ describe('agents that compare', () => {
     const cluster = new TestCluster()
     const timing = { antiEntropyMs: 600_000 }
     const hosts = [
-      cluster.running(a, { timing }),
-      cluster.running(b, { timing, seeded: true }),
+      cluster.startHost(a, { timing }),
+      cluster.startHost(b, { timing, hasSeeds: true }),
     ] as const
     cluster.connect(...hosts)
-    cluster.pass(10_000)
+    cluster.advance(10_000)
     hosts[0].command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
     const before = sent(hosts)
     for (let second = 0; second < 10; second += 1) {
       for (const host of hosts) host.push({ type: 'starved' })
-      cluster.pass(1_000)
+      cluster.advance(1_000)
     }
     assert.equal(sent(hosts), before)
     // The rest is as long as the overload.
-    cluster.pass(7_000)
+    cluster.advance(7_000)
     assert.equal(sent(hosts), before)
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.ok(sent(hosts) > before)
     for (const { agent } of hosts) assert.ok(agent.view().convergence.converged)
   })
 
   it('know within three seconds that all peers agree, even if each is connected to few', () => {
     const cluster = new TestCluster()
-    const hosts = nodesInIdOrder(40).map((node) => cluster.host(node, { seeded: true }))
+    const hosts = nodesInIdOrder(40).map((node) => cluster.addHost(node, { hasSeeds: true }))
     for (const host of hosts) host.start()
-    cluster.pass(100)
+    cluster.advance(100)
     for (const [index, host] of hosts.entries()) {
       for (const step of [1, 2, 7]) {
         const peer = hosts[(index + step) % hosts.length]
         if (peer) cluster.connect(host, peer)
       }
     }
-    cluster.pass(20_000)
+    cluster.advance(20_000)
     // One change reaches everybody, and makes outdated what all peers sent before.
     hosts[0]?.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-    cluster.pass(3_000)
+    cluster.advance(3_000)
     assert.equal(new Set(hosts.map(({ agent }) => agent.view().root)).size, 1)
     for (const { agent, node } of hosts) {
       assert.ok(agent.view().convergence.digestsEqual, `${node.id} knows that its peers agree`)
     }
     const before = sent(hosts)
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     for (const { agent } of hosts) assert.ok(agent.view().convergence.digestsEqual)
     assert.ok(sent(hosts) - before <= 2 * 40 * 17, 'and nobody asks more for it')
   })
 
   it("compare when a peer's digest differs, even without any news", () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a)
-    const peer = cluster.running(b, { seeded: true })
+    const host = cluster.startHost(a)
+    const peer = cluster.startHost(b, { hasSeeds: true })
     cluster.connect(host, peer)
-    cluster.pass(10_000)
-    const probes = () => host.of('send').filter(({ message }) => message.type === 'probe').length
+    cluster.advance(10_000)
+    const probes = () =>
+      host.effectsOfType('send').filter(({ message }) => message.type === 'probe').length
     const before = probes()
     host.push({ type: 'digest-received', peer: b.id, root: '0123456789abcdef' })
-    host.turn()
+    host.processPendingEvents()
     assert.equal(host.agent.view().convergence.digestsEqual, false)
     assert.equal(probes(), before, 'not while word may be under way')
-    cluster.pass(3_000)
+    cluster.advance(3_000)
     assert.ok(probes() > before)
     assert.equal(host.agent.view().convergence.digestsEqual, true)
   })
 
   it('forward news from comparisons faster than they compare by themselves', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const [first, second, third] = hosts
     const far = testNode(800)
-    const entry = far.seal(makeRecord(far, { claims: [makeClaim('172.20.0.0/22')] }))
+    const entry = far.signer(makeRecord(far, { claims: [makeClaim('172.20.0.0/22')] }))
     const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
     const message = { type: 'delta', carried, want: [], last: true } as const
     first.push({ type: 'sync-received', peer: testNode(801).id, message })
-    table.pass(1_500)
+    cluster.advance(1_500)
     for (const host of [first, second, third]) {
       assert.ok(host.agent.view().nodes.some(({ record }) => record.origin === far.id))
     }
   })
 
   it('that cannot agree continue to compare, but with pauses', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const [first] = hosts
     // The first host has no room for the others.
     first.restart({ limits: { nodes: 1 } })
-    table.connect(first, hosts[1])
-    table.pass(20_000)
+    cluster.connect(first, hosts[1])
+    cluster.advance(20_000)
     const before = sent(hosts)
-    table.pass(60_000)
+    cluster.advance(60_000)
     assert.notEqual(first.agent.view().root, hosts[1].agent.view().root)
     assert.ok(sent(hosts) - before <= 6 * 3 * 17, `${sent(hosts) - before} messages`)
   })
 
   it('pass an eviction to its victim, which answers nodes that are not connected to it', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const [first, second, third] = hosts
     const routes = first.routes
     // The first host evicts a node that it does not see. The second one sees it and refuses.
     first.command({ type: 'evict', node: c.name })
-    table.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(
       third.notes('refuted').map(({ what }) => what),
       ['eviction'],
     )
-    table.pass(120_000)
+    cluster.advance(120_000)
     assert.deepEqual(first.routes, routes)
     assert.deepEqual(first.notes('node-evicted'), [])
     // The refusal is logged once, and shown until the node answers it.
@@ -166,16 +167,16 @@ describe('agents that compare', () => {
   })
 
   it('reject invalid entries, which is a problem while the sender is connected', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const [first] = hosts
     const node = testNode(800)
-    const bad: SignedEntry = node.seal(makeRecord(node, { claims: [makeClaim('172.20.0.0/24')] }))
+    const bad: SignedEntry = node.signer(makeRecord(node, { claims: [makeClaim('172.20.0.0/24')] }))
     first.push({ type: 'peer-connected', peer: node.id, address: 'x' })
-    for (let times = 0; times < 3; times += 1) first.gossip(bad, node.id)
-    table.settle()
+    for (let times = 0; times < 3; times += 1) first.receiveGossip(bad, node.id)
+    cluster.settle()
     assert.deepEqual(
       first
-        .of('verdict')
+        .effectsOfType('verdict')
         .slice(-3)
         .map(({ verdict }) => verdict),
       ['reject', 'reject', 'reject'],
@@ -183,28 +184,28 @@ describe('agents that compare', () => {
     assert.equal(first.notes('entry-rejected').length, 1)
     assert.ok(first.agent.view().problems.some(({ code }) => code === 'entry-rejected'))
     first.push({ type: 'peer-disconnected', peer: node.id })
-    table.settle()
+    cluster.settle()
     assert.deepEqual(first.agent.view().problems, [])
   })
 })
 
 describe('the verdict on gossip', () => {
   it('accepts news, and ignores old entries and its own', () => {
-    const { table, hosts } = chain()
+    const { cluster, hosts } = chain()
     const [first] = hosts
     const node = testNode(800)
     const at = (seqno: number) =>
-      node.seal(makeRecord(node, { version: { incarnation: 1, seqno } }))
+      node.signer(makeRecord(node, { version: { incarnation: 1, seqno } }))
     const own = first.stored.own.entry
     assert.ok(own)
     first.receive(at(2), at(2), at(1), at(3), own)
     first.receive(
-      node.seal(makeTombstone(makeRecord(node, { version: { incarnation: 1, seqno: 3 } }))),
+      node.signer(makeTombstone(makeRecord(node, { version: { incarnation: 1, seqno: 3 } }))),
     )
-    table.settle()
+    cluster.settle()
     assert.deepEqual(
       first
-        .of('verdict')
+        .effectsOfType('verdict')
         .slice(-6)
         .map(({ verdict }) => verdict),
       ['accept', 'ignore', 'ignore', 'accept', 'ignore', 'accept'],
@@ -215,16 +216,16 @@ describe('the verdict on gossip', () => {
 it('a new peer is asked again each second, however long an earlier one has not answered', () => {
   const [self, mute, late] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
   const cluster = new TestCluster()
-  const host = cluster.running(self, { timing: { antiEntropyMs: 600_000 } })
-  cluster.pass(3_000)
+  const host = cluster.startHost(self, { timing: { antiEntropyMs: 600_000 } })
+  cluster.advance(3_000)
   host.push({ type: 'peer-connected', peer: mute.id, address: mute.nextHop.text })
-  cluster.pass(30_000)
+  cluster.advance(30_000)
   host.push({ type: 'peer-disconnected', peer: mute.id })
-  cluster.pass(10_000)
+  cluster.advance(10_000)
   host.push({ type: 'peer-connected', peer: late.id, address: late.nextHop.text })
-  cluster.pass(2_100)
+  cluster.advance(2_100)
   const probes = host
-    .of('send')
+    .effectsOfType('send')
     .filter(({ peer, message }) => peer === late.id && message.type === 'probe')
   assert.equal(probes.length, 3)
 })

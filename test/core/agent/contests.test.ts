@@ -29,12 +29,12 @@ function cluster(
 ): TestHost[] {
   const hosts: TestHost[] = []
   for (const node of nodes) {
-    const host = testCluster.running(node, { seeded: hosts.length > 0 })
+    const host = testCluster.startHost(node, { hasSeeds: hosts.length > 0 })
     for (const other of hosts) testCluster.connect(host, other)
     hosts.push(host)
-    testCluster.pass(2_000)
+    testCluster.advance(2_000)
   }
-  testCluster.pass(heldMs)
+  testCluster.advance(heldMs)
   return hosts
 }
 
@@ -44,7 +44,7 @@ const strangers = (count: number): NodeFixture[] =>
 
 /** Claims the subnet of `victim` with a false time. */
 const thief = (node: NodeFixture, victim: TestHost) =>
-  node.seal(
+  node.signer(
     makeRecord(node, {
       claims: [makeClaim(victim.claims[0] ?? '', earliest)],
       witnessed: [{ prefix: prefixOf(victim.claims[0] ?? ''), holder: node.id }],
@@ -60,7 +60,7 @@ const winnerOf = (host: TestHost, prefix: string): NodeId | undefined =>
     ?.origin
 
 const stateOf = (hosts: readonly TestHost[]) =>
-  hosts.map(({ claims, routes, writes }) => ({ claims, routes, writes: writes.length }))
+  hosts.map(({ claims, routes, routeChanges }) => ({ claims, routes, writes: routeChanges.length }))
 
 const problemsOf = (host: TestHost): string[] => host.agent.view().problems.map(({ code }) => code)
 
@@ -72,7 +72,7 @@ describe('a claim that pretends to be first', () => {
     const before = stateOf(hosts)
     for (const host of hosts) host.receive(thief(stranger, victim))
     for (let checks = 0; checks < 10; checks += 1) {
-      testCluster.pass(minute / 2)
+      testCluster.advance(minute / 2)
       assert.deepEqual(stateOf(hosts), before, `after ${(checks + 1) * 30} s`)
     }
     const [note] = hosts[1]?.notes('claim-contested') ?? []
@@ -85,15 +85,15 @@ describe('a claim that pretends to be first', () => {
     const testCluster = new TestCluster()
     const hosts = cluster(testCluster, nodesInIdOrder(4), minute)
     const [victim, ...others] = hosts as [TestHost, ...TestHost[]]
-    for (const other of others) testCluster.cut(victim, other)
+    for (const other of others) testCluster.cutLink(victim, other)
     for (const host of others) host.receive(thief(stranger, victim))
-    testCluster.pass(2 * minute)
+    testCluster.advance(2 * minute)
     const subnet = victim.claims
-    victim.restart({ seeded: true })
+    victim.restart({ hasSeeds: true })
     for (const other of others) testCluster.connect(victim, other)
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     for (const host of hosts) host.receive(thief(stranger, victim))
-    testCluster.pass(3 * minute)
+    testCluster.advance(3 * minute)
     assert.deepEqual(victim.claims, subnet)
     for (const host of hosts) assert.equal(winnerOf(host, subnet[0] ?? ''), victim.node.id)
   })
@@ -106,9 +106,9 @@ describe('a claim that pretends to be first', () => {
     ]
     const claim = thief(stranger, victim)
     witness.receive(claim)
-    testCluster.pass(decidedMs)
+    testCluster.advance(decidedMs)
     witness.command({ type: 'evict', node: stranger.id })
-    testCluster.pass(2 * minute)
+    testCluster.advance(2 * minute)
     const { effects = [] } =
       witness.steps.find((step) =>
         step.effects.some((each) => each.type === 'note' && each.note.code === 'node-evicted'),
@@ -128,10 +128,10 @@ describe('a claim that pretends to be first', () => {
     const before = stateOf(hosts)
     const prefix = prefixOf(victim.claims[0] ?? '')
     const friends = strangers(3).map((node) =>
-      node.seal(makeRecord(node, { witnessed: [{ prefix, holder: stranger.id }] })),
+      node.signer(makeRecord(node, { witnessed: [{ prefix, holder: stranger.id }] })),
     )
     for (const host of hosts) host.receive(...friends, thief(stranger, victim))
-    testCluster.pass(5 * minute)
+    testCluster.advance(5 * minute)
     // Any of them may be a host, but only hosts have routes.
     assert.deepEqual(stateOf(hosts), before)
   })
@@ -142,26 +142,27 @@ describe('a claim that pretends to be first', () => {
     const [victim] = hosts as [TestHost]
     const held = victim.claims
     for (const host of hosts) {
-      host.restart({ seeded: true })
+      host.restart({ hasSeeds: true })
       for (const other of hosts) if (other !== host) testCluster.connect(host, other)
-      testCluster.pass(1_000)
+      testCluster.advance(1_000)
     }
     for (const host of hosts) host.receive(thief(stranger, victim))
-    testCluster.pass(3 * minute)
+    testCluster.advance(3 * minute)
     assert.deepEqual(victim.claims, held)
   })
 
   it('costs each host few records, however often it changes', () => {
     const testCluster = new TestCluster()
     const hosts = cluster(testCluster, nodesInIdOrder(4), minute)
-    const published = () => hosts.reduce((sum, host) => sum + host.of('publish').length, 0)
+    const published = () =>
+      hosts.reduce((sum, host) => sum + host.effectsOfType('publish').length, 0)
     const before = published()
     for (let seqno = 1; seqno <= 120; seqno += 1) {
       const victim = hosts[seqno % hosts.length] as TestHost
       const { body } = thief(stranger, victim)
-      const entry = stranger.seal({ ...body, version: { incarnation: 1, seqno } })
+      const entry = stranger.signer({ ...body, version: { incarnation: 1, seqno } })
       for (const host of hosts) host.receive(entry)
-      testCluster.pass(500)
+      testCluster.advance(500)
     }
     const each = (published() - before) / hosts.length
     assert.ok(each <= 8, `${each} records of each host in a minute`)
@@ -173,18 +174,22 @@ describe('a claim that pretends to be first', () => {
     const [victim] = hosts as [TestHost]
     const entry = thief(stranger, victim)
     for (const host of hosts) host.receive(entry)
-    testCluster.pass(minute)
-    const gone = stranger.seal({ ...entry.body, claims: [], version: { incarnation: 1, seqno: 2 } })
+    testCluster.advance(minute)
+    const gone = stranger.signer({
+      ...entry.body,
+      claims: [],
+      version: { incarnation: 1, seqno: 2 },
+    })
     for (const host of hosts) host.receive(gone)
-    testCluster.pass(minute)
+    testCluster.advance(minute)
     for (const host of hosts) {
       assert.ok(!problemsOf(host).includes('claim-contested'))
       assert.deepEqual(host.agent.view().own.witnessed, [])
     }
-    const counted = hosts.map((host) => host.of('publish').length)
-    testCluster.pass(5 * minute)
+    const counted = hosts.map((host) => host.effectsOfType('publish').length)
+    testCluster.advance(5 * minute)
     assert.deepEqual(
-      hosts.map((host) => host.of('publish').length),
+      hosts.map((host) => host.effectsOfType('publish').length),
       counted,
     )
   })
@@ -195,7 +200,7 @@ describe('a claim that pretends to be first', () => {
     const newest = hosts.at(-1) as TestHost
     const held = newest.claims[0] ?? ''
     for (const host of hosts) host.receive(thief(stranger, newest))
-    testCluster.pass(3_000)
+    testCluster.advance(3_000)
     assert.equal(winnerOf(newest, held), stranger.id)
     assert.notEqual(newest.claims[0], held)
   })
@@ -209,12 +214,12 @@ describe('a claim that pretends to be first', () => {
     const thieves = Array.from({ length: count }, (_, index) => testNode(2_000 + index))
     const reported = (nodes: readonly NodeFixture[], more: object) =>
       nodes.map((node, index) =>
-        node.seal(makeRecord(node, { claims: [makeClaim(subnets[index] ?? '', more)] })),
+        node.signer(makeRecord(node, { claims: [makeClaim(subnets[index] ?? '', more)] })),
       )
     for (const host of [one, two]) host.receive(...reported(holders, {}))
-    testCluster.pass(2 * minute)
+    testCluster.advance(2 * minute)
     for (const host of [one, two]) host.receive(...reported(thieves, earliest))
-    testCluster.pass(2 * minute)
+    testCluster.advance(2 * minute)
     for (const host of [one, two]) {
       assert.equal(host.agent.view().own.witnessed.length, recordLimits.witnessed)
       subnets.forEach((subnet, index) => {
@@ -232,9 +237,9 @@ describe('two clusters that never met', () => {
       cluster(testCluster, half, heldMs),
     ) as [TestHost[], TestHost[]]
     const contested = halves[1].map(({ claims }) => claims[0] ?? '')
-    testCluster.pass(minute)
+    testCluster.advance(minute)
     testCluster.connectAll()
-    testCluster.pass(decidedMs)
+    testCluster.advance(decidedMs)
     const hosts = halves.flat()
     const winners = hosts.map((host) => contested.map((prefix) => winnerOf(host, prefix)))
     for (const each of winners) assert.deepEqual(each, winners[0])
@@ -267,7 +272,7 @@ describe('two clusters that never met', () => {
     const one = cluster(testCluster, nodes.slice(0, 2), 0)
     const two = cluster(testCluster, nodes.slice(2), 0)
     testCluster.connectAll()
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     assert.equal(new Set([...one, ...two].map(({ claims }) => claims[0])).size, 4)
   })
 })
@@ -277,20 +282,20 @@ describe('the two sides of a partition', () => {
     const testCluster = new TestCluster()
     const hosts = cluster(testCluster, nodesInIdOrder(7), minute)
     const sides: [TestHost[], TestHost[]] = [hosts.slice(0, 2), hosts.slice(2)]
-    for (const a of sides[0]) for (const b of sides[1]) testCluster.cut(a, b)
+    for (const a of sides[0]) for (const b of sides[1]) testCluster.cutLink(a, b)
     // The newcomer on the smaller side is older.
     const [ofFew, ofMany] = sides.map((side, index) => {
-      const newcomer = testCluster.running(testNode(50 + index), { seeded: true })
+      const newcomer = testCluster.startHost(testNode(50 + index), { hasSeeds: true })
       for (const host of side) testCluster.connect(newcomer, host)
-      testCluster.pass(2_000)
+      testCluster.advance(2_000)
       side.push(newcomer)
       return newcomer
     }) as [TestHost, TestHost]
-    testCluster.pass(2 * minute)
+    testCluster.advance(2 * minute)
     const [subnet = ''] = ofMany.claims
     assert.deepEqual(ofFew.claims, [subnet])
     testCluster.connectAll()
-    testCluster.pass(4_000)
+    testCluster.advance(4_000)
     for (const host of sides.flat()) assert.equal(winnerOf(host, subnet), ofMany.node.id)
     assert.deepEqual(ofMany.claims, [subnet])
     assert.notDeepEqual(ofFew.claims, [subnet])

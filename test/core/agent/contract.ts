@@ -14,65 +14,65 @@ export class AgentInvariantChecker {
    * True once a purge or leave was requested. Only those commands may remove routes before the agent has synchronised
    * with its peers.
    */
-  #mayRemove = false
-  /** `#stored` is this node's state on disk. `#writing` is the state that is being written, if any. */
-  #stored: OwnNodeState
-  #writing: OwnNodeState | undefined
-  readonly #unanswered = new Set<number>()
+  #mayRemoveRoutes = false
+  /** `#storedState` is this node's state on disk. `#stateBeingWritten` is the state that is being written, if any. */
+  #storedState: OwnNodeState
+  #stateBeingWritten: OwnNodeState | undefined
+  readonly #pendingCommandIds = new Set<number>()
 
-  constructor(self: NodeId, stored: OwnNodeState) {
+  constructor(self: NodeId, storedState: OwnNodeState) {
     this.#self = self
-    this.#stored = stored
+    this.#storedState = storedState
   }
 
-  observe(event: AgentEvent, effects: readonly Effect[]): void {
+  checkStep(event: AgentEvent, effects: readonly Effect[]): void {
     if (event.type === 'command') {
-      this.#unanswered.add(event.id)
+      this.#pendingCommandIds.add(event.id)
       const { type } = event.command
-      if (type === 'purge' || type === 'leave') this.#mayRemove = true
+      if (type === 'purge' || type === 'leave') this.#mayRemoveRoutes = true
     }
     if (event.type === 'own-persisted') {
-      assert.ok(this.#writing, 'an answer to nobody')
-      if (event.error === undefined) this.#stored = this.#writing
-      this.#writing = undefined
+      assert.ok(this.#stateBeingWritten, 'an answer to nobody')
+      if (event.error === undefined) this.#storedState = this.#stateBeingWritten
+      this.#stateBeingWritten = undefined
     }
-    for (const effect of effects) this.#observe(effect)
+    for (const effect of effects) this.#checkEffect(effect)
     if (event.type === 'gossip-received') {
       const verdicts = effects.filter((e) => e.type === 'verdict' && e.id === event.id)
       assert.equal(verdicts.length, 1, 'gossip gets one verdict')
     }
   }
 
-  #observe(effect: Effect): void {
+  #checkEffect(effect: Effect): void {
     switch (effect.type) {
       case 'note':
         if (effect.note.code === 'in-sync') this.#isInSync = true
         return
       case 'persist-own':
-        assert.ok(!this.#writing, 'two writes of its own state at once')
-        this.#writing = effect.own
+        assert.ok(!this.#stateBeingWritten, 'two writes of its own state at once')
+        this.#stateBeingWritten = effect.own
         return
       case 'publish': {
         const { origin, version } = effect.entry.body
-        const isStored = version.incarnation <= this.#stored.incarnation
+        const isStored = version.incarnation <= this.#storedState.incarnation
         assert.ok(origin !== this.#self || isStored, 'published before its incarnation was stored')
         return
       }
       case 'reconcile':
         if (effect.table || effect.resource !== 'bridge') return
         for (const { address, length } of effect.desired.addresses) {
-          assert.ok(this.#holds(address, length), 'a gateway before its claim was stored')
+          assert.ok(this.#hasStoredClaim(address, length), 'a gateway before its claim was stored')
         }
         return
       case 'apply-routes': {
         assert.ok(effect.changes.length > 0, 'nothing to apply')
         const removes = effect.changes.some(({ type }) => type === 'remove')
-        const allowed = this.#isInSync || this.#mayRemove
+        const allowed = this.#isInSync || this.#mayRemoveRoutes
         assert.ok(!removes || allowed, 'a route was removed before in-sync')
         return
       }
       case 'reply':
-        assert.ok(this.#unanswered.delete(effect.id), 'a reply to nobody, or the second one')
+        assert.ok(this.#pendingCommandIds.delete(effect.id), 'a reply to nobody, or the second one')
         return
     }
   }
@@ -81,8 +81,8 @@ export class AgentInvariantChecker {
    * Whether the node has saved a confirmed claim for the subnet of `gateway`, the bridge's address. Only a claim on
    * disk survives a crash.
    */
-  #holds(gateway: Address, length: number): boolean {
-    const body = this.#stored.entry?.body
+  #hasStoredClaim(gateway: Address, length: number): boolean {
+    const body = this.#storedState.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
     // Always accept a /32 or /128. A node that loses a subnet may keep the old gateway address on the bridge in that
     // form, and it had saved its claim to that subnet earlier.

@@ -13,34 +13,34 @@ const receive = (host: TestHost, ...neighbours: readonly DiscoveredHost[]) =>
 
 const inSync = (host: TestHost) => host.notes('in-sync').map(({ by }) => by)
 const sought = (host: TestHost) =>
-  host.of('seek').map(({ neighbours }) => neighbours.map(({ address }) => address))
+  host.effectsOfType('seek').map(({ neighbours }) => neighbours.map(({ address }) => address))
 
 describe('an agent that looks for others on its LAN', () => {
   it('claims alone if nobody is heard within three seconds, and reports no problem', () => {
     const cluster = new TestCluster()
-    const host = cluster.host(a, { discovers: true }).start()
-    cluster.pass(2_900)
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true }).start()
+    cluster.advance(2_900)
     assert.deepEqual(host.claims, [])
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(inSync(host), ['nobody-heard'])
     assert.deepEqual(host.agent.view().problems, [])
   })
 
   it('dials every agent that it hears at once, and waits no longer than for a seed', () => {
     const cluster = new TestCluster()
-    const host = cluster.host(a, { discovers: true }).start()
-    cluster.pass(1_000)
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true }).start()
+    cluster.advance(1_000)
     receive(host, neighbour)
-    cluster.pass(28_000)
+    cluster.advance(28_000)
     assert.deepEqual(sought(host), [['10.0.1.9']])
     assert.deepEqual(host.claims, [])
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.deepEqual(inSync(host), ['timeout'])
   })
 
   it('is not delayed by one whose handshake fails', () => {
     const cluster = new TestCluster()
-    const host = cluster.host(a, { discovers: true }).start()
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true }).start()
     cluster.settle()
     receive(host, neighbour)
     const report = {
@@ -50,7 +50,7 @@ describe('an agent that looks for others on its LAN', () => {
       active: true,
     } as const
     host.push({ type: 'problem-reported', report: { ...report, heard: true } })
-    cluster.pass(4_000)
+    cluster.advance(4_000)
     assert.deepEqual(host.claims.length, 1)
     const codes = host.agent.view().problems.map(({ code }) => code)
     assert.ok(codes.includes('handshake-failed') && !codes.includes('join-held'), `${codes}`)
@@ -58,28 +58,28 @@ describe('an agent that looks for others on its LAN', () => {
 
   it('joins through the first agent that connects', () => {
     const cluster = new TestCluster()
-    const peer = cluster.running(b)
-    cluster.pass(1_000)
-    const host = cluster.host(a, { discovers: true }).start()
+    const peer = cluster.startHost(b)
+    cluster.advance(1_000)
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true }).start()
     cluster.settle()
     cluster.connect(host, peer)
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(inSync(host), ['peer'])
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
   })
 
   it('ignores cluster members, and gives strangers time to join by themselves', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a, { discovers: true })
-    const peer = cluster.running(b)
+    const host = cluster.startHost(a, { isDiscoveryEnabled: true })
+    const peer = cluster.startHost(b)
     cluster.connect(host, peer)
-    cluster.pass(15_000)
+    cluster.advance(15_000)
     const member = { address: b.nextHop.text, port: 7946 }
-    const { length } = host.of('seek')
+    const { length } = host.effectsOfType('seek')
     receive(host, member, neighbour)
-    cluster.pass(4_900)
-    assert.equal(host.of('seek').length, length)
-    cluster.pass(6_000)
+    cluster.advance(4_900)
+    assert.equal(host.effectsOfType('seek').length, length)
+    cluster.advance(6_000)
     assert.deepEqual(sought(host).at(-1), ['10.0.1.9'])
     receive(host, member)
     cluster.settle()
@@ -89,10 +89,10 @@ describe('an agent that looks for others on its LAN', () => {
 
   it('that has seeds waits for them as long as usual', () => {
     const cluster = new TestCluster()
-    const host = cluster.host(a, { discovers: true, seeded: true }).start()
-    cluster.pass(29_000)
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true, hasSeeds: true }).start()
+    cluster.advance(29_000)
     assert.deepEqual(host.claims, [])
-    cluster.pass(1_500)
+    cluster.advance(1_500)
     assert.deepEqual(inSync(host), ['timeout'])
   })
 })

@@ -35,21 +35,23 @@ function history(): SignedEntry[] {
   const claimed = (text: string, confirmedAtMs: number) => [makeClaim(text, { confirmedAtMs })]
   const gone = makeRecord(third, { claims: claimed('172.16.12.0/22', 3), ...at(4) })
   return [
-    first.seal(makeRecord(first, { claims: [makeClaim('172.16.4.0/22', { state: 'tentative' })] })),
-    first.seal(makeRecord(first, { claims: claimed('172.16.4.0/22', 5), ...at(2) })),
-    second.seal(makeRecord(second, { claims: claimed('172.16.4.0/22', 9) })),
-    second.seal(
+    first.signer(
+      makeRecord(first, { claims: [makeClaim('172.16.4.0/22', { state: 'tentative' })] }),
+    ),
+    first.signer(makeRecord(first, { claims: claimed('172.16.4.0/22', 5), ...at(2) })),
+    second.signer(makeRecord(second, { claims: claimed('172.16.4.0/22', 9) })),
+    second.signer(
       makeRecord(second, {
         claims: claimed('172.16.8.0/22', 9),
         ...at(2),
         extras: [prefixOf('192.168.1.0/24')],
       }),
     ),
-    third.seal(gone),
-    first.seal(makeTombstone(gone, first.id)),
-    fourth.seal(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) })),
-    fourth.seal(makeTombstone(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) }))),
-    fourth.seal(makeRecord(fourth, { version: { incarnation: 2, seqno: 1 }, nextHops: [] })),
+    third.signer(gone),
+    first.signer(makeTombstone(gone, first.id)),
+    fourth.signer(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) })),
+    fourth.signer(makeTombstone(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) }))),
+    fourth.signer(makeRecord(fourth, { version: { incarnation: 2, seqno: 1 }, nextHops: [] })),
   ]
 }
 
@@ -57,33 +59,33 @@ const scenes: readonly Scene[] = [
   {
     name: 'a host that hears the history of its cluster at once',
     play(cluster, arrange) {
-      const host = arrange(cluster.running(a))
-      cluster.pass(1_000)
+      const host = arrange(cluster.startHost(a))
+      cluster.advance(1_000)
       host.receive(...history())
       // An eviction counts once nobody objects, and missing nodes are found this way one after another.
-      cluster.pass(180_000)
+      cluster.advance(180_000)
       return [host]
     },
   },
   {
     name: 'a cluster that grows, parts, conflicts and heals',
     play(cluster, arrange) {
-      const left = arrange(cluster.running(a))
-      const right = arrange(cluster.running(b))
-      cluster.pass(1_000)
-      const third = arrange(cluster.running(c, { seeded: true }))
+      const left = arrange(cluster.startHost(a))
+      const right = arrange(cluster.startHost(b))
+      cluster.advance(1_000)
+      const third = arrange(cluster.startHost(c, { hasSeeds: true }))
       cluster.connect(left, third)
-      cluster.pass(2_000)
+      cluster.advance(2_000)
       cluster.connect(left, right)
       cluster.connect(right, third)
-      cluster.pass(3_000)
+      cluster.advance(3_000)
       right.command({ type: 'announce', prefix: prefixOf('192.168.9.0/24') })
-      cluster.pass(3_000)
+      cluster.advance(3_000)
       third.command({ type: 'leave' })
-      cluster.pass(3_000)
-      const fourth = arrange(cluster.running(d, { seeded: true }))
+      cluster.advance(3_000)
+      const fourth = arrange(cluster.startHost(d, { hasSeeds: true }))
       cluster.connectAll()
-      cluster.pass(10_000)
+      cluster.advance(10_000)
       return [left, right, fourth]
     },
   },
@@ -112,29 +114,29 @@ const endOf = (hosts: readonly TestHost[]) =>
 
 const disorders: readonly [string, DeliveryFaults][] = [
   ['split, one event at a time', {}],
-  ['squashed into one batch', { squash: true }],
+  ['squashed into one batch', { batch: true }],
   ['with every word repeated', { duplicate: true }],
   ['shuffled', { shuffle: true }],
-  ['shuffled, repeated and squashed', { shuffle: true, duplicate: true, squash: true }],
+  ['shuffled, repeated and squashed', { shuffle: true, duplicate: true, batch: true }],
 ]
 
 for (const { name, play } of scenes) {
   describe(name, () => {
-    const played = (seed: number, disorder: DeliveryFaults) => {
+    const played = (seed: number, deliveryFaults: DeliveryFaults) => {
       const cluster = new TestCluster(seed)
       return endOf(
         play(cluster, (host) => {
-          host.disorder = disorder
+          host.deliveryFaults = deliveryFaults
           return host
         }),
       )
     }
     const expected = played(1, {})
 
-    for (const [how, disorder] of disorders) {
+    for (const [how, deliveryFaults] of disorders) {
       it(`ends the same ${how}`, () => {
         for (let seed = 1; seed <= 10; seed += 1) {
-          assert.deepEqual(played(seed, disorder), expected, `seed ${seed}`)
+          assert.deepEqual(played(seed, deliveryFaults), expected, `seed ${seed}`)
         }
       })
     }

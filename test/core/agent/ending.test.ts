@@ -27,19 +27,19 @@ const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture
 function cluster(
   nodes: readonly NodeFixture[],
   options: TestHostOptions = {},
-): { table: TestCluster; hosts: TestHost[] } {
+): { cluster: TestCluster; hosts: TestHost[] } {
   const testCluster = new TestCluster()
   const hosts: TestHost[] = []
   for (const node of nodes) {
-    hosts.push(testCluster.running(node, { seeded: hosts.length > 0, ...options }))
+    hosts.push(testCluster.startHost(node, { hasSeeds: hosts.length > 0, ...options }))
     testCluster.connectAll()
-    testCluster.pass(3_000)
+    testCluster.advance(3_000)
   }
   assert.deepEqual(
     hosts.map(({ claims }) => claims),
     hosts.map((_, index) => [`172.16.${index * 4}.0/22`]),
   )
-  return { table: testCluster, hosts }
+  return { cluster: testCluster, hosts }
 }
 
 function asked(
@@ -57,7 +57,7 @@ const codeOf = (result: CommandResult | undefined) =>
 
 describe('a node that leaves', () => {
   it('frees its subnet at once, removes its routes everywhere, and ends with 0', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     assert.equal(codeOf(asked(table, second, { type: 'leave' })), true)
     assert.equal(second.exitCode, 0)
@@ -72,21 +72,21 @@ describe('a node that leaves', () => {
       const { tombstones, fences } = stayer.agent.view()
       assert.deepEqual([tombstones, fences], [1, 1])
     }
-    const next = table.running(d, { seeded: true })
+    const next = table.startHost(d, { hasSeeds: true })
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(next.claims, ['172.16.4.0/22'])
     assert.equal(next.agent.view().own.claims[0]?.fence, 1)
   })
 
   it('may return like a new node', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     asked(table, second, { type: 'leave' })
-    table.pass(1_000)
+    table.advance(1_000)
     second.restart()
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(second.claims, ['172.16.4.0/22'])
     assert.equal(second.agent.view().own.claims[0]?.fence, 1)
     assert.deepEqual(first.routes, [`172.16.4.0/22 via ${b.nextHop.text}`])
@@ -94,26 +94,26 @@ describe('a node that leaves', () => {
   })
 
   it('and returned agrees with the others after any number of restarts', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     for (let times = 0; times < 3; times += 1) {
-      table.pass(1_000)
+      table.advance(1_000)
       second.restart()
       table.connectAll()
-      table.pass(10_000)
+      table.advance(10_000)
       assert.equal(second.agent.view().root, first.agent.view().root, `restart ${times}`)
       assert.ok(second.agent.view().convergence.converged)
     }
   })
 
   it('answers commands that still arrive', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [, second] = hosts as [TestHost, TestHost]
     const announced = second.command({ type: 'announce', prefix: prefixOf('192.168.1.0/24') })
     second.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
     const left = second.command({ type: 'leave' })
-    second.disorder = { squash: true }
+    second.deliveryFaults = { batch: true }
     const late = second.command({ type: 'resync' })
     table.settle()
     assert.equal(codeOf(second.replies.get(left)), true)
@@ -123,59 +123,62 @@ describe('a node that leaves', () => {
   })
 
   it('does not wait for ever for a kernel that does not answer', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [, second] = hosts as [TestHost, TestHost]
-    second.kernelIsSlow = true
+    second.isKernelStalled = true
     const id = second.command({ type: 'leave' })
-    table.pass(4_999)
+    table.advance(4_999)
     assert.equal(second.exitCode, undefined)
-    table.pass(1)
+    table.advance(1)
     assert.equal(second.exitCode, 0)
     assert.equal(codeOf(second.replies.get(id)), true)
   })
 
   it('repeats its farewell until a peer has it', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     // Only the other end notices, so what the leaver sends is lost.
     const push = mock.method(second, 'push', () => second)
-    table.close(first, second)
+    table.disconnect(first, second)
     push.mock.restore()
     const id = second.command({ type: 'leave' })
-    table.pass(700)
+    table.advance(700)
     assert.deepEqual([second.replies.has(id), second.exitCode], [false, undefined])
     table.connect(first, second)
-    table.pass(500)
+    table.advance(500)
     assert.equal(first.notes('node-left').length, 1)
     assert.deepEqual([codeOf(second.replies.get(id)), second.exitCode], [true, 0])
   })
 
   it('waits 2 s at the most for peers that do not answer', () => {
-    const { table, hosts } = cluster([a])
+    const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
     host.command({ type: 'leave' })
-    table.pass(1_999)
+    table.advance(1_999)
     assert.equal(host.exitCode, undefined)
-    assert.equal(host.of('send').filter(({ message }) => message.type === 'delta').length, 4)
-    table.pass(1)
+    assert.equal(
+      host.effectsOfType('send').filter(({ message }) => message.type === 'delta').length,
+      4,
+    )
+    table.advance(1)
     assert.equal(host.exitCode, 0)
   })
 
   it('before it has joined leaves nothing behind and confuses nobody', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a, { seeded: true })
+    const host = testCluster.startHost(a, { hasSeeds: true })
     assert.equal(codeOf(asked(testCluster, host, { type: 'leave' })), true)
     assert.equal(host.exitCode, 0)
   })
 
   it('is remembered for the retention time, and its fence for ever', () => {
-    const { table, hosts } = cluster([a, b, c], { timing: { tombstoneMs: 60_000 } })
+    const { cluster: table, hosts } = cluster([a, b, c], { timing: { tombstoneMs: 60_000 } })
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     asked(table, second, { type: 'leave' })
-    table.pass(59_000)
+    table.advance(59_000)
     assert.deepEqual([first.agent.view().tombstones, third.agent.view().tombstones], [1, 1])
-    table.pass(2_000)
+    table.advance(2_000)
     for (const stayer of [first, third]) {
       const { tombstones, fences } = stayer.agent.view()
       assert.deepEqual([tombstones, fences], [0, 1])
@@ -189,7 +192,7 @@ const minute = 60_000
 
 describe('an eviction', () => {
   it('of a connected node is refused', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first] = hosts as [TestHost]
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.name })), 'node-alive')
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.id })), 'node-alive')
@@ -198,29 +201,29 @@ describe('an eviction', () => {
   })
 
   it('frees the subnet of a missing node for the next one', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    table.cut(first, second)
-    table.cut(third, second)
-    table.pass(minute)
+    table.cutLink(first, second)
+    table.cutLink(third, second)
+    table.advance(minute)
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.name })), true)
-    table.pass(11_000)
+    table.advance(11_000)
     assert.deepEqual(
       third.notes('node-evicted').map(({ name, author }) => [name, author]),
       [[b.name, a.id]],
     )
     assert.ok(!third.routes.some((route) => route.startsWith('172.16.4.0')))
-    const next = table.running(d, { seeded: true })
+    const next = table.startHost(d, { hasSeeds: true })
     table.connect(next, first)
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(next.claims, ['172.16.4.0/22'])
     // The evicted node returns. It lost its subnet, whatever its claim says, and gives way once others had time to
     // object.
     table.connect(second, third)
-    table.pass(5_000)
+    table.advance(5_000)
     assert.deepEqual(next.claims, ['172.16.4.0/22'])
     assert.ok(third.routes.includes(`172.16.4.0/22 via ${d.nextHop.text}`))
-    table.pass(minute)
+    table.advance(minute)
     assert.deepEqual(next.claims, ['172.16.4.0/22'])
     assert.deepEqual(second.claims, ['172.16.12.0/22'])
     assert.ok(second.notes('missed-by-others').length > 0, 'it answers')
@@ -228,11 +231,11 @@ describe('an eviction', () => {
   })
 
   it('of a node that was just lost waits for a minute, in which it keeps its subnet and may return', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    table.cut(first, second)
-    table.cut(third, second)
-    table.pass(20_000)
+    table.cutLink(first, second)
+    table.cutLink(third, second)
+    table.advance(20_000)
     const id = first.command({ type: 'evict', node: b.name })
     table.settle()
     assert.equal(
@@ -247,10 +250,10 @@ describe('an eviction', () => {
         [[b.id, a.id, 40_000]],
       )
     }
-    table.pass(39_000)
+    table.advance(39_000)
     second.restart()
     table.connectAll()
-    table.pass(2 * minute)
+    table.advance(2 * minute)
     for (const host of hosts) {
       assert.deepEqual(pending(host), [])
       assert.equal(host.routes.filter((route) => route.includes(' via ')).length, 2)
@@ -262,14 +265,14 @@ describe('an eviction', () => {
   })
 
   it('takes effect after that minute, on all nodes', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    table.cut(first, second)
-    table.cut(third, second)
+    table.cutLink(first, second)
+    table.cutLink(third, second)
     asked(table, first, { type: 'evict', node: b.name })
-    table.pass(minute - 1_000)
+    table.advance(minute - 1_000)
     for (const host of [first, third]) assert.equal(host.routes.length, 2)
-    table.pass(2_000)
+    table.advance(2_000)
     for (const host of [first, third]) {
       assert.equal(host.routes.length, 1)
       assert.equal(host.agent.view().fences, 1)
@@ -278,68 +281,68 @@ describe('an eviction', () => {
   })
 
   it('is forwarded by nodes that never met the victim, and takes as long there', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     const far = testNode(300)
     const record = makeRecord(far, { claims: [makeClaim('172.16.40.0/22')] })
-    for (const host of hosts) host.receive(far.seal(record))
-    table.pass(1_000)
-    const entry = c.seal(makeTombstone(record, c.id))
+    for (const host of hosts) host.receive(far.signer(record))
+    table.advance(1_000)
+    const entry = c.signer(makeTombstone(record, c.id))
     const carried = [{ entry, remainMs: 1_000_000 }]
     first.push({
       type: 'sync-received',
       peer: testNode(999).id,
       message: { type: 'delta', carried, want: [], last: true },
     })
-    table.pass(50_000)
+    table.advance(50_000)
     for (const host of [first, second]) {
       assert.equal(host.routes.length, 2)
       assert.ok(host.agent.view().problems.some(({ code }) => code === 'eviction-pending'))
     }
     // A newer record of the node itself settles the matter.
-    far.seal(record)
-    second.receive(far.seal({ ...record, version: { incarnation: 2, seqno: 1 } }))
-    table.pass(2 * minute)
+    far.signer(record)
+    second.receive(far.signer({ ...record, version: { incarnation: 2, seqno: 1 } }))
+    table.advance(2 * minute)
     for (const host of [first, second]) assert.equal(host.routes.length, 2)
   })
 
   it('after another costs its victim at most one record a second', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [, second] = hosts as [TestHost, TestHost]
-    table.pass(minute)
-    const before = second.of('publish').length
+    table.advance(minute)
+    const before = second.effectsOfType('publish').length
     for (let round = 0; round < 500; round += 1) {
       const { entry } = second.stored.own
       assert.ok(entry && isRecord(entry))
-      second.receive(c.seal(endOf(entry, { reason: 'evicted', author: c.id })))
-      table.pass(20)
+      second.receive(c.signer(endOf(entry, { reason: 'evicted', author: c.id })))
+      table.advance(20)
     }
-    const published = second.of('publish').length - before
+    const published = second.effectsOfType('publish').length - before
     assert.ok(published > 0 && published <= 12, `${published} records in 10 s`)
-    table.pass(minute)
+    table.advance(minute)
     assert.deepEqual(second.claims, ['172.16.4.0/22'])
   })
 
   it('with the highest fence leaves a claim that everybody can read', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a)
-    testCluster.pass(5_000)
+    const host = testCluster.startHost(a)
+    testCluster.advance(5_000)
     const [subnet = ''] = host.claims
     const top = makeRecord(c, { claims: [makeClaim(subnet, { fence: versionNumberLimits.fence })] })
-    const known = [{ entry: c.seal(makeTombstone(top)), remainMs: 1_000_000 }]
+    const known = [{ entry: c.signer(makeTombstone(top)), remainMs: 1_000_000 }]
     host.stored = { ...host.stored, known }
     host.restart()
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     const { entry } = host.stored.own
     assert.ok(entry && decodeEntry(entry.envelope).ok)
     assert.deepEqual(host.claims, [subnet])
   })
 
   it('that is refuted in time leaves the subnet with its holder, at the raised fence', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    table.cut(first, second)
-    table.pass(minute)
+    table.cutLink(first, second)
+    table.advance(minute)
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.name })), true)
     // The third host sees the victim alive, so it neither believes the eviction nor forwards it.
     assert.deepEqual(
@@ -347,14 +350,14 @@ describe('an eviction', () => {
       [a.id],
     )
     assert.equal(third.routes.length, 2)
-    const bridges = second.desired('bridge').length
+    const bridges = second.desiredStates('bridge').length
     table.connect(first, second)
-    table.pass(10_000)
+    table.advance(10_000)
     assert.deepEqual(second.claims, ['172.16.4.0/22'])
     assert.equal(second.agent.view().own.claims[0]?.fence, 1)
     assert.equal(second.notes('claim-lost').length, 0)
     // Its containers keep their gateway meanwhile.
-    assert.equal(second.desired('bridge').length, bridges)
+    assert.equal(second.desiredStates('bridge').length, bridges)
     for (const host of hosts) {
       assert.equal(host.routes.length, 2)
       assert.equal(host.agent.view().root, first.agent.view().root)
@@ -362,32 +365,32 @@ describe('an eviction', () => {
   })
 
   it('that was refuted is remembered for its fence', () => {
-    const { table, hosts } = cluster([a, b, c])
+    const { cluster: table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
-    table.cut(first, second)
-    table.pass(minute)
+    table.cutLink(first, second)
+    table.advance(minute)
     asked(table, first, { type: 'evict', node: b.name })
     table.connect(first, second)
-    table.pass(10_000)
+    table.advance(10_000)
     for (const host of [second, third]) {
-      host.restart({ seeded: false })
-      table.pass(1_000)
+      host.restart({ hasSeeds: false })
+      table.advance(1_000)
       assert.equal(host.agent.view().fences, 1, host.node.name)
     }
   })
 
   it('that was refuted leaves all in agreement, after any number of restarts', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
-    table.cut(first, second)
-    table.pass(minute)
+    table.cutLink(first, second)
+    table.advance(minute)
     asked(table, first, { type: 'evict', node: b.name })
     table.connect(first, second)
-    table.pass(10_000)
+    table.advance(10_000)
     for (let times = 0; times < 3; times += 1) {
       second.restart()
       table.connectAll()
-      table.pass(10_000)
+      table.advance(10_000)
       assert.equal(second.agent.view().root, first.agent.view().root, `restart ${times}`)
       assert.deepEqual(second.claims, ['172.16.4.0/22'])
     }
@@ -398,28 +401,28 @@ describe('two agents with one identity', () => {
   for (const older of ['first', 'second'] as const) {
     it(`do not outbid each other: the one that started later gives way (the older is the ${older})`, () => {
       const testCluster = new TestCluster()
-      const witness = testCluster.running(c)
-      const other = testCluster.running(d)
+      const witness = testCluster.startHost(c)
+      const other = testCluster.startHost(d)
       testCluster.connect(witness, other)
-      testCluster.pass(3_000)
-      const one = testCluster.running(a, { seeded: true, name: 'one' })
+      testCluster.advance(3_000)
+      const one = testCluster.startHost(a, { hasSeeds: true, name: 'one' })
       testCluster.connect(one, witness)
-      testCluster.pass(3_000)
+      testCluster.advance(3_000)
       const claims = one.claims
       // A copied disk: the second host has the same store, and starts later or, by its clock, earlier.
       const wallOffsetMs = 1_700_000_000_000 + (older === 'first' ? 0 : -60_000)
       const snapshot = one.stored
-      const twin = testCluster.running(a, { seeded: true, snapshot, name: 'two', wallOffsetMs })
+      const twin = testCluster.startHost(a, { hasSeeds: true, snapshot, name: 'two', wallOffsetMs })
       testCluster.connect(twin, other)
-      testCluster.pass(60_000)
+      testCluster.advance(60_000)
       const [stayed, gave] = older === 'first' ? [one, twin] : [twin, one]
-      assert.equal(gave.of('go-online').at(-1)?.isOnline, false, 'the younger goes on')
-      assert.equal(stayed.of('go-online').at(-1)?.isOnline, true, 'the older gave way')
+      assert.equal(gave.effectsOfType('go-online').at(-1)?.isOnline, false, 'the younger goes on')
+      assert.equal(stayed.effectsOfType('go-online').at(-1)?.isOnline, true, 'the older gave way')
       assert.ok(gave.notes('duplicate-identity').some(({ yielding }) => yielding))
-      const published = one.of('publish').length + twin.of('publish').length
+      const published = one.effectsOfType('publish').length + twin.effectsOfType('publish').length
       assert.ok(published < 20, `${published} publications`)
       assert.deepEqual(stayed.claims, claims)
-      testCluster.pass(20_000)
+      testCluster.advance(20_000)
       const seen = witness.agent.view().nodes.find(({ record }) => record.origin === a.id)
       assert.equal(seen?.record.name, stayed.agent.view().name)
     })
@@ -429,34 +432,34 @@ describe('two agents with one identity', () => {
 describe('two different entries with one version', () => {
   it('are a problem until a minute has passed without them', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a)
+    const host = testCluster.startHost(a)
     const send = (name: string, seqno: number) =>
-      host.receive(b.seal(makeRecord(b, { name, version: { incarnation: 2, seqno } })))
+      host.receive(b.signer(makeRecord(b, { name, version: { incarnation: 2, seqno } })))
     const isTwice = () => host.agent.view().problems.some(({ code }) => code === 'node-twice')
     send('one', 1)
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     assert.ok(!isTwice())
     send('two', 1)
-    testCluster.pass(50_000)
+    testCluster.advance(50_000)
     assert.ok(isTwice())
     for (const name of ['one', 'two']) send(name, 2)
-    testCluster.pass(50_000)
+    testCluster.advance(50_000)
     assert.ok(isTwice(), 'again')
-    testCluster.pass(11_000)
+    testCluster.advance(11_000)
     assert.ok(!isTwice())
   })
 })
 
 describe("a node's own record, received from others,", () => {
   it('is not news to it', () => {
-    const { table, hosts } = cluster([a, b])
+    const { cluster: table, hosts } = cluster([a, b])
     const [first] = hosts as [TestHost, TestHost]
     const { incarnation, own } = first.agent.view()
     const entry = first.stored.own.entry
     assert.ok(entry)
-    first.receive(entry, a.seal(makeRecord(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
-    first.receive(a.seal(makeTombstone(makeRecord(a, { version: { incarnation: 0, seqno: 1 } }))))
-    table.pass(1_000)
+    first.receive(entry, a.signer(makeRecord(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
+    first.receive(a.signer(makeTombstone(makeRecord(a, { version: { incarnation: 0, seqno: 1 } }))))
+    table.advance(1_000)
     assert.equal(first.agent.view().incarnation, incarnation)
     assert.deepEqual(first.notes('refuted'), [])
   })
@@ -469,17 +472,17 @@ for (const [what, name, endedMs] of [
   it(`a node whose host ${what} is reported with both names, and ended`, () => {
     const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
     const testCluster = new TestCluster()
-    const hosts = [a, b, c].map((node) => testCluster.running(node))
+    const hosts = [a, b, c].map((node) => testCluster.startHost(node))
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     testCluster.connectAll()
-    testCluster.pass(20_000)
+    testCluster.advance(20_000)
     const [lost] = second.claims
-    for (const host of [first, third]) testCluster.close(second, host)
+    for (const host of [first, third]) testCluster.disconnect(second, host)
     second.exitCode = 0
     const successor = { ...d, nextHop: b.nextHop, name: name ?? b.name }
-    const anew = testCluster.running(successor, { seeded: true })
+    const anew = testCluster.startHost(successor, { hasSeeds: true })
     for (const host of [first, third]) testCluster.connect(anew, host)
-    testCluster.pass(12_000)
+    testCluster.advance(12_000)
     const reported = first.agent.view().problems.find(({ code }) => code === 'node-down')
     assert.ok(reported?.code === 'node-down' && reported.state === 'displaced')
     assert.deepEqual(
@@ -487,14 +490,14 @@ for (const [what, name, endedMs] of [
       [b.name, successor.name, b.nextHop.text],
     )
     assert.equal(
-      first.agent.forTransport.hasMember(b.id),
+      first.agent.transportView.isDialableMember(b.id),
       false,
       'whoever has its address as a seed dials it',
     )
     const isEnded = () => first.agent.view().nodes.every(({ record }) => record.origin !== b.id)
-    testCluster.pass(endedMs / 2 - 12_000)
+    testCluster.advance(endedMs / 2 - 12_000)
     assert.equal(isEnded(), false)
-    testCluster.pass(endedMs / 2)
+    testCluster.advance(endedMs / 2)
     assert.ok(isEnded())
     assert.ok(!first.routes.some((route) => route.startsWith(lost ?? '')))
   })
@@ -506,12 +509,12 @@ it('nodes with the same name are distinguished by address, which commands accept
     NodeFixture,
   ]
   const testCluster = new TestCluster()
-  const host = testCluster.running(first)
-  const lost = testCluster.running(second, { seeded: true })
+  const host = testCluster.startHost(first)
+  const lost = testCluster.startHost(second, { hasSeeds: true })
   testCluster.connectAll()
-  testCluster.pass(5_000)
-  testCluster.cut(host, lost)
-  testCluster.pass(20_000)
+  testCluster.advance(5_000)
+  testCluster.cutLink(host, lost)
+  testCluster.advance(20_000)
   const [down] = host.agent.view().problems.filter(({ code }) => code === 'node-down')
   assert.equal(down?.code === 'node-down' && down.name, b.nextHop.text)
   assert.equal(
@@ -522,23 +525,23 @@ it('nodes with the same name are distinguished by address, which commands accept
 })
 
 it('an eviction after a reinstall under the same name ends when its node answers from elsewhere', () => {
-  const { table, hosts } = cluster([a, b, c])
+  const { cluster: table, hosts } = cluster([a, b, c])
   const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
   const { own } = second.agent.view()
-  second.end()
-  const anew = table.running({ ...d, nextHop: b.nextHop, name: b.name }, { seeded: true })
+  second.kill()
+  const anew = table.startHost({ ...d, nextHop: b.nextHop, name: b.name }, { hasSeeds: true })
   for (const host of [first, third]) table.connect(anew, host)
-  table.pass(12_000)
-  assert.ok(third.of('publish').some(({ entry }) => entry.body.kind === 'tombstone'))
+  table.advance(12_000)
+  assert.ok(third.effectsOfType('publish').some(({ entry }) => entry.body.kind === 'tombstone'))
   third.receive(
-    b.seal({
+    b.signer({
       ...own,
       version: { incarnation: 99, seqno: 1 },
       nextHops: [testNode(77).nextHop],
       addresses: [],
     }),
   )
-  table.pass(30_000)
+  table.advance(30_000)
   for (const host of [first, third]) {
     assert.equal(host.agent.view().fences, 0, 'the eviction never takes effect')
     assert.ok(host.agent.view().nodes.some(({ record }) => record.origin === b.id))
@@ -546,12 +549,12 @@ it('an eviction after a reinstall under the same name ends when its node answers
 })
 
 it('half of a cluster reclaims nothing and says so, until an eviction makes it the majority', () => {
-  const { table, hosts } = cluster([a, b, c, d], { timing: { reclaimMs: 100_000 } })
+  const { cluster: table, hosts } = cluster([a, b, c, d], { timing: { reclaimMs: 100_000 } })
   const [first] = hosts as [TestHost]
-  for (const near of hosts.slice(0, 2)) for (const far of hosts.slice(2)) table.cut(near, far)
-  table.pass(90_000)
+  for (const near of hosts.slice(0, 2)) for (const far of hosts.slice(2)) table.cutLink(near, far)
+  table.advance(90_000)
   assert.deepEqual(first.problems('reclaim-held'), [])
-  table.pass(200_000)
+  table.advance(200_000)
   const held = [c, d].sort((one, other) => (one.name < other.name ? -1 : 1))
   const names = held.map(({ name }) => name)
   const nodes = held.map(({ id }) => id)
@@ -560,7 +563,7 @@ it('half of a cluster reclaims nothing and says so, until an eviction makes it t
   ])
   assert.equal(first.agent.view().nodes.length, 4)
   asked(table, first, { type: 'evict', node: c.name })
-  table.pass(60_000)
+  table.advance(60_000)
   assert.deepEqual(first.agent.view().problems, [])
   assert.equal(first.agent.view().nodes.length, 2)
 })

@@ -12,31 +12,33 @@ function startObserving<Value>(read: (base: Base) => Value) {
   const observer: FeaturePartFactory = (_, base) => ({
     view: {},
     handle() {},
-    changed() {},
-    touched() {},
+    handleRecordChange() {},
+    handleTopologyChange() {},
     flush() {},
-    conditionsChanged: () => void seen.push(read(base)),
+    handleConditionsChange: () => void seen.push(read(base)),
   })
   const cluster = new TestCluster()
-  const host = cluster.running(testNode(1), { parts: [observer], seeded: true })
-  const peer = cluster.running(testNode(2))
+  const host = cluster.startHost(testNode(1), { parts: [observer], hasSeeds: true })
+  const peer = cluster.startHost(testNode(2))
   cluster.connectAll()
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   return { cluster, host, peer, seen }
 }
 
 test('a feature learns of a new address of the host', () => {
   const address = addressOf('10.9.0.2')
-  const { cluster, host, seen } = startObserving(({ kernel }) => kernel.interfaces.has(address))
+  const { cluster, host, seen } = startObserving(({ kernel }) =>
+    kernel.interfaces.hasAddress(address),
+  )
   host.kernel.addAddress({ ifindex: 2, address, length: 24 })
   cluster.settle()
   assert.equal(seen.at(-1), true)
 })
 
 test('a feature learns that a node has stopped responding', () => {
-  const { cluster, peer, seen } = startObserving(({ liveness }) => liveness.missed.size)
-  peer.end()
-  cluster.pass(10_000)
+  const { cluster, peer, seen } = startObserving(({ liveness }) => liveness.outages.size)
+  peer.kill()
+  cluster.advance(10_000)
   assert.equal(seen.at(-1), 1)
 })
 
@@ -53,6 +55,6 @@ test('a feature learns that the lists are in sync after a restart', () => {
   cluster.settle()
   assert.equal(seen.at(-1), false)
   cluster.connectAll()
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   assert.equal(seen.at(-1), true)
 })

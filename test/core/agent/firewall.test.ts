@@ -21,26 +21,30 @@ const [a, b] = nodesInIdOrder(2) as [NodeFixture, NodeFixture]
 
 const masquerading: FirewallConfig = {
   masquerades: true,
-  inside: [],
+  internalPrefixes: [],
   accepted: [],
-  opens: false,
+  opensForwarding: false,
 }
-const opening: FirewallConfig = { ...masquerading, masquerades: false, opens: true }
+const opening: FirewallConfig = { ...masquerading, masquerades: false, opensForwarding: true }
 
 /** Creates two hosts that know each other and have subnets. */
-function pair(options: TestHostOptions): { table: TestCluster; first: TestHost; second: TestHost } {
+function pair(options: TestHostOptions): {
+  cluster: TestCluster
+  first: TestHost
+  second: TestHost
+} {
   const cluster = new TestCluster()
-  const first = cluster.running(a, options)
-  cluster.pass(3_000)
-  const second = cluster.running(b, { seeded: true })
+  const first = cluster.startHost(a, options)
+  cluster.advance(3_000)
+  const second = cluster.startHost(b, { hasSeeds: true })
   cluster.connectAll()
-  cluster.pass(3_000)
-  return { table: cluster, first, second }
+  cluster.advance(3_000)
+  return { cluster, first, second }
 }
 
 const wantedBy = (host: TestHost) => ({
-  masquerade: host.desired(masqueradeTable).at(-1),
-  opening: host.desired('opening').at(-1),
+  masquerade: host.desiredStates(masqueradeTable).at(-1),
+  opening: host.desiredStates('opening').at(-1),
 })
 
 function masqueradeOf(host: TestHost): string {
@@ -54,40 +58,40 @@ function masqueradeOf(host: TestHost): string {
 
 describe('a firewall that is not configured', () => {
   it('is swept once, and not touched again whatever happens', () => {
-    const { table, first, second } = pair({})
+    const { cluster, first, second } = pair({})
     second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
-    table.pass(100_000)
+    cluster.advance(100_000)
     for (const table of [masqueradeTable, tunnelGuardTable])
-      assert.deepEqual(first.desired<unknown>(table), [undefined])
-    assert.deepEqual(first.desired('opening'), [undefined])
+      assert.deepEqual(first.desiredStates<unknown>(table), [undefined])
+    assert.deepEqual(first.desiredStates('opening'), [undefined])
   })
 })
 
 describe('masquerading', () => {
   it("covers the own subnet, except towards nodes' prefixes and the operator's list", () => {
-    const inside = ['10.8.0.0/16', '172.16.4.0/24'].map(prefixOf)
-    const { table, first, second } = pair({
-      firewall: { ...masquerading, inside },
+    const internalPrefixes = ['10.8.0.0/16', '172.16.4.0/24'].map(prefixOf)
+    const { cluster, first, second } = pair({
+      firewall: { ...masquerading, internalPrefixes },
       announce: [prefixOf('192.168.1.0/24')],
     })
     const before = '10.8.0.0/16, 172.16.0.0/22, 172.16.4.0/22, 192.168.1.0/24'
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
     assert.equal(wantedBy(first).opening, undefined)
     second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}, 192.168.7.0/24`)
     second.command({ type: 'withdraw', prefix: prefixOf('192.168.7.0/24') })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
   })
 
   it('continues for prefixes that this node refuses to route to', () => {
-    const { table, first, second } = pair({ firewall: masquerading })
+    const { cluster, first, second } = pair({ firewall: masquerading })
     for (const refused of ['0.0.0.0/0', '203.0.113.0/24', '10.0.0.0/16'])
       second.command({ type: 'announce', prefix: prefixOf(refused) })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
   })
 
@@ -101,9 +105,9 @@ describe('masquerading', () => {
   })
 
   it('follows a thousand new nodes in few steps, and forgets those that are gone', () => {
-    const { table, first } = pair({ firewall: masquerading })
-    table.pass(2_000)
-    const before = first.desired(masqueradeTable).length
+    const { cluster, first } = pair({ firewall: masquerading })
+    cluster.advance(2_000)
+    const before = first.desiredStates(masqueradeTable).length
     const others = Array.from({ length: 1_000 }, (_, index) => {
       // The first two subnets belong to the hosts.
       const number = index + 2
@@ -112,153 +116,158 @@ describe('masquerading', () => {
       return { node, record: makeRecord(node, { claims }) }
     })
     for (const { node, record } of others) {
-      first.receive(node.seal(record))
-      table.pass(3)
+      first.receive(node.signer(record))
+      cluster.advance(3)
     }
-    table.pass(1_000)
+    cluster.advance(1_000)
     const inside = () => wantedBy(first).masquerade?.inside ?? []
     assert.equal(inside().length, 1_002)
-    const times = first.desired(masqueradeTable).length - before
+    const times = first.desiredStates(masqueradeTable).length - before
     assert.ok(times <= 5, `${times} times in 4 s`)
-    for (const { node, record } of others.slice(10)) first.receive(node.seal(makeTombstone(record)))
-    table.pass(2_000)
+    for (const { node, record } of others.slice(10))
+      first.receive(node.signer(makeTombstone(record)))
+    cluster.advance(2_000)
     assert.equal(inside().length, 12)
   })
 
   it("covers this host's own announcements at once", () => {
-    const { table, first } = pair({ firewall: masquerading })
+    const { cluster, first } = pair({ firewall: masquerading })
     first.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-    table.pass(100)
+    cluster.advance(100)
     assert.match(masqueradeOf(first), /192\.168\.7\.0\/24/)
   })
 
   it('is requested only when something relevant changes', () => {
-    const { table, first, second } = pair({ firewall: masquerading })
-    table.pass(1_000)
-    const asked = first.desired(masqueradeTable).length
+    const { cluster, first, second } = pair({ firewall: masquerading })
+    cluster.advance(1_000)
+    const asked = first.desiredStates(masqueradeTable).length
     second.command({ type: 'resync' })
     second.command({ type: 'announce', prefix: prefixOf('172.31.0.0/24') })
-    table.pass(5_000)
-    assert.equal(first.desired(masqueradeTable).length, asked)
+    cluster.advance(5_000)
+    assert.equal(first.desiredStates(masqueradeTable).length, asked)
   })
 
   it('starts at a boot before any peer answers, as do the gateway, forwarding and the opening', () => {
-    const options = { firewall: { ...masquerading, opens: true } }
-    const { table, first, second } = pair(options)
-    for (const host of [first, second]) host.end()
-    const booted = table.running(a, { ...options, seeded: true, snapshot: first.stored })
+    const options = { firewall: { ...masquerading, opensForwarding: true } }
+    const { cluster, first, second } = pair(options)
+    for (const host of [first, second]) host.kill()
+    const booted = cluster.startHost(a, { ...options, hasSeeds: true, snapshot: first.stored })
     assert.equal(booted.agent.view().phase, 'joining')
-    assert.ok(booted.kernel.has(addressOf('172.16.0.1')))
-    assert.deepEqual(booted.desired('forwarding').at(-1)?.families, [4])
+    assert.ok(booted.kernel.hasAddress(addressOf('172.16.0.1')))
+    assert.deepEqual(booted.desiredStates('forwarding').at(-1)?.families, [4])
     assert.ok(wantedBy(booted).opening)
     assert.equal(masqueradeOf(booted), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
   })
 
   it('stays as it is at a restart, also if the stored records lack a node', () => {
-    const { table, first } = pair({ firewall: masquerading, refusesUnclaimed: true })
+    const { cluster, first } = pair({ firewall: masquerading, refusesUnclaimed: true })
     const before = wantedBy(first).masquerade
-    const asked = first.desired(masqueradeTable).length
+    const asked = first.desiredStates(masqueradeTable).length
     for (const known of [first.stored.known, []]) {
       first.stored = { ...first.stored, known }
-      first.restart({ seeded: true })
-      table.pass(10_000)
-      table.connectAll()
-      table.pass(2_000)
+      first.restart({ hasSeeds: true })
+      cluster.advance(10_000)
+      cluster.connectAll()
+      cluster.advance(2_000)
     }
-    const later = first.desired(masqueradeTable).slice(asked)
+    const later = first.desiredStates(masqueradeTable).slice(asked)
     assert.ok(later.length > 0)
     for (const each of later) assert.deepEqual(each, before)
   })
 
   it('spares the routes of the last run only until the agent is in sync', () => {
-    const { table, first, second } = pair({ firewall: masquerading })
-    second.end()
+    const { cluster, first, second } = pair({ firewall: masquerading })
+    second.kill()
     first.stored = { ...first.stored, known: [] }
-    first.restart({ seeded: true })
-    table.pass(31_000)
+    first.restart({ hasSeeds: true })
+    cluster.advance(31_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22')
   })
 
   it('is not touched by a joining agent without a subnet', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a, { firewall: masquerading, seeded: true })
-    cluster.pass(10_000)
-    assert.deepEqual(host.desired(masqueradeTable), [])
+    const host = cluster.startHost(a, { firewall: masquerading, hasSeeds: true })
+    cluster.advance(10_000)
+    assert.deepEqual(host.desiredStates(masqueradeTable), [])
   })
 
   it('is removed before a purge or a leave is answered, and returns after a resync', () => {
-    const { table, first } = pair({ firewall: masquerading })
+    const { cluster, first } = pair({ firewall: masquerading })
     const purge = first.command({ type: 'purge' })
-    table.settle()
-    first.kernelIsSlow = true
-    table.pass(1_000)
+    cluster.settle()
+    first.isKernelStalled = true
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), 'nothing')
-    first.kernelIsSlow = false
-    table.pass(1_000)
+    first.isKernelStalled = false
+    cluster.advance(1_000)
     assert.equal(first.replies.get(purge)?.ok, true)
-    const asked = first.desired(masqueradeTable).length
-    table.pass(100_000)
-    assert.equal(first.desired(masqueradeTable).length, asked, 'what is gone is not looked after')
+    const asked = first.desiredStates(masqueradeTable).length
+    cluster.advance(100_000)
+    assert.equal(
+      first.desiredStates(masqueradeTable).length,
+      asked,
+      'what is gone is not looked after',
+    )
     first.command({ type: 'resync' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
     first.command({ type: 'leave' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(masqueradeOf(first), 'nothing')
     assert.equal(first.exitCode, 0)
   })
 
   it('is checked when others change the firewall, with limited frequency, and now and then', () => {
-    const { table, first } = pair({ firewall: masquerading })
-    table.pass(1_000)
-    const count = () => first.desired(masqueradeTable).length
+    const { cluster, first } = pair({ firewall: masquerading })
+    cluster.advance(1_000)
+    const count = () => first.desiredStates(masqueradeTable).length
     const before = count()
     for (let ms = 0; ms < 1_000; ms += 10) {
       first.push({ type: 'firewall-changed' })
-      table.pass(10)
+      cluster.advance(10)
     }
     assert.ok(count() > before, 'it is looked at')
     assert.ok(count() <= before + 5, `${count() - before} times in a second`)
-    table.pass(1_000)
+    cluster.advance(1_000)
     const calm = count()
-    table.pass(31_000)
+    cluster.advance(31_000)
     assert.equal(count(), calm + 1)
   })
 
   it('that fails is a problem, and is tried less and less often until it succeeds', () => {
     const cluster = new TestCluster()
-    const first = cluster.host(a, { firewall: masquerading })
+    const first = cluster.addHost(a, { firewall: masquerading })
     const error = 'the program nft is not there'
-    first.firewallAnswers = { masquerade: { error } }
+    first.firewallResults = { masquerade: { error } }
     first.start()
-    cluster.pass(100_000)
+    cluster.advance(100_000)
     const codes = () => first.agent.view().problems.map(({ code }) => code)
     assert.deepEqual(codes(), ['firewall-failed'])
     assert.equal(first.notes('firewall-failed').length, 1, 'told once')
-    const tries = first.desired(masqueradeTable).length
+    const tries = first.desiredStates(masqueradeTable).length
     assert.ok(tries > 5 && tries < 12, `${tries}`)
-    first.firewallAnswers = {}
-    cluster.pass(61_000)
+    first.firewallResults = {}
+    cluster.advance(61_000)
     assert.deepEqual(codes(), [])
   })
 
   it('that cannot be removed does not prevent a leave', () => {
-    const { table, first } = pair({ firewall: masquerading })
-    first.firewallAnswers = { masquerade: { error: 'EPERM' } }
+    const { cluster, first } = pair({ firewall: masquerading })
+    first.firewallResults = { masquerade: { error: 'EPERM' } }
     first.command({ type: 'purge' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     // The host still has the rules, and a failed write waits for its retry.
     first.command({ type: 'resync' })
     first.command({ type: 'leave' })
-    table.pass(6_000)
+    cluster.advance(6_000)
     assert.equal(first.exitCode, 0)
   })
 
   it('that others removed is reported', () => {
-    const { table, first } = pair({ firewall: masquerading })
-    first.firewallAnswers = { masquerade: { restored: ['masquerade'] } }
+    const { cluster, first } = pair({ firewall: masquerading })
+    first.firewallResults = { masquerade: { restored: ['masquerade'] } }
     first.push({ type: 'firewall-changed' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(first.notes('firewall-restored'), [
       { code: 'firewall-restored', part: 'masquerade' },
     ])
@@ -286,19 +295,19 @@ describe('opening the firewall', () => {
 describe("the exemptions from Docker's policy", () => {
   const clusterOf = (host: TestHost) =>
     host
-      .desired('transit')
+      .desiredStates('transit')
       .at(-1)
       ?.traffic?.cluster.map(({ text }) => text)
 
   it('follow the other nodes only on a host that announces a prefix', () => {
-    const { table, first, second } = pair({ announce: [prefixOf('192.168.1.0/24')] })
+    const { cluster, first, second } = pair({ announce: [prefixOf('192.168.1.0/24')] })
     assert.deepEqual(clusterOf(second), [])
     assert.match(`${clusterOf(first)}`, /^10\.[\d.]+\/32,172\.16\.0\.0\/12$/)
     second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-    table.pass(2_000)
+    cluster.advance(2_000)
     assert.equal(clusterOf(first)?.at(-1), '192.168.7.0/24')
     first.command({ type: 'purge' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(clusterOf(first), undefined)
   })
 })

@@ -57,28 +57,28 @@ import { AgentInvariantChecker } from './contract.ts'
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
 const stepsMax = 20_000
 
-const nothing: StoredState = {
+const emptyStoredState: StoredState = {
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: [],
   leases: { leases: [], resting: [] },
 }
 
 export interface TestHostOptions
-  extends Partial<Omit<AgentConfig, 'self' | 'seal' | 'timing' | 'limits'>> {
+  extends Partial<Omit<AgentConfig, 'self' | 'signEntry' | 'timing' | 'limits'>> {
   readonly timing?: Partial<CoreTiming>
   readonly limits?: Partial<CoreLimits>
   readonly snapshot?: StoredState
   readonly kernel?: FakeKernel
   /** The address at which other hosts reach this host. Defaults to the node fixture's `nextHop`. */
-  readonly place?: Address
+  readonly address?: Address
   /** Simulates an older version of the agent, which cannot replicate published container lists in chunks ("pages"). */
-  readonly isEarlier?: boolean
+  readonly isLegacyAgent?: boolean
 }
 
 /** Perturbs how simultaneous events reach an agent. By default they arrive one by one, in order. */
 export interface DeliveryFaults {
   /** If true, simultaneous events are delivered as one batch. */
-  readonly squash?: boolean
+  readonly batch?: boolean
   /** Delivers messages from other nodes twice. */
   readonly duplicate?: boolean
   /** Delivers messages from other nodes in random order. */
@@ -100,17 +100,17 @@ export class TestHost {
   readonly #options: TestHostOptions
   readonly #awaitingValidation = new Map<number, { entry: SignedEntry; from: NodeId }>()
   #agent: Agent
-  #contract: AgentInvariantChecker
+  #invariantChecker: AgentInvariantChecker
   #inbox: AgentEvent[] = []
   #loop: EventLoop
-  /** Callbacks that the event loop has deferred with `soon`. */
-  #soon: (() => void)[] = []
-  #alarm: { readonly at: Millis; readonly callback: () => void } | undefined
-  #kernelWork: (() => void)[] = []
-  #diskWork: (() => void)[] = []
+  /** Callbacks that the event loop has deferred with `deferredCallbacks`. */
+  #deferredCallbacks: (() => void)[] = []
+  #timer: { readonly at: Millis; readonly callback: () => void } | undefined
+  #pendingKernelCalls: (() => void)[] = []
+  #pendingDiskWrites: (() => void)[] = []
   /** Notifications that the kernel has not delivered yet. */
-  #news: (() => void)[] = []
-  #ids = 0
+  #pendingNotifications: (() => void)[] = []
+  #lastEventId = 0
   stored: StoredState
   readonly leaseTable = new LeaseTable()
   /** Every effect that the agent has emitted, in order. */
@@ -119,28 +119,28 @@ export class TestHost {
   readonly replies = new Map<number, CommandResult>()
   exitCode: number | undefined
   /** While true, kernel calls stay pending. */
-  kernelIsSlow = false
+  isKernelStalled = false
   /** The disk's condition: `full` fails every write, and `hung` blocks every write. */
-  disk: 'well' | 'full' | 'hung' = 'well'
+  diskState: 'well' | 'full' | 'hung' = 'well'
   /**
    * Overrides the result that the fake firewall reports when it applies a resource, such as an nftables table. Keyed by
    * resource name.
    */
-  firewallAnswers: Record<string, ResourceReconcileResult> = {}
-  readonly failing = new Set<AdapterCallKind>()
-  disorder: DeliveryFaults = {}
+  firewallResults: Record<string, ResourceReconcileResult> = {}
+  readonly failingAdapters = new Set<AdapterCallKind>()
+  deliveryFaults: DeliveryFaults = {}
   probes: FakeProbeSender | undefined
   /** A filter that drops every event for which it returns true. */
-  loses: (event: AgentEvent) => boolean = () => false
-  #isEarlier = false
+  shouldDropEvent: (event: AgentEvent) => boolean = () => false
+  #isLegacyAgent = false
 
   constructor(cluster: TestCluster, node: NodeFixture, options: TestHostOptions) {
-    this.number = cluster.nextNumber()
+    this.number = cluster.nextHostNumber()
     this.#cluster = cluster
     this.#options = options
     this.node = node
-    this.stored = options.snapshot ?? nothing
-    this.#contract = new AgentInvariantChecker(this.node.id, this.stored.own)
+    this.stored = options.snapshot ?? emptyStoredState
+    this.#invariantChecker = new AgentInvariantChecker(this.node.id, this.stored.own)
     this.kernel = options.kernel ?? this.#makeKernel()
     this.#agent = this.#makeAgent()
     this.#loop = this.#makeLoop()
@@ -151,13 +151,13 @@ export class TestHost {
   }
 
   /** The address at which other hosts reach this host. */
-  get place(): Address {
-    return this.#options.place ?? this.node.nextHop
+  get address(): Address {
+    return this.#options.address ?? this.node.nextHop
   }
 
   /** Kills the agent without a graceful shutdown. It stays down until `restart`. */
-  end(): void {
-    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.close(this, peer)
+  kill(): void {
+    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.disconnect(this, peer)
     this.exitCode = 1
   }
 
@@ -166,10 +166,13 @@ export class TestHost {
   }
 
   get isIdle(): boolean {
-    const isAsked =
-      (this.#kernelWork.length > 0 && !this.kernelIsSlow) ||
-      (this.#diskWork.length > 0 && this.disk !== 'hung')
-    return this.#inbox.length + this.#news.length + this.#soon.length === 0 && !isAsked
+    const hasRunnableCalls =
+      (this.#pendingKernelCalls.length > 0 && !this.isKernelStalled) ||
+      (this.#pendingDiskWrites.length > 0 && this.diskState !== 'hung')
+    return (
+      this.#inbox.length + this.#pendingNotifications.length + this.#deferredCallbacks.length ===
+        0 && !hasRunnableCalls
+    )
   }
 
   start(): this {
@@ -178,76 +181,76 @@ export class TestHost {
   }
 
   /** Kills the agent, like `kill -9`, and starts it again from its stored state. The kernel keeps its routes. */
-  restart(changed: Partial<TestHostOptions> = {}): this {
-    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.close(this, peer)
+  restart(overrides: Partial<TestHostOptions> = {}): this {
+    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.disconnect(this, peer)
     this.#inbox = []
-    this.#news = []
-    this.#kernelWork = []
-    this.#diskWork = []
-    this.#soon = []
-    this.#alarm = undefined
+    this.#pendingNotifications = []
+    this.#pendingKernelCalls = []
+    this.#pendingDiskWrites = []
+    this.#deferredCallbacks = []
+    this.#timer = undefined
     this.exitCode = undefined
-    this.#contract = new AgentInvariantChecker(this.node.id, this.stored.own)
-    this.#agent = this.#makeAgent(changed)
+    this.#invariantChecker = new AgentInvariantChecker(this.node.id, this.stored.own)
+    this.#agent = this.#makeAgent(overrides)
     this.#loop.close()
     this.#loop = this.#makeLoop()
     return this.start()
   }
 
   push(event: AgentEvent): this {
-    if (!this.loses(event)) this.#inbox.push(event)
+    if (!this.shouldDropEvent(event)) this.#inbox.push(event)
     return this
   }
 
   /** Delivers signed node records or tombstones to the agent, as gossip from another node. */
   receive(...entries: readonly SignedEntry[]): this {
-    for (const entry of entries) this.gossip(entry, testNode(999).id)
+    for (const entry of entries) this.receiveGossip(entry, testNode(999).id)
     return this
   }
 
-  gossip(entry: SignedEntry, from: NodeId): void {
-    this.#ids += 1
-    this.#awaitingValidation.set(this.#ids, { entry, from })
-    this.push({ type: 'gossip-received', id: this.#ids, from, entry })
+  receiveGossip(entry: SignedEntry, from: NodeId): void {
+    this.#lastEventId += 1
+    this.#awaitingValidation.set(this.#lastEventId, { entry, from })
+    this.push({ type: 'gossip-received', id: this.#lastEventId, from, entry })
   }
 
-  kernelReports(...changes: readonly KernelChange[]): this {
+  pushKernelChanges(...changes: readonly KernelChange[]): this {
     return this.push({ type: 'kernel-changed', changes })
   }
 
   /** Sends a command. Returns the id under which its result will appear in `replies`. */
   command(command: AgentCommand): number {
-    this.#ids += 1
-    this.push({ type: 'command', id: this.#ids, command })
-    return this.#ids
+    this.#lastEventId += 1
+    this.push({ type: 'command', id: this.#lastEventId, command })
+    return this.#lastEventId
   }
 
   /** Processes this host's pending events. Any new events that they cause are left for the next call. */
-  turn(): void {
+  processPendingEvents(): void {
     if (this.exitCode !== undefined) {
       this.#inbox = []
       return
     }
-    for (const deliver of this.#news.splice(0)) deliver()
-    const events = this.#arranged(this.#inbox)
+    for (const deliver of this.#pendingNotifications.splice(0)) deliver()
+    const events = this.#applyDeliveryFaults(this.#inbox)
     this.#inbox = []
-    for (const batch of this.disorder.squash ? [events] : events.map((event) => [event])) {
+    for (const batch of this.deliveryFaults.batch ? [events] : events.map((event) => [event])) {
       for (const event of batch) this.#loop.push(event)
-      this.#drain()
+      this.#runDeferredCallbacks()
     }
-    if (this.#alarm && this.#alarm.at <= this.#cluster.now) {
-      const { callback } = this.#alarm
-      this.#alarm = undefined
+    if (this.#timer && this.#timer.at <= this.#cluster.now) {
+      const { callback } = this.#timer
+      this.#timer = undefined
       callback()
-      this.#drain()
+      this.#runDeferredCallbacks()
     }
-    const isAsked = this.kernelIsSlow ? [] : this.#kernelWork.splice(0)
-    const isWritten = this.disk === 'hung' ? [] : this.#diskWork.splice(0)
-    for (const answer of [...isWritten, ...isAsked]) answer()
+    const kernelCalls = this.isKernelStalled ? [] : this.#pendingKernelCalls.splice(0)
+    const diskWrites = this.diskState === 'hung' ? [] : this.#pendingDiskWrites.splice(0)
+    for (const answer of [...diskWrites, ...kernelCalls]) answer()
   }
 
-  #drain(): void {
-    for (const callback of this.#soon.splice(0)) callback()
+  #runDeferredCallbacks(): void {
+    for (const callback of this.#deferredCallbacks.splice(0)) callback()
   }
 
   featureEffects<T extends FeatureEffect['type']>(type: T): Extract<FeatureEffect, { type: T }>[] {
@@ -262,22 +265,22 @@ export class TestHost {
       .filter((note) => note.code === code) as Extract<LogNote, { code: C }>[]
   }
 
-  of<T extends Effect['type']>(type: T): Extract<Effect, { type: T }>[] {
+  effectsOfType<T extends Effect['type']>(type: T): Extract<Effect, { type: T }>[] {
     return this.effects.filter((effect) => effect.type === type) as Extract<Effect, { type: T }>[]
   }
 
   /** Returns each state that the agent has requested for a host resource, such as an nftables table, oldest first. */
-  desired<Name extends ResourceName>(name: Name): DesiredResources[Name][]
-  desired<State>(table: NftTable<State>): (State | undefined)[]
-  desired(requested: string | NftTable): unknown[] {
+  desiredStates<Name extends ResourceName>(name: Name): DesiredResources[Name][]
+  desiredStates<State>(table: NftTable<State>): (State | undefined)[]
+  desiredStates(requested: string | NftTable): unknown[] {
     const name = typeof requested === 'string' ? requested : requested.name
-    return this.of('reconcile').flatMap(({ resource, desired }) =>
+    return this.effectsOfType('reconcile').flatMap(({ resource, desired }) =>
       resource === name ? [desired] : [],
     )
   }
 
-  get writes(): RouteChange[] {
-    return this.of('apply-routes').flatMap(({ changes }) => changes)
+  get routeChanges(): RouteChange[] {
+    return this.effectsOfType('apply-routes').flatMap(({ changes }) => changes)
   }
 
   /** The agent's own routes in the fake kernel, as `ip route` would print them. */
@@ -300,8 +303,8 @@ export class TestHost {
 
   #step(event: AgentEvent, now: Millis): Effect[] {
     const step = (each: AgentEvent) => this.#agent.step(each, now)
-    const effects = this.#isEarlier ? handleEventAsLegacyAgent(event, step) : step(event)
-    this.#contract.observe(event, effects)
+    const effects = this.#isLegacyAgent ? handleEventAsLegacyAgent(event, step) : step(event)
+    this.#invariantChecker.checkStep(event, effects)
     this.steps.push({ at: now, event, effects })
     this.effects.push(...effects)
     return effects
@@ -309,16 +312,16 @@ export class TestHost {
 
   /**
    * Builds the daemon's real event loop and effect runner on top of fake adapters. Calls to the adapters complete when
-   * `turn()` runs.
+   * `processPendingEvents()` runs.
    */
   #makeLoop(): EventLoop {
     const clock: Clock = {
       now: () => this.#cluster.now,
       schedule: (at, callback) => {
-        const alarm = { at, callback }
-        this.#alarm = alarm
+        const timer = { at, callback }
+        this.#timer = timer
         return () => {
-          if (this.#alarm === alarm) this.#alarm = undefined
+          if (this.#timer === timer) this.#timer = undefined
         }
       },
     }
@@ -326,39 +329,39 @@ export class TestHost {
       kernel: this.kernel,
       random: this.#cluster.random,
       now: clock.now,
-      later: (callback) => this.#news.push(callback),
-      behindWireguard: () => undefined,
-      at: (address) => this.#cluster.reachedAt(this, address)?.probes,
+      afterLatency: (callback) => this.#pendingNotifications.push(callback),
+      wireguardRecipient: () => undefined,
+      senderAt: (address) => this.#cluster.reachableHostAt(this, address)?.probes,
       deliver: (event) => this.push(event),
     })
     const runner = new EffectRunner({
       clock,
-      ...createFakeKernelAdapters(this.kernel, this.#call),
+      ...createFakeKernelAdapters(this.kernel, this.#queueAdapterCall),
       probes: {
         send: (sent) => {
-          if (this.failing.has('probes'))
+          if (this.failingAdapters.has('probes'))
             this.push({ type: 'probes-blocked', probes: sent, error: 'EPERM' })
           else this.probes?.send(sent)
         },
       },
       store: {
-        persistOwn: (own) => this.#written(() => ({ ...this.stored, own })),
-        persistKnown: (known) => this.#written(() => ({ ...this.stored, known })),
+        persistOwnState: (own) => this.#queueDiskWrite(() => ({ ...this.stored, own })),
+        persistKnownEntries: (known) => this.#queueDiskWrite(() => ({ ...this.stored, known })),
         persistLists: (lists) =>
-          this.#written(() => ({
+          this.#queueDiskWrite(() => ({
             ...this.stored,
             lists: replaceContainerListsOfNode(this.stored.lists ?? [], lists),
           })),
       },
       leases: {
-        commit: (changes) => this.#written(() => this.#withLeases(changes)),
-        replace: (changes) => this.#written(() => this.#withLeases(changes)),
+        commit: (changes) => this.#queueDiskWrite(() => this.#applyLeaseChanges(changes)),
+        replace: (changes) => this.#queueDiskWrite(() => this.#applyLeaseChanges(changes)),
       },
       firewall: {
         reconcile: (request) =>
-          this.#call(
+          this.#queueAdapterCall(
             'firewall',
-            () => this.firewallAnswers[request.resource] ?? this.kernel.configureFirewall(request),
+            () => this.firewallResults[request.resource] ?? this.kernel.configureFirewall(request),
           ),
       },
       transport: this.#transportPort(),
@@ -378,9 +381,9 @@ export class TestHost {
         nextDeadline: () => this.#agent.nextDeadline(),
       },
       clock,
-      soon: (callback) => this.#soon.push(callback),
+      defer: (callback) => this.#deferredCallbacks.push(callback),
       perform: runner.perform,
-      failed: (error) => {
+      onError: (error) => {
         throw error
       },
     })
@@ -388,12 +391,12 @@ export class TestHost {
 
   #transportPort(): EffectRunnerDeps['transport'] {
     return {
-      goOnline: (isOnline) => {
+      setOnline: (isOnline) => {
         if (!isOnline)
-          for (const peer of this.#cluster.peersOf(this)) this.#cluster.close(this, peer)
+          for (const peer of this.#cluster.peersOf(this)) this.#cluster.disconnect(this, peer)
       },
       publish: (entry) => {
-        for (const peer of this.#cluster.peersOf(this)) peer.gossip(entry, this.node.id)
+        for (const peer of this.#cluster.peersOf(this)) peer.receiveGossip(entry, this.node.id)
       },
       reportVerdict: (id, verdict) => this.#applyValidation({ id, verdict }),
       send: (to, message) => {
@@ -408,39 +411,39 @@ export class TestHost {
       probe: (peer, addresses) => {
         const isSelf = peer === this.node.id
         const type = isSelf
-          ? this.#cluster.twinAt(this, addresses)
-          : this.#cluster.answers(this, peer)
+          ? this.#cluster.probeForTwin(this, addresses)
+          : this.#cluster.dialOutcome(this, peer)
         this.push({ type: 'peer-probed', peer, answer: { type } })
       },
-      digest: () => undefined,
-      connect: () => undefined,
-      seek: () => undefined,
+      setDigest: () => undefined,
+      setWantedPeers: () => undefined,
+      setDiscoveredHosts: () => undefined,
       disconnect: () => undefined,
     }
   }
 
-  readonly #call: AdapterCallWrapper = (port, act) =>
+  readonly #queueAdapterCall: AdapterCallWrapper = (port, act) =>
     new VirtualTimePromise(
-      (answer) => this.#kernelWork.push(answer),
+      (answer) => this.#pendingKernelCalls.push(answer),
       () => {
-        if (this.failing.has(port)) throw new Error('EIO')
+        if (this.failingAdapters.has(port)) throw new Error('EIO')
         return act()
       },
     )
 
-  #written(change: () => StoredState): AsyncResult<void> {
+  #queueDiskWrite(change: () => StoredState): AsyncResult<void> {
     return new VirtualTimePromise(
-      (answer) => this.#diskWork.push(answer),
+      (answer) => this.#pendingDiskWrites.push(answer),
       () => {
-        if (this.disk === 'full') throw new Error('ENOSPC')
+        if (this.diskState === 'full') throw new Error('ENOSPC')
         this.stored = change()
       },
     )
   }
 
-  #withLeases(changes: readonly LeaseChange[]): StoredState {
+  #applyLeaseChanges(changes: readonly LeaseChange[]): StoredState {
     this.leaseTable.apply(changes)
-    return { ...this.stored, leases: this.leaseTable.stored() }
+    return { ...this.stored, leases: this.leaseTable.snapshot() }
   }
 
   #applyValidation({ id, verdict }: { id: number; verdict: GossipVerdict }): void {
@@ -449,27 +452,28 @@ export class TestHost {
     this.#awaitingValidation.delete(id)
     if (verdict !== 'accept') return
     for (const peer of this.#cluster.peersOf(this)) {
-      if (peer.node.id !== validated.from) peer.gossip(validated.entry, this.node.id)
+      if (peer.node.id !== validated.from) peer.receiveGossip(validated.entry, this.node.id)
     }
   }
 
-  #arranged(events: readonly AgentEvent[]): AgentEvent[] {
-    const { duplicate, shuffle } = this.disorder
+  #applyDeliveryFaults(events: readonly AgentEvent[]): AgentEvent[] {
+    const { duplicate, shuffle } = this.deliveryFaults
     if (!duplicate && !shuffle) return [...events]
-    const isWord = ({ type }: AgentEvent) => type === 'gossip-received' || type === 'sync-received'
-    const word = events.filter(isWord)
-    const rest = events.filter((event) => !isWord(event))
-    const again = duplicate ? word.map((event) => this.#again(event)) : []
-    const all = [...word, ...again]
+    const isPeerMessage = ({ type }: AgentEvent) =>
+      type === 'gossip-received' || type === 'sync-received'
+    const messages = events.filter(isPeerMessage)
+    const rest = events.filter((event) => !isPeerMessage(event))
+    const duplicates = duplicate ? messages.map((event) => this.#duplicateEvent(event)) : []
+    const all = [...messages, ...duplicates]
     return [...rest, ...(shuffle ? this.#cluster.random.shuffled(all) : all)]
   }
 
   /** Duplicates an event. Duplicated gossip gets a new id, because it is validated separately. */
-  #again(event: AgentEvent): AgentEvent {
+  #duplicateEvent(event: AgentEvent): AgentEvent {
     if (event.type !== 'gossip-received') return event
-    this.#ids += 1
-    this.#awaitingValidation.set(this.#ids, event)
-    return { ...event, id: this.#ids }
+    this.#lastEventId += 1
+    this.#awaitingValidation.set(this.#lastEventId, event)
+    return { ...event, id: this.#lastEventId }
   }
 
   #makeAgent(changed: Partial<TestHostOptions> = {}): Agent {
@@ -478,8 +482,8 @@ export class TestHost {
       limits,
       snapshot: _,
       kernel: __,
-      place: ___,
-      isEarlier = false,
+      address: ___,
+      isLegacyAgent = false,
       ...core
     } = { ...this.#options, ...changed }
     const config: AgentConfig = {
@@ -490,18 +494,18 @@ export class TestHost {
     }
     const random = this.#cluster.random.fork()
     const rng = () => random.next()
-    this.#isEarlier = isEarlier
-    if (!isEarlier) return new Agent(config, this.stored, rng, this.#cluster.now)
-    const earlier = { ...config, seal: signerThatMimicsOlderAgent(config.seal) }
-    return new Agent(earlier, toLegacyState(this.stored), rng, this.#cluster.now)
+    this.#isLegacyAgent = isLegacyAgent
+    if (!isLegacyAgent) return new Agent(config, this.stored, rng, this.#cluster.now)
+    const legacyConfig = { ...config, signEntry: signerThatMimicsOlderAgent(config.signEntry) }
+    return new Agent(legacyConfig, toLegacyState(this.stored), rng, this.#cluster.now)
   }
 
   #makeKernel(): FakeKernel {
     const pools = this.#options.pools ?? [defaultPool]
     return new FakeKernel({
       scope: { table: 254, protocol: 83, interest: pools.map((pool) => pool.prefix) },
-      addresses: [{ address: this.place, length: 16 }],
-      later: (deliver) => this.#news.push(deliver),
+      addresses: [{ address: this.address, length: 16 }],
+      scheduleDelivery: (deliver) => this.#pendingNotifications.push(deliver),
     })
   }
 }
@@ -510,48 +514,48 @@ export class TestCluster {
   readonly random: Random
   readonly #hosts: TestHost[] = []
   readonly #connections = new Set<string>()
-  readonly #cut = new Set<string>()
-  #numbers = 0
+  readonly #cutLinks = new Set<string>()
+  #lastHostNumber = 0
   now: Millis = 1_000
 
   constructor(seed = 1) {
     this.random = new Random(seed)
   }
 
-  nextNumber(): number {
-    this.#numbers += 1
-    return this.#numbers
+  nextHostNumber(): number {
+    this.#lastHostNumber += 1
+    return this.#lastHostNumber
   }
 
-  host(node: NodeFixture, options: TestHostOptions = {}): TestHost {
+  addHost(node: NodeFixture, options: TestHostOptions = {}): TestHost {
     const host = new TestHost(this, node, options)
     this.#hosts.push(host)
     return host
   }
 
   /** Starts a host and waits until it has settled. */
-  running(node: NodeFixture, options: TestHostOptions = {}): TestHost {
-    const host = this.host(node, options).start()
+  startHost(node: NodeFixture, options: TestHostOptions = {}): TestHost {
+    const host = this.addHost(node, options).start()
     this.settle()
     return host
   }
 
   connect(a: TestHost, b: TestHost): void {
-    if (this.#connections.has(pairOf(a, b))) return
-    this.#connections.add(pairOf(a, b))
-    this.#cut.delete(pairOf(a, b))
-    a.push({ type: 'peer-connected', peer: b.node.id, address: b.place.text })
-    b.push({ type: 'peer-connected', peer: a.node.id, address: a.place.text })
+    if (this.#connections.has(pairKey(a, b))) return
+    this.#connections.add(pairKey(a, b))
+    this.#cutLinks.delete(pairKey(a, b))
+    a.push({ type: 'peer-connected', peer: b.node.id, address: b.address.text })
+    b.push({ type: 'peer-connected', peer: a.node.id, address: a.address.text })
   }
 
-  cut(a: TestHost, b: TestHost): void {
-    this.close(a, b)
-    this.#cut.add(pairOf(a, b))
+  cutLink(a: TestHost, b: TestHost): void {
+    this.disconnect(a, b)
+    this.#cutLinks.add(pairKey(a, b))
   }
 
   /** Closes the connection between two hosts. They can still dial each other. */
-  close(a: TestHost, b: TestHost): void {
-    if (!this.#connections.delete(pairOf(a, b))) return
+  disconnect(a: TestHost, b: TestHost): void {
+    if (!this.#connections.delete(pairKey(a, b))) return
     a.push({ type: 'peer-disconnected', peer: b.node.id })
     b.push({ type: 'peer-disconnected', peer: a.node.id })
   }
@@ -564,46 +568,47 @@ export class TestCluster {
    * Returns the outcome of `host` dialling `peer`. The dial times out if the test has cut the link between them. It is
    * refused if no agent runs at the peer's address.
    */
-  answers(host: TestHost, peer: NodeId): PeerProbeResult['type'] {
+  dialOutcome(host: TestHost, peer: NodeId): PeerProbeResult['type'] {
     if (this.peersOf(host).some(({ node }) => node.id === peer)) return 'connected'
-    const there = this.#hosts.find(
+    const target = this.#hosts.find(
       ({ node, exitCode }) => node.id === peer && exitCode === undefined,
     )
     const { nextHop } = findNodeFixture(peer)
     const isTaken = this.#hosts.some(
       ({ node, exitCode }) => node.nextHop.text === nextHop.text && exitCode === undefined,
     )
-    if (!there) return isTaken ? 'displaced' : 'refused'
-    return this.#cut.has(pairOf(host, there)) ? 'silent' : 'unknown'
+    if (!target) return isTaken ? 'displaced' : 'refused'
+    return this.#cutLinks.has(pairKey(host, target)) ? 'silent' : 'unknown'
   }
 
   /**
    * Simulates `host` probing `addresses` for a twin, another host with the same node id, and returns the outcome. If
    * the probe reaches a twin, the twin learns of the duplicate id through a `self-met` event.
    */
-  twinAt(host: TestHost, addresses: readonly string[]): PeerProbeResult['type'] {
-    const isThere = ({ place }: TestHost) => addresses.some((at) => at.includes(`/${place.text}/`))
+  probeForTwin(host: TestHost, addresses: readonly string[]): PeerProbeResult['type'] {
+    const isThere = ({ address }: TestHost) =>
+      addresses.some((at) => at.includes(`/${address.text}/`))
     const all = this.#hosts.filter((other) => other !== host && isThere(other))
-    const there = all.find(({ exitCode }) => exitCode === undefined) ?? all[0]
-    if (!there || this.#cut.has(pairOf(host, there))) return 'silent'
-    if (there.exitCode !== undefined) return 'refused'
-    if (there.node.id !== host.node.id) return 'displaced'
-    there.push({ type: 'self-met', address: host.place })
+    const target = all.find(({ exitCode }) => exitCode === undefined) ?? all[0]
+    if (!target || this.#cutLinks.has(pairKey(host, target))) return 'silent'
+    if (target.exitCode !== undefined) return 'refused'
+    if (target.node.id !== host.node.id) return 'displaced'
+    target.push({ type: 'self-met', address: host.address })
     return 'connected'
   }
 
-  reachedAt(from: TestHost, address: Address): TestHost | undefined {
+  reachableHostAt(from: TestHost, address: Address): TestHost | undefined {
     return this.#hosts.find(
       (host) =>
         host.exitCode === undefined &&
-        host.kernel.has(address) &&
-        !this.#cut.has(pairOf(from, host)),
+        host.kernel.hasAddress(address) &&
+        !this.#cutLinks.has(pairKey(from, host)),
     )
   }
 
   peersOf(host: TestHost): TestHost[] {
     return this.#hosts.filter(
-      (other) => other.exitCode === undefined && this.#connections.has(pairOf(host, other)),
+      (other) => other.exitCode === undefined && this.#connections.has(pairKey(host, other)),
     )
   }
 
@@ -611,12 +616,12 @@ export class TestCluster {
   settle(): void {
     for (let turns = 0; ; turns += 1) {
       assert.ok(turns < stepsMax, 'the agents do not come to rest')
-      for (const host of this.#hosts) host.turn()
+      for (const host of this.#hosts) host.processPendingEvents()
       if (this.#hosts.every((host) => host.isIdle || host.exitCode !== undefined)) return
     }
   }
 
-  pass(ms: Millis): void {
+  advance(ms: Millis): void {
     const until = this.now + ms
     this.settle()
     for (let turns = 0; ; turns += 1) {
@@ -630,5 +635,5 @@ export class TestCluster {
   }
 }
 
-const pairOf = (a: TestHost, b: TestHost): string =>
+const pairKey = (a: TestHost, b: TestHost): string =>
   [a.number, b.number].sort((x, y) => x - y).join('-')

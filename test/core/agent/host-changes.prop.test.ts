@@ -89,9 +89,9 @@ const change: fc.Arbitrary<Change> = fc.oneof(
     ({ kernel }) => kernel.switchForwardingOff(),
     ({ kernel }) => kernel.addAddress(second),
     ({ kernel }) => kernel.removeAddress(second),
-    ({ kernel }) => kernel.overrun('test'),
+    ({ kernel }) => kernel.simulateOverrun('test'),
     (host) => {
-      for (const held of host.kernel.dump().addresses) host.kernel.removeAddress(held)
+      for (const hostAddress of host.kernel.dump().addresses) host.kernel.removeAddress(hostAddress)
     },
     (host) => host.kernel.addAddress(lan(host)),
   ),
@@ -104,15 +104,17 @@ test("after any changes and a quiet period, the agent's beliefs are true", () =>
   fc.assert(
     fc.property(steps, (happenings) => {
       const cluster = new TestCluster()
-      const host = cluster.running(testNode(3), {})
+      const host = cluster.startHost(testNode(3), {})
       const extras = [prefixOf('192.168.7.0/24')]
-      host.receive(other.seal(makeRecord(other, { claims: [makeClaim('172.16.20.0/22')], extras })))
-      cluster.pass(2_000)
+      host.receive(
+        other.signer(makeRecord(other, { claims: [makeClaim('172.16.20.0/22')], extras })),
+      )
+      cluster.advance(2_000)
       for (const [happening, ms] of happenings) {
         happening(host)
-        cluster.pass(ms)
+        cluster.advance(ms)
       }
-      cluster.pass(quietMs)
+      cluster.advance(quietMs)
       judge(host)
     }),
     { numRuns: 1_000 },
@@ -154,7 +156,7 @@ function judge(host: TestHost): void {
   for (const { prefix } of owned) {
     assert.ok(view.routes.some((route) => route.prefix.text === prefix.text && route.wanted))
   }
-  assert.ok(kernel.forwards || view.own.claims.length === 0, 'it forwards')
+  assert.ok(kernel.isForwarding || view.own.claims.length === 0, 'it forwards')
 }
 
 /** Returns what the kernel does with addresses of the prefix, including the parts for which aliens have routes. */
@@ -168,6 +170,8 @@ function usesOf(host: TestHost, prefix: Prefix): string[] {
   const inside = prefix.text.startsWith('172.16.') ? parts.map((first) => first + 1n) : []
   const destinations = [prefix.first + 1n, prefix.last - 1n, ...inside].slice(0, 8)
   return host.kernel
-    .lookUpUsage(destinations.map((to) => ({ key, destination: address(prefix.family, to) })))
+    .lookUpEffectiveRoutes(
+      destinations.map((to) => ({ key, destination: address(prefix.family, to) })),
+    )
     .map(({ use }) => use.type)
 }

@@ -13,10 +13,10 @@ const away = addressOf('10.0.9.9')
 
 /** Two nodes that know each other. Each of two agents with one identity is connected to one of them. */
 function witnesses(cluster: TestCluster): [TestHost, TestHost] {
-  const one = cluster.running(b)
-  const other = cluster.running(c)
+  const one = cluster.startHost(b)
+  const other = cluster.startHost(c)
   cluster.connect(one, other)
-  cluster.pass(3_000)
+  cluster.advance(3_000)
   return [one, other]
 }
 
@@ -24,12 +24,12 @@ function witnesses(cluster: TestCluster): [TestHost, TestHost] {
 function cloned(more: { isStarted?: boolean } = {}) {
   const cluster = new TestCluster()
   const [witness, other] = witnesses(cluster)
-  const original = cluster.running(a, { seeded: true })
+  const original = cluster.startHost(a, { hasSeeds: true })
   cluster.connect(witness, original)
-  cluster.pass(5_000)
-  const copy = cluster.host(a, { seeded: true, snapshot: original.stored, place: away })
+  cluster.advance(5_000)
+  const copy = cluster.addHost(a, { hasSeeds: true, snapshot: original.stored, address: away })
   if (more.isStarted ?? true) copy.start()
-  return { table: cluster, witness, other, original, copy }
+  return { cluster, witness, other, original, copy }
 }
 
 /** Returns where the host routes the subnet of `a` to. */
@@ -39,14 +39,15 @@ const gatewayOf = (host: TestHost): string | undefined => {
   const target = routes.find(({ prefix }) => prefix.text === claim?.prefix.text)?.kernel?.target
   return target?.type === 'via' ? target.nextHop.text : target?.type
 }
-const isOnline = (host: TestHost): boolean => host.of('go-online').at(-1)?.isOnline === true
+const isOnline = (host: TestHost): boolean =>
+  host.effectsOfType('go-online').at(-1)?.isOnline === true
 
 describe('a cloned host', () => {
   it("stays out while the original runs, and both name the other's address", () => {
-    const { table, witness, original, copy } = cloned()
+    const { cluster, witness, original, copy } = cloned()
     const { claims } = original
-    table.pass(60_000)
-    assert.deepEqual(copy.of('publish'), [])
+    cluster.advance(60_000)
+    assert.deepEqual(copy.effectsOfType('publish'), [])
     assert.equal(isOnline(copy), false)
     assert.equal(copy.exitCode, undefined)
     assert.deepEqual(original.claims, claims)
@@ -61,25 +62,25 @@ describe('a cloned host', () => {
     const [twice] = witness.problems('node-twice')
     assert.ok(twice?.code === 'node-twice')
     assert.equal(twice.at, `${home.text} and ${away.text}`)
-    copy.end()
-    table.pass(60_000)
+    copy.kill()
+    cluster.advance(60_000)
     assert.deepEqual(original.problems('duplicate-identity'), [])
     assert.deepEqual(witness.problems('node-twice'), [])
   })
 
   it('that started while the original was down gives way to it', () => {
-    const { table, witness, other, original, copy } = cloned({ isStarted: false })
+    const { cluster, witness, other, original, copy } = cloned({ isStarted: false })
     const { claims } = original
-    original.end()
+    original.kill()
     copy.start()
-    table.pass(10_000)
+    cluster.advance(10_000)
     assert.equal(isOnline(copy), true)
-    table.connect(other, copy)
-    table.pass(10_000)
+    cluster.connect(other, copy)
+    cluster.advance(10_000)
     assert.equal(gatewayOf(witness), away.text, 'nobody else has the identity')
     original.restart()
-    table.connect(witness, original)
-    table.pass(30_000)
+    cluster.connect(witness, original)
+    cluster.advance(30_000)
     assert.equal(isOnline(copy), false)
     assert.deepEqual(original.claims, claims)
     assert.equal(gatewayOf(witness), home.text)
@@ -88,34 +89,34 @@ describe('a cloned host', () => {
   })
 
   it('gains no right by running alone for an hour', () => {
-    const { table, witness, other, original, copy } = cloned()
-    table.cut(original, copy)
-    table.pass(3_600_000)
-    table.connect(original, copy)
-    table.close(original, copy)
-    table.connect(other, copy)
-    table.pass(60_000)
+    const { cluster, witness, other, original, copy } = cloned()
+    cluster.cutLink(original, copy)
+    cluster.advance(3_600_000)
+    cluster.connect(original, copy)
+    cluster.disconnect(original, copy)
+    cluster.connect(other, copy)
+    cluster.advance(60_000)
     assert.deepEqual([isOnline(original), gatewayOf(witness)], [true, home.text])
   })
 
   it("does not take the identity while the original's agent restarts", () => {
-    const { table, original, copy } = cloned()
-    table.pass(15_000)
-    original.end()
-    table.pass(30_000)
+    const { cluster, original, copy } = cloned()
+    cluster.advance(15_000)
+    original.kill()
+    cluster.advance(30_000)
     original.restart()
-    table.pass(60_000)
-    assert.deepEqual(copy.of('publish'), [])
+    cluster.advance(60_000)
+    assert.deepEqual(copy.effectsOfType('publish'), [])
   })
 
   it('continues as the node once the original has been gone for a minute', () => {
-    const { table, witness, original, copy } = cloned()
-    table.pass(15_000)
-    original.end()
-    table.pass(80_000)
+    const { cluster, witness, original, copy } = cloned()
+    cluster.advance(15_000)
+    original.kill()
+    cluster.advance(80_000)
     assert.equal(isOnline(copy), true)
-    table.connect(witness, copy)
-    table.pass(10_000)
+    cluster.connect(witness, copy)
+    cluster.advance(10_000)
     assert.deepEqual(copy.problems('duplicate-identity'), [])
     assert.equal(gatewayOf(witness), away.text)
   })
@@ -124,25 +125,25 @@ describe('a cloned host', () => {
 describe('a template whose clone has been the node for hours', () => {
   function settled() {
     const scene = cloned({ isStarted: false })
-    const { table, other, original, copy } = scene
-    original.end()
+    const { cluster, other, original, copy } = scene
+    original.kill()
     for (let starts = 0; starts < 3; starts += 1) {
       copy.restart()
-      table.pass(10_000)
-      table.connect(other, copy)
-      table.pass(3_600_000)
+      cluster.advance(10_000)
+      cluster.connect(other, copy)
+      cluster.advance(3_600_000)
     }
     return scene
   }
 
   it('stays out when it boots, even if its clock says that it started first', () => {
-    const { table, witness, original, copy } = settled()
-    const { writes } = witness.kernel
+    const { cluster, witness, original, copy } = settled()
+    const { routeWrites } = witness.kernel
     original.restart({ wallOffsetMs: 1_600_000_000_000 })
-    table.connect(witness, original)
-    table.pass(3_600_000)
+    cluster.connect(witness, original)
+    cluster.advance(3_600_000)
     assert.deepEqual([isOnline(copy), isOnline(original)], [true, false])
-    assert.equal(witness.kernel.writes, writes)
+    assert.equal(witness.kernel.routeWrites, routeWrites)
     assert.equal(gatewayOf(witness), away.text)
   })
 
@@ -151,13 +152,13 @@ describe('a template whose clone has been the node for hours', () => {
     [3_600_000, home],
   ] as const) {
     it(`and was then down for ${absentMs} ms leaves the node at ${place.text}`, () => {
-      const { table, witness, other, original, copy } = settled()
-      copy.end()
-      table.connect(witness, original.restart())
-      table.pass(absentMs)
+      const { cluster, witness, other, original, copy } = settled()
+      copy.kill()
+      cluster.connect(witness, original.restart())
+      cluster.advance(absentMs)
       assert.equal(gatewayOf(witness), home.text)
-      table.connect(other, copy.restart())
-      table.pass(60_000)
+      cluster.connect(other, copy.restart())
+      cluster.advance(60_000)
       assert.equal(gatewayOf(witness), place.text)
       assert.notEqual(isOnline(copy), isOnline(original))
     })
@@ -166,11 +167,11 @@ describe('a template whose clone has been the node for hours', () => {
 
 describe('a host with a new address', () => {
   it('continues at once if somebody else has the old one', () => {
-    const { table, original, copy } = cloned({ isStarted: false })
-    original.end()
-    table.running(testNode(4), { place: home })
+    const { cluster, original, copy } = cloned({ isStarted: false })
+    original.kill()
+    cluster.startHost(testNode(4), { address: home })
     copy.start()
-    table.pass(100)
+    cluster.advance(100)
     assert.equal(isOnline(copy), true)
   })
 })
@@ -180,18 +181,18 @@ describe('two agents with one identity that meet while they run', () => {
     it(`the one that started first keeps it: ${first}`, () => {
       const cluster = new TestCluster()
       const [witness, farther] = witnesses(cluster)
-      const start = (place: typeof home, clockMs: number) =>
-        cluster.running(a, { place, wallOffsetMs: 1_700_000_000_000 + clockMs })
+      const start = (address: typeof home, clockMs: number) =>
+        cluster.startHost(a, { address, wallOffsetMs: 1_700_000_000_000 + clockMs })
       const one = start(home, 0)
       const other = start(away, first === 'one' ? 60_000 : -60_000)
       cluster.connect(witness, one)
-      cluster.pass(5_000)
+      cluster.advance(5_000)
       cluster.connect(farther, other)
-      cluster.pass(60_000)
+      cluster.advance(60_000)
       const [stayed, gave] = first === 'one' ? [one, other] : [other, one]
       assert.equal(isOnline(stayed), true)
       assert.equal(isOnline(gave), false)
-      assert.equal(gatewayOf(witness), stayed.place.text)
+      assert.equal(gatewayOf(witness), stayed.address.text)
     })
   }
 })

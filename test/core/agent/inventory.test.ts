@@ -13,12 +13,12 @@ const listed = (number: number, state: InventoryHost['state'], subnet = ''): Inv
 })
 const serving = (...numbers: number[]) => numbers.map((number) => listed(number, 'serving'))
 const start = (testCluster: TestCluster, number: number): TestHost =>
-  testCluster.host(testNode(number), { name: `n${number}`, hasInventory: true }).start()
+  testCluster.addHost(testNode(number), { name: `n${number}`, hasInventory: true }).start()
 const list = (host: TestHost, hosts: readonly InventoryHost[]) =>
   host.push({ type: 'hosts-listed', hosts })
 const sought = (host: TestHost) =>
   host
-    .of('seek')
+    .effectsOfType('seek')
     .at(-1)
     ?.neighbours.map(({ address }) => address) ?? []
 const addresses = (...numbers: number[]) => numbers.map((number) => testNode(number).nextHop.text)
@@ -31,7 +31,7 @@ const members = (host: TestHost) =>
 function cluster(testCluster: TestCluster, ...numbers: number[]): [TestHost, ...TestHost[]] {
   const hosts = numbers.map((number) => list(start(testCluster, number), serving(...numbers)))
   testCluster.connectAll()
-  testCluster.pass(70_000)
+  testCluster.advance(70_000)
   return hosts as [TestHost, ...TestHost[]]
 }
 
@@ -39,7 +39,7 @@ describe('a new node with an inventory', () => {
   it('claims at once if it is the only host, and takes the subnet assigned to it', () => {
     const testCluster = new TestCluster()
     const host = list(start(testCluster, 1), [listed(1, 'unready', '172.16.40.0/22')])
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     assert.deepEqual([host.claims, host.agent.view().problems], [['172.16.40.0/22'], []])
   })
 
@@ -53,7 +53,7 @@ describe('a new node with an inventory', () => {
       cluster(testCluster, 1)
       const host = list(start(testCluster, 2), [...serving(1), listed(2, 'unready', subnet)])
       testCluster.connectAll()
-      testCluster.pass(2_000)
+      testCluster.advance(2_000)
       assert.deepEqual(
         host.notes('claim-tentative').map(({ prefix }) => prefix),
         ['172.16.4.0/22'],
@@ -64,13 +64,13 @@ describe('a new node with an inventory', () => {
   it('claims nothing before it has the list, even if it is its own seed', () => {
     const testCluster = new TestCluster()
     const host = testCluster
-      .host(testNode(1), { name: 'n1', hasInventory: true, seeded: true })
+      .addHost(testNode(1), { name: 'n1', hasInventory: true, hasSeeds: true })
       .start()
     host.push({ type: 'seeds-are-self' })
-    testCluster.pass(100_000)
+    testCluster.advance(100_000)
     assert.deepEqual(host.claims, [])
     list(host, [listed(1, 'unready')])
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     assert.equal(host.claims.length, 1)
   })
 
@@ -79,14 +79,14 @@ describe('a new node with an inventory', () => {
     const first = start(testCluster, 1)
     const second = start(testCluster, 2)
     testCluster.connectAll()
-    testCluster.pass(2_000)
+    testCluster.advance(2_000)
     const hosts = [
       listed(1, 'unready', '172.16.40.0/22'),
       listed(2, 'unready'),
       listed(3, 'unready', '172.16.0.0/22'),
     ]
     for (const host of [first, second]) list(host, hosts)
-    testCluster.pass(2_000)
+    testCluster.advance(2_000)
     assert.deepEqual([first.claims, second.claims], [['172.16.40.0/22'], ['172.16.4.0/22']])
   })
 
@@ -97,11 +97,11 @@ describe('a new node with an inventory', () => {
       listed(2, 'unready'),
       ...serving(3),
     ])
-    testCluster.pass(100_000)
+    testCluster.advance(100_000)
     assert.deepEqual([sought(host), host.claims], [addresses(3), []])
     assert.deepEqual(host.problems('join-held'), [{ code: 'join-held', seeds: addresses(3) }])
     list(host, [listed(1, 'unready'), listed(2, 'unready'), listed(3, 'unready')])
-    testCluster.pass(31_000)
+    testCluster.advance(31_000)
     assert.equal(host.claims.length, 1)
   })
 
@@ -126,7 +126,7 @@ describe('a member with an inventory', () => {
     const testCluster = new TestCluster()
     const [host] = cluster(testCluster, 1)
     host.restart()
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     assert.ok(host.agent.view().convergence.converged)
   })
 
@@ -135,7 +135,7 @@ describe('a member with an inventory', () => {
     const [host] = cluster(testCluster, 1, 2)
     assert.deepEqual(sought(host), [])
     list(host, [...serving(1, 2, 3), listed(4, 'ready')])
-    testCluster.pass(10_000)
+    testCluster.advance(10_000)
     assert.deepEqual(sought(host), addresses(3))
     cluster(testCluster, 3)
     assert.deepEqual(sought(host), [])
@@ -145,13 +145,13 @@ describe('a member with an inventory', () => {
     const testCluster = new TestCluster()
     const [first, ...others] = cluster(testCluster, 1, 2, 3, 4, 5)
     for (const host of [first, ...others]) list(host, serving(1, 2))
-    testCluster.pass(200_000)
+    testCluster.advance(200_000)
     assert.equal(members(first).length, 5)
-    for (const host of others.slice(1)) host.end()
-    testCluster.pass(75_000)
+    for (const host of others.slice(1)) host.kill()
+    testCluster.advance(75_000)
     assert.deepEqual(members(first), ['n1', 'n2'])
     assert.deepEqual(first.notes('eviction-pending'), [])
-    const published = [first, ...others].flatMap((host) => host.of('publish'))
+    const published = [first, ...others].flatMap((host) => host.effectsOfType('publish'))
     assert.equal(published.filter(({ entry }) => entry.body.kind === 'tombstone').length, 3)
   })
 
@@ -159,21 +159,21 @@ describe('a member with an inventory', () => {
     it(`evicts a silent host if only node ${witness + 1} saw the deletion`, () => {
       const testCluster = new TestCluster()
       const hosts = cluster(testCluster, 1, 2, 3, 4)
-      hosts[3]?.end()
-      testCluster.pass(100_000)
+      hosts[3]?.kill()
+      testCluster.advance(100_000)
       list(hosts[witness] as TestHost, serving(1, 2, 3))
-      testCluster.pass(60_000)
+      testCluster.advance(60_000)
       assert.deepEqual(members(hosts[0]), ['n1', 'n2', 'n3'])
     })
   }
 
   it('keeps silent hosts that are listed, listed again, or never were', () => {
     const testCluster = new TestCluster()
-    const outsider = testCluster.host(testNode(9), { name: 'n9' }).start()
+    const outsider = testCluster.addHost(testNode(9), { name: 'n9' }).start()
     const hosts = cluster(testCluster, 1, 2, 3, 4)
     for (const host of hosts) list(list(host, serving(1, 2, 3)), serving(1, 2, 3, 4))
-    for (const host of [outsider, ...hosts.slice(2)]) host.end()
-    testCluster.pass(300_000)
+    for (const host of [outsider, ...hosts.slice(2)]) host.kill()
+    testCluster.advance(300_000)
     assert.deepEqual(members(hosts[0]), ['n1', 'n2', 'n3', 'n4', 'n9'])
   })
 })

@@ -37,17 +37,17 @@ const knowing = (...entries: readonly SignedEntry[]): StoredState => ({
 })
 
 const subnetOf = (node: NodeFixture, index: number): SignedEntry =>
-  node.seal(makeRecord(node, { claims: [makeClaim(`172.16.${index * 4}.0/22`)] }))
+  node.signer(makeRecord(node, { claims: [makeClaim(`172.16.${index * 4}.0/22`)] }))
 
 describe('an agent that has not joined', () => {
   it('neither claims nor publishes, and removes nothing that an earlier run left', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true })
+    const host = testCluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start()
-    testCluster.pass(29_999)
+    testCluster.advance(29_999)
     assert.deepEqual(host.claims, [])
-    assert.deepEqual(host.of('publish'), [])
+    assert.deepEqual(host.effectsOfType('publish'), [])
     assert.deepEqual(host.routes, ['172.16.200.0/22 via 10.0.1.200'])
     assert.equal(host.agent.view().phase, 'joining')
   })
@@ -55,7 +55,7 @@ describe('an agent that has not joined', () => {
   it('adds the routes that it knows', () => {
     const testCluster = new TestCluster()
     const host = testCluster
-      .host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) })
+      .addHost(a, { hasSeeds: true, snapshot: knowing(subnetOf(other, 5)) })
       .start()
     testCluster.settle()
     assert.deepEqual(host.routes, [`172.16.20.0/22 via ${other.nextHop.text}`])
@@ -63,10 +63,10 @@ describe('an agent that has not joined', () => {
 
   it('claims alone after the join timeout, warns about it, and prunes', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true })
+    const host = testCluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start()
-    testCluster.pass(30_000)
+    testCluster.advance(30_000)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.deepEqual(
       host.notes('joined-alone').map(({ waitedMs }) => waitedMs),
@@ -78,7 +78,7 @@ describe('an agent that has not joined', () => {
     )
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'joined-alone'))
-    const late = testCluster.running(b)
+    const late = testCluster.startHost(b)
     testCluster.connect(host, late)
     testCluster.settle()
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'joined-alone'))
@@ -86,33 +86,33 @@ describe('an agent that has not joined', () => {
 
   it('lets a peer that connects at the last moment finish, and is not alone with it', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a, { seeded: true })
-    testCluster.pass(29_990)
+    const host = testCluster.startHost(a, { hasSeeds: true })
+    testCluster.advance(29_990)
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     assert.deepEqual(host.claims, [])
-    testCluster.pass(30_000)
+    testCluster.advance(30_000)
     assert.deepEqual([host.claims, host.problems('joined-alone')], [['172.16.0.0/22'], []])
   })
 
   it('does not report the removal of routes that it hears of at that moment', () => {
     const testCluster = new TestCluster()
-    const member = testCluster.running(b)
-    testCluster.pass(2_000)
-    const host = testCluster.host(a, { seeded: true })
+    const member = testCluster.startHost(b)
+    testCluster.advance(2_000)
+    const host = testCluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute(ownedRoute('172.16.0.0/22', b.nextHop.text))
     testCluster.connect(host.start(), member)
-    testCluster.pass(2_000)
+    testCluster.advance(2_000)
     assert.deepEqual(host.notes('pruned'), [])
     assert.deepEqual(host.routes, [`172.16.0.0/22 via ${b.nextHop.text}`])
   })
 
   it('does not claim while a seed answers without finishing its handshake, and says so', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true }).start()
+    const host = testCluster.addHost(a, { hasSeeds: true }).start()
     const report = { code: 'handshake-failed', subject: 'seed', reason: 'no answer' } as const
     host.push({ type: 'problem-reported', report: { ...report, active: true } })
-    testCluster.pass(300_000)
+    testCluster.advance(300_000)
     assert.deepEqual(host.claims, [])
     assert.deepEqual(
       host.notes('join-held').map(({ seeds }) => seeds),
@@ -120,14 +120,14 @@ describe('an agent that has not joined', () => {
     )
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'join-held'))
     host.push({ type: 'problem-reported', report: { ...report, active: false } })
-    testCluster.pass(30_000)
+    testCluster.advance(30_000)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'join-held'))
   })
 
   it('whose seeds are all itself waits for nobody', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true }).start().push({ type: 'seeds-are-self' })
+    const host = testCluster.addHost(a, { hasSeeds: true }).start().push({ type: 'seeds-are-self' })
     testCluster.settle()
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.deepEqual(
@@ -138,7 +138,7 @@ describe('an agent that has not joined', () => {
 
   it('whose seeds are all itself waits for the nodes that it remembers', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) })
+    const host = testCluster.addHost(a, { hasSeeds: true, snapshot: knowing(subnetOf(other, 5)) })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start().push({ type: 'seeds-are-self' })
     testCluster.settle()
@@ -148,26 +148,26 @@ describe('an agent that has not joined', () => {
 
   it('waits for its kernel before it claims', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a)
-    host.kernelIsSlow = true
+    const host = testCluster.addHost(a)
+    host.isKernelStalled = true
     host.start()
-    testCluster.pass(60_000)
-    assert.deepEqual([host.claims, host.of('publish')], [[], []])
-    host.kernelIsSlow = false
+    testCluster.advance(60_000)
+    assert.deepEqual([host.claims, host.effectsOfType('publish')], [[], []])
+    host.isKernelStalled = false
     testCluster.settle()
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
   })
 
   it('prunes with its first answer exactly the routes that nobody announces', () => {
     const testCluster = new TestCluster()
-    const peer = testCluster.running(b)
-    testCluster.pass(1_000)
-    const host = testCluster.host(a, { seeded: true })
+    const peer = testCluster.startHost(b)
+    testCluster.advance(1_000)
+    const host = testCluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.kernel.putRoute(ownedRoute('172.16.0.0/22', b.nextHop.text))
     host.start()
     testCluster.settle()
-    assert.equal(host.writes.length, 0)
+    assert.equal(host.routeChanges.length, 0)
     testCluster.connect(host, peer)
     testCluster.settle()
     assert.deepEqual(
@@ -175,7 +175,7 @@ describe('an agent that has not joined', () => {
       ['peer'],
     )
     assert.deepEqual(
-      host.writes.map(({ type, key }) => [type, key.prefix.text]),
+      host.routeChanges.map(({ type, key }) => [type, key.prefix.text]),
       [['remove', '172.16.200.0/22']],
     )
     assert.deepEqual(host.routes, [`172.16.0.0/22 via ${b.nextHop.text}`])
@@ -187,8 +187,8 @@ describe('an agent that has not joined', () => {
       [b, a],
     ] as const) {
       const testCluster = new TestCluster()
-      const peer = testCluster.running(member)
-      const host = testCluster.host(joiner, { seeded: true }).start()
+      const peer = testCluster.startHost(member)
+      const host = testCluster.addHost(joiner, { hasSeeds: true }).start()
       testCluster.settle()
       testCluster.connect(host, peer)
       testCluster.settle()
@@ -199,10 +199,10 @@ describe('an agent that has not joined', () => {
 
   it('is in sync after an answer that all is equal, even if news arrived since its question', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true }).start()
+    const host = testCluster.addHost(a, { hasSeeds: true }).start()
     host.push({ type: 'peer-connected', peer: b.id, address: 'x' })
     testCluster.settle()
-    const asked = host.of('send').find(({ message }) => message.type === 'probe')
+    const asked = host.effectsOfType('send').find(({ message }) => message.type === 'probe')
     assert.ok(asked?.message.type === 'probe')
     host.receive(subnetOf(other, 5))
     const { root } = asked.message
@@ -213,12 +213,12 @@ describe('an agent that has not joined', () => {
 
   it('is not in sync after a part of an answer', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.host(a, { seeded: true }).start()
+    const host = testCluster.addHost(a, { hasSeeds: true }).start()
     const member = new RecordMap(60_000)
     for (const index of [1, 2]) {
       member.merge({ entry: subnetOf(testNode(300 + index), index), remainMs: never }, 0)
     }
-    const [first, second] = everyBucket.flatMap((bucket) => member.stamps(bucket)) as [
+    const [first, second] = everyBucket.flatMap((bucket) => member.versionStampsIn(bucket)) as [
       VersionStamp,
       VersionStamp,
     ]
@@ -235,7 +235,7 @@ describe('an agent that has not joined', () => {
     /** The member's answers to each request that it has received. */
     const answers = () =>
       host
-        .of('send')
+        .effectsOfType('send')
         .splice(0)
         .flatMap(({ message }) =>
           message.type === 'delta' && message.want.length > 0 ? [message] : [],
@@ -261,7 +261,7 @@ describe('an agent that has not joined', () => {
   it('is not in sync after a part without news, while others are under way', () => {
     const testCluster = new TestCluster()
     const host = testCluster
-      .host(a, { seeded: true, snapshot: knowing(subnetOf(other, 1)) })
+      .addHost(a, { hasSeeds: true, snapshot: knowing(subnetOf(other, 1)) })
       .start()
     testCluster.settle()
     const stamps = [{ id: testNode(301).id, version: [1, 1] as const, hash: '00' }]
@@ -282,16 +282,16 @@ describe('an agent that has not joined', () => {
 
   it('is not in sync after the farewell of a node that leaves', () => {
     const testCluster = new TestCluster()
-    const leaving = testCluster.running(b)
-    const witness = testCluster.running(c)
+    const leaving = testCluster.startHost(b)
+    const witness = testCluster.startHost(c)
     testCluster.connectAll()
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     leaving.command({ type: 'leave' })
     testCluster.settle()
-    const farewell = leaving.of('send').at(-1)?.message
+    const farewell = leaving.effectsOfType('send').at(-1)?.message
     assert.equal(farewell?.type, 'delta')
     assert.ok(witness.agent.view().tombstones === 1)
-    const host = testCluster.host(a, { seeded: true }).start()
+    const host = testCluster.addHost(a, { hasSeeds: true }).start()
     host.push({ type: 'sync-received', peer: b.id, message: farewell })
     testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining')
@@ -302,45 +302,45 @@ const never = Number.POSITIVE_INFINITY
 const everyBucket = Array.from({ length: syncLimits.buckets }, (_, index) => index)
 
 describe('an agent that was killed and restarted', () => {
-  function cluster(): { table: TestCluster; host: TestHost; peer: TestHost } {
+  function cluster(): { cluster: TestCluster; host: TestHost; peer: TestHost } {
     const testCluster = new TestCluster()
-    const peer = testCluster.running(b)
-    testCluster.pass(1_000)
-    const host = testCluster.host(a, { seeded: true }).start()
+    const peer = testCluster.startHost(b)
+    testCluster.advance(1_000)
+    const host = testCluster.addHost(a, { hasSeeds: true }).start()
     testCluster.connectAll()
-    testCluster.pass(5_000)
+    testCluster.advance(5_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
-    return { table: testCluster, host, peer }
+    return { cluster: testCluster, host, peer }
   }
 
   it('keeps its subnet, its gateway and its routes without a single write', () => {
-    const { table, host, peer } = cluster()
-    const before = host.writes.length
-    const beforeThere = peer.writes.length
+    const { cluster: table, host, peer } = cluster()
+    const before = host.routeChanges.length
+    const beforeThere = peer.routeChanges.length
     host.restart()
-    table.pass(500)
+    table.advance(500)
     assert.equal(host.agent.view().phase, 'joining')
     assert.deepEqual(
       host.agent.view().own.claims.map(({ prefix }) => prefix.text),
       ['172.16.4.0/22'],
     )
     table.connectAll()
-    table.pass(5_000)
+    table.advance(5_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
-    assert.equal(host.writes.length, before)
-    assert.equal(peer.writes.length, beforeThere)
+    assert.equal(host.routeChanges.length, before)
+    assert.equal(peer.routeChanges.length, beforeThere)
     assert.equal(host.notes('claim-tentative').length, 1)
   })
 
   it('publishes with a higher incarnation, once it knows what happened meanwhile', () => {
-    const { table, host, peer } = cluster()
+    const { cluster: table, host, peer } = cluster()
     const incarnation = host.agent.view().incarnation
-    const published = host.of('publish').length
+    const published = host.effectsOfType('publish').length
     host.restart()
-    table.pass(500)
-    assert.equal(host.of('publish').length, published)
+    table.advance(500)
+    assert.equal(host.effectsOfType('publish').length, published)
     table.connectAll()
-    table.pass(1_000)
+    table.advance(1_000)
     const restarted = host.agent.view().incarnation
     assert.ok(restarted > incarnation)
     const seen = peer.agent.view().nodes.find(({ record }) => record.origin === a.id)?.record
@@ -350,25 +350,25 @@ describe('an agent that was killed and restarted', () => {
 
   it('keeps its subnet even if it is alone', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a)
-    testCluster.pass(1_000)
+    const host = testCluster.startHost(a)
+    testCluster.advance(1_000)
     const [claim] = host.agent.view().own.claims
     host.restart()
-    testCluster.pass(1_000)
+    testCluster.advance(1_000)
     assert.deepEqual(host.agent.view().own.claims, [claim])
   })
 
   it('answers a later record of its own that its store has lost', () => {
-    const { table, host } = cluster()
+    const { cluster: table, host } = cluster()
     const old = host.stored
     host.restart()
     table.connectAll()
-    table.pass(1_000)
+    table.advance(1_000)
     host.restart()
     host.stored = old
     host.restart()
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(
       host.notes('refuted').map(({ what }) => what),
       ['older-self'],
@@ -379,29 +379,29 @@ describe('an agent that was killed and restarted', () => {
   })
 
   it('gives up its subnet if it was evicted and another node claimed it meanwhile', () => {
-    const { table, host, peer } = cluster()
-    table.cut(host, peer)
-    table.pass(60_000)
+    const { cluster: table, host, peer } = cluster()
+    table.cutLink(host, peer)
+    table.advance(60_000)
     const id = peer.command({ type: 'evict', node: a.name })
     table.settle()
     assert.equal(peer.replies.get(id)?.ok, true)
-    table.pass(11_000)
-    const newcomer = table.running(c, { seeded: true })
+    table.advance(11_000)
+    const newcomer = table.startHost(c, { hasSeeds: true })
     table.connect(newcomer, peer)
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(newcomer.claims, ['172.16.4.0/22'])
     host.restart()
     table.connectAll()
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual(host.claims, ['172.16.8.0/22'])
     assert.deepEqual(newcomer.claims, ['172.16.4.0/22'])
     assert.equal(host.notes('claim-lost').length, 1)
   })
 
   it('forgets its stored state in a cluster with another name', () => {
-    const { table, host } = cluster()
-    host.restart({ cluster: 'renamed', seeded: false })
-    table.pass(3_000)
+    const { cluster: table, host } = cluster()
+    host.restart({ cluster: 'renamed', hasSeeds: false })
+    table.advance(3_000)
     assert.deepEqual(
       host.agent.view().nodes.map(({ record }) => record.origin),
       [a.id],
@@ -411,12 +411,12 @@ describe('an agent that was killed and restarted', () => {
 
   it('announces what commands and the configuration named', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(a, { announce: [prefixOf('192.168.1.0/24')] })
+    const host = testCluster.startHost(a, { announce: [prefixOf('192.168.1.0/24')] })
     const id = host.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
-    testCluster.pass(100)
+    testCluster.advance(100)
     assert.equal(host.replies.get(id)?.ok, true)
     host.restart()
-    testCluster.pass(100)
+    testCluster.advance(100)
     assert.deepEqual(
       host.agent.view().own.extras.map(({ text }) => text),
       ['192.168.1.0/24', '192.168.2.0/24'],
@@ -433,56 +433,56 @@ describe('a seed that does not answer', () => {
   const codesOf = (host: TestHost) => host.agent.view().problems.map(({ code }) => code)
   const timing = { tombstoneMs: 100_000 }
 
-  function pair(): { table: TestCluster; first: TestHost; second: TestHost } {
+  function pair(): { cluster: TestCluster; first: TestHost; second: TestHost } {
     const testCluster = new TestCluster()
-    const first = testCluster.running(a, { timing })
-    testCluster.pass(3_000)
-    const second = testCluster.running(b, { seeded: true, timing })
+    const first = testCluster.startHost(a, { timing })
+    testCluster.advance(3_000)
+    const second = testCluster.startHost(b, { hasSeeds: true, timing })
     testCluster.connectAll()
-    testCluster.pass(3_000)
-    return { table: testCluster, first, second }
+    testCluster.advance(3_000)
+    return { cluster: testCluster, first, second }
   }
 
   it('is no problem once it has left, also after restarts and without its tombstone', () => {
-    const { table, first, second } = pair()
+    const { cluster, first, second } = pair()
     first.command({ type: 'leave' })
-    table.pass(3_000)
+    cluster.advance(3_000)
     for (const tombstones of [1, 0]) {
       fails(second)
-      table.pass(tombstones === 1 ? 3_000 : timing.tombstoneMs)
+      cluster.advance(tombstones === 1 ? 3_000 : timing.tombstoneMs)
       assert.deepEqual([codesOf(second), second.agent.view().tombstones], [[], tombstones])
       fails(second.restart())
-      table.pass(31_000)
+      cluster.advance(31_000)
       assert.deepEqual([codesOf(second), second.agent.view().phase], [[], 'in-sync'])
     }
     assert.deepEqual(second.notes('seed-unreachable'), [])
 
-    const late = fails(table.running(c, { seeded: true }))
-    table.settle()
+    const late = fails(cluster.startHost(c, { hasSeeds: true }))
+    cluster.settle()
     assert.deepEqual(codesOf(late), ['seed-unreachable'])
-    table.connect(late, second)
-    table.pass(3_000)
+    cluster.connect(late, second)
+    cluster.advance(3_000)
     assert.deepEqual(codesOf(late), [])
   })
 
   it('is a problem while it is a node, and none after its eviction', () => {
-    const { table, first, second } = pair()
-    first.end()
+    const { cluster, first, second } = pair()
+    first.kill()
     fails(second.restart())
-    table.pass(31_000)
+    cluster.advance(31_000)
     for (const code of ['seed-unreachable', 'joined-alone'] as const)
       assert.equal(second.problems(code).length, 1, code)
     second.command({ type: 'evict', node: a.id })
-    table.pass(70_000)
+    cluster.advance(70_000)
     assert.deepEqual(codesOf(second), [])
   })
 
   it('stays a problem of a node that has never met another, also after a restart', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(b, { seeded: true })
-    testCluster.pass(40_000)
+    const host = testCluster.startHost(b, { hasSeeds: true })
+    testCluster.advance(40_000)
     fails(host.restart(), '10.0.1.99')
-    testCluster.pass(40_000)
+    testCluster.advance(40_000)
     assert.deepEqual(codesOf(host), ['joined-alone', 'seed-unreachable'])
   })
 })

@@ -37,58 +37,58 @@ const keptBy = (host: TestHost): string[] =>
     .map(({ prefix, name, wanted }) => `${prefix.text} ${name} ${wanted?.type}`)
 
 /** Returns two nodes with one subnet and a container each, and a third node, before they meet. */
-function apart(): { table: TestCluster; hosts: readonly TestHost[]; granted: readonly string[] } {
+function apart(): { cluster: TestCluster; hosts: readonly TestHost[]; granted: readonly string[] } {
   const cluster = new TestCluster()
-  const hosts = nodes.slice(0, 3).map((node) => cluster.running(node))
+  const hosts = nodes.slice(0, 3).map((node) => cluster.startHost(node))
   const [first, second] = hosts as [TestHost, TestHost]
-  cluster.pass(6_000)
+  cluster.advance(6_000)
   const granted = [grant(cluster, first, ['172.16.0.20']), grant(cluster, second, ['172.16.0.30'])]
-  cluster.pass(1_000)
-  return { table: cluster, hosts, granted }
+  cluster.advance(1_000)
+  return { cluster, hosts, granted }
 }
 
 /** Returns the same nodes after they have met. */
 function joined() {
-  const { table, hosts, granted } = apart()
-  table.connectAll()
-  table.pass(10_000)
+  const { cluster, hosts, granted } = apart()
+  cluster.connectAll()
+  cluster.advance(10_000)
   const holder = hosts.find(({ claims }) => claims[0]?.startsWith(subnet.text)) as TestHost
   const [loser, third] = hosts.filter((host) => host !== holder) as [TestHost, TestHost]
   const isFirst = loser === hosts[0]
   const lost = loser === hosts[2] ? '' : (granted[isFirst ? 0 : 1] ?? '')
-  return { table, holder, loser, third, address: lost }
+  return { cluster, holder, loser, third, address: lost }
 }
 
 describe('an address of a lost subnet', () => {
   it("is routed to its container's host everywhere, and granted to nobody else", () => {
-    const { table, holder, loser, third, address } = joined()
+    const { cluster, holder, loser, third, address } = joined()
     assert.deepEqual(keptBy(loser), [`${address}/32 ${loser.node.name} on-link`])
     for (const host of [holder, third]) {
       assert.deepEqual(keptBy(host), [`${address}/32 ${loser.node.name} via`])
     }
-    assert.equal(grant(table, holder, [address]), 'address-taken')
+    assert.equal(grant(cluster, holder, [address]), 'address-taken')
   })
 
   it('is granted to nobody else, even if the holder was killed before it had stored who keeps it', () => {
-    const { table, holder, loser, third, address } = joined()
+    const { cluster, holder, loser, third, address } = joined()
     holder.stored = { ...holder.stored, known: [] }
-    holder.restart({ seeded: true })
-    table.settle()
+    holder.restart({ hasSeeds: true })
+    cluster.settle()
     assert.equal(holder.agent.view().phase, 'joining')
-    assert.equal(grant(table, holder, [address]), 'address-taken')
-    table.connectAll()
-    table.pass(10_000)
+    assert.equal(grant(cluster, holder, [address]), 'address-taken')
+    cluster.connectAll()
+    cluster.advance(10_000)
     assert.deepEqual(keptBy(third), [`${address}/32 ${loser.node.name} via`])
     assert.deepEqual(loser.notes('address-lost'), [])
   })
 
   it('stays at its host after the holder has left', () => {
-    const { table, holder, loser, third, address } = joined()
+    const { cluster, holder, loser, third, address } = joined()
     const liar = makeRecord(low, { kept: [packAddresses(subnet, [addressOf(address)])] })
-    for (const host of [holder, loser, third]) host.receive(low.seal(liar))
-    table.pass(5_000)
+    for (const host of [holder, loser, third]) host.receive(low.signer(liar))
+    cluster.advance(5_000)
     holder.command({ type: 'leave', force: true })
-    table.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(keptBy(third), [`${address}/32 ${loser.node.name} via`])
     assert.deepEqual(keptBy(loser), [`${address}/32 ${loser.node.name} on-link`])
   })
@@ -96,37 +96,37 @@ describe('an address of a lost subnet', () => {
   it("is routed as after a restart, once nobody remembers the last holder's word", () => {
     const [first, second, holder] = nodes as [NodeFixture, NodeFixture, NodeFixture]
     const cluster = new TestCluster()
-    const host = cluster.running(low, { timing: { tombstoneMs: 60_000 } })
+    const host = cluster.startHost(low, { timing: { tombstoneMs: 60_000 } })
     const address = addressOf('172.16.8.20')
     const lost = prefixOf('172.16.8.0/22')
     const kept = [packAddresses(lost, [address])]
     const awarded = kept.map((list) => ({ ...list, node: second.id }))
     const held = makeRecord(holder, { claims: [makeClaim(lost.text)], awarded })
     host.receive(
-      ...[first, second].map((node) => node.seal(makeRecord(node, { kept }))),
-      holder.seal(held),
-      holder.seal(makeTombstone(held)),
+      ...[first, second].map((node) => node.signer(makeRecord(node, { kept }))),
+      holder.signer(held),
+      holder.signer(makeTombstone(held)),
     )
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(keptBy(host), [`${address.text}/32 ${second.name} via`])
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     const before = keptBy(host)
     host.restart()
-    cluster.pass(40_000)
+    cluster.advance(40_000)
     assert.deepEqual(keptBy(host), before)
   })
 
   it('ends with its lease', () => {
-    const { table, holder, loser, third } = joined()
+    const { cluster, holder, loser, third } = joined()
     const [kept] = loser.agent.view().kept
     assert.ok(kept)
     const { attachment } = kept.lease
     loser.command({ type: 'release', attachment, address: undefined })
-    table.pass(2_000)
+    cluster.advance(2_000)
     for (const host of [holder, loser, third]) assert.deepEqual(keptBy(host), [])
     assert.deepEqual(
       loser
-        .desired('bridge')
+        .desiredStates('bridge')
         .at(-1)
         ?.addresses.map(({ address }) => address.text),
       loser.agent.view().ipam.subnets.map(({ gateway }) => gateway.text),
@@ -136,26 +136,26 @@ describe('an address of a lost subnet', () => {
 
 describe('a dishonest member', () => {
   it('gets neither the gateway address of another subnet nor the address of a known container', () => {
-    const { table, holder, loser, third } = joined()
-    const used = grant(table, holder)
+    const { cluster, holder, loser, third } = joined()
+    const used = grant(cluster, holder)
     const wanted = ['172.16.0.0', '172.16.0.1', used, '172.16.3.255'].sort(
       (a, b) => Number(addressOf(a).value) - Number(addressOf(b).value),
     )
     const before = keptBy(third)
     const record = makeRecord(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
-    for (const host of [holder, loser, third]) host.receive(low.seal(record))
-    table.pass(5_000)
+    for (const host of [holder, loser, third]) host.receive(low.signer(record))
+    cluster.advance(5_000)
     assert.deepEqual(keptBy(third), before)
   })
 
   it('cannot fill the kernel with routes outside our subnets', () => {
-    const { table, holder, loser, third } = joined()
+    const { cluster, holder, loser, third } = joined()
     const before = third.routes
     const wide = prefixOf('172.24.0.0/16')
     const all = Array.from({ length: 200 }, (_, at) => addressOf(`172.24.0.${at + 2}`))
     const record = makeRecord(low, { kept: [packAddresses(wide, all)] })
-    for (const host of [holder, loser, third]) host.receive(low.seal(record))
-    table.pass(5_000)
+    for (const host of [holder, loser, third]) host.receive(low.signer(record))
+    cluster.advance(5_000)
     assert.deepEqual(third.routes, before)
     assert.ok(third.notes('route-refused').every(({ kind }) => kind !== 'kept'))
   })

@@ -19,7 +19,7 @@ const others = (from: number, count: number): NodeFixture[] =>
 const subnet = (index: number): string => `172.${20 + (index >> 6)}.${(index & 63) * 4}.0/22`
 
 const joined = (nodes: readonly NodeFixture[]) =>
-  nodes.map((node, index) => node.seal(makeRecord(node, { claims: [makeClaim(subnet(index))] })))
+  nodes.map((node, index) => node.signer(makeRecord(node, { claims: [makeClaim(subnet(index))] })))
 
 const codes = (host: TestHost): string[] => host.agent.view().problems.map(({ code }) => code)
 
@@ -28,24 +28,24 @@ describe('known nodes', () => {
 
   it('are limited to nodesMax, and the newest are left out', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(self, { limits })
-    cluster.pass(1_000)
+    const host = cluster.startHost(self, { limits })
+    cluster.advance(1_000)
     host.receive(...joined(others(10, 15)))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.agent.view().nodes.length, 16)
     assert.equal(host.routes.length, 15)
     assert.ok(!codes(host).includes('nodes-full'))
 
-    const before = { routes: host.routes, writes: host.writes.length, claims: host.claims }
+    const before = { routes: host.routes, writes: host.routeChanges.length, claims: host.claims }
     const strangers = others(100, 30)
     host.receive(
       ...strangers.map((node) =>
-        node.seal(makeRecord(node, { claims: [makeClaim('172.31.0.0/22')] })),
+        node.signer(makeRecord(node, { claims: [makeClaim('172.31.0.0/22')] })),
       ),
     )
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(
-      { routes: host.routes, writes: host.writes.length, claims: host.claims },
+      { routes: host.routes, writes: host.routeChanges.length, claims: host.claims },
       before,
     )
     assert.deepEqual(
@@ -55,60 +55,60 @@ describe('known nodes', () => {
     // News of known nodes still arrives.
     const known = testNode(10)
     host.receive(
-      known.seal(makeRecord(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
+      known.signer(makeRecord(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
     )
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.ok(host.agent.view().nodes.some(({ record }) => record.name === 'other'))
   })
 
   it('have room again when one of them is gone', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(self, { limits })
+    const host = cluster.startHost(self, { limits })
     host.receive(...joined(others(10, 15)), ...joined([testNode(100)]))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.ok(codes(host).includes('nodes-full'))
-    host.receive(testNode(10).seal(makeTombstone(makeRecord(testNode(10)))))
-    cluster.pass(1_000)
+    host.receive(testNode(10).signer(makeTombstone(makeRecord(testNode(10)))))
+    cluster.advance(1_000)
     assert.ok(!codes(host).includes('nodes-full'))
     host.receive(...joined([testNode(100)]))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.agent.view().nodes.length, 16)
     assert.ok(!codes(host).includes('nodes-full'))
   })
 
   it('that ended are remembered up to twice that number', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(self, { limits })
-    host.receive(...others(10, 50).map((node) => node.seal(makeTombstone(makeRecord(node)))))
-    cluster.pass(1_000)
+    const host = cluster.startHost(self, { limits })
+    host.receive(...others(10, 50).map((node) => node.signer(makeTombstone(makeRecord(node)))))
+    cluster.advance(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     // When a known node leaves, the agent still remembers it.
     const leaver = testNode(200)
     const record = makeRecord(leaver, { claims: [makeClaim('172.20.0.0/22')] })
-    host.receive(leaver.seal(record))
-    cluster.pass(1_000)
-    host.receive(leaver.seal(makeTombstone(record)), leaver.seal(record))
-    cluster.pass(1_000)
+    host.receive(leaver.signer(record))
+    cluster.advance(1_000)
+    host.receive(leaver.signer(makeTombstone(record)), leaver.signer(record))
+    cluster.advance(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     assert.deepEqual(host.routes, [])
   })
 
   it('are no longer requested in comparisons once there is no room', () => {
     const cluster = new TestCluster()
-    const full = cluster.running(self, { limits })
+    const full = cluster.startHost(self, { limits })
     full.receive(...joined(others(10, 14)))
-    const rich = cluster.running(testNode(2), { seeded: true })
+    const rich = cluster.startHost(testNode(2), { hasSeeds: true })
     rich.receive(...joined(others(10, 14)), ...joined(others(100, 20)))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     cluster.connect(full, rich)
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const asked = () =>
       full
-        .of('send')
+        .effectsOfType('send')
         .reduce((sum, { message }) => sum + (message.type === 'delta' ? message.want.length : 0), 0)
     const before = asked()
     assert.equal(full.agent.view().nodes.length, 16)
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     assert.equal(asked(), before)
   })
 })
@@ -116,19 +116,19 @@ describe('known nodes', () => {
 describe('routes to announced prefixes', () => {
   it('are limited to routesMax, and the newest are refused until there is room', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(self, { limits: { routes: 4 } })
+    const host = cluster.startHost(self, { limits: { routes: 4 } })
     const extras = (count: number, seqno: number) => {
       const node = testNode(10)
       const prefixes = Array.from({ length: count }, (_, at) => prefixOf(`10.50.${at}.0/24`))
-      return node.seal(makeRecord(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
+      return node.signer(makeRecord(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
     }
     host.receive(extras(4, 1))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.routes.length, 4)
     assert.ok(!codes(host).includes('routes-full'))
     const before = host.routes
     host.receive(extras(9, 2))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(host.routes, before)
     const refused = host.agent.view().routes.filter(({ refusal }) => refusal === 'no-room')
     assert.equal(refused.length, 5)
@@ -139,10 +139,10 @@ describe('routes to announced prefixes', () => {
     assert.ok(codes(host).includes('routes-full') && !codes(host).includes('route-refused'))
     // Subnets do not count as announced prefixes.
     host.receive(...joined([testNode(11)]))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.routes.length, 5)
     host.receive(extras(3, 3), extras(4, 4))
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.routes.length, 5)
     assert.ok(!codes(host).includes('routes-full'))
   })

@@ -17,17 +17,17 @@ function reported({
   since: 'heard' | 'overdue' | 'closed' | 'silent'
 }): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a)
-  cluster.pass(3_000)
+  const host = cluster.startHost(a)
+  cluster.advance(3_000)
   host.push({ type: 'peer-connected', peer: b.id, address })
-  host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
-  cluster.pass(defaultTiming.watchMs * 2)
+  host.receive(b.signer(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
+  cluster.advance(defaultTiming.watchMs * 2)
   assert.deepEqual(host.routes, [route])
   if (since === 'heard') host.push({ type: 'digest-received', peer: b.id, root: '0'.repeat(16) })
   if (since === 'overdue') host.push({ type: 'peer-overdue', peer: b.id })
   if (since === 'closed') host.push({ type: 'peer-disconnected', peer: b.id })
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
-  for (const watcher of [c, d]) host.receive(watcher.seal(makeRecord(watcher, { observed })))
+  for (const watcher of [c, d]) host.receive(watcher.signer(makeRecord(watcher, { observed })))
   cluster.settle()
   return [cluster, host]
 }
@@ -36,17 +36,17 @@ describe('a node that others miss', () => {
   it('keeps its routes if it was just heard, and loses them if it stays silent', () => {
     const [cluster, host] = reported({ since: 'heard' })
     assert.deepEqual(host.routes, [route])
-    cluster.pass(defaultTiming.watchMs)
+    cluster.advance(defaultTiming.watchMs)
     assert.deepEqual(host.routes, [route])
-    cluster.pass(defaultTiming.watchMs)
+    cluster.advance(defaultTiming.watchMs)
     assert.deepEqual(host.routes, ['172.16.8.0/22'])
   })
 
   it('keeps them if it refutes that meanwhile', () => {
     const [cluster, host] = reported({ since: 'heard' })
     const version = { incarnation: 2, seqno: 1 }
-    host.receive(b.seal(makeRecord(b, { version, claims: [makeClaim('172.16.8.0/22')] })))
-    cluster.pass(10_000)
+    host.receive(b.signer(makeRecord(b, { version, claims: [makeClaim('172.16.8.0/22')] })))
+    cluster.advance(10_000)
     assert.deepEqual(host.routes, [route])
     assert.deepEqual(host.notes('node-down'), [])
   })

@@ -16,19 +16,19 @@ function allocate(host: TestHost, id: string): number {
 }
 
 /** Returns a host whose containers have all five addresses, and a copy of its state from before they started. */
-function filled(): { table: TestCluster; host: TestHost; copy: StoredState } {
+function filled(): { cluster: TestCluster; host: TestHost; copy: StoredState } {
   const cluster = new TestCluster()
-  const host = cluster.running(testNode(1), { pools: [poolOf('172.16.0.0/24', 29)] })
-  cluster.pass(3_000)
+  const host = cluster.startHost(testNode(1), { pools: [poolOf('172.16.0.0/24', 29)] })
+  cluster.advance(3_000)
   const copy = host.stored
   for (const id of 'abcde') allocate(host, id)
-  cluster.pass(100)
+  cluster.advance(100)
   const leases = host.agent.view().ipam.leases()
-  host.kernel.attach(
+  host.kernel.attachContainers(
     'starling0',
     leases.map(({ address }) => address),
   )
-  return { table: cluster, host, copy }
+  return { cluster, host, copy }
 }
 
 function answerTo(host: TestHost, id: number): string | undefined {
@@ -37,40 +37,40 @@ function answerTo(host: TestHost, id: number): string | undefined {
 }
 
 it('a start asks once if ports and leases agree', () => {
-  const { table, host } = filled()
+  const { cluster, host } = filled()
   const id = allocate(host.restart(), 'a')
-  table.settle()
+  cluster.settle()
   assert.equal(answerTo(host, id), 'granted')
   assert.deepEqual(
-    host.of('scan-bridge').map(({ questions }) => questions.length),
+    host.effectsOfType('scan-bridge').map(({ questions }) => questions.length),
     [5],
   )
   assert.deepEqual(host.notes('leases-sought'), [])
 })
 
 it('a request waits for the search, and gets no address that a restored copy has forgotten', () => {
-  const { table, host, copy } = filled()
+  const { cluster, host, copy } = filled()
   host.stored = copy
-  host.kernelIsSlow = true
+  host.isKernelStalled = true
   const id = allocate(host.restart(), 'f')
-  table.pass(15_000)
+  cluster.advance(15_000)
   assert.equal(answerTo(host, id), undefined)
-  host.kernelIsSlow = false
-  table.settle()
+  host.isKernelStalled = false
+  cluster.settle()
   assert.equal(answerTo(host, id), 'exhausted')
 })
 
 it('a search that fails grants nothing, and is repeated', () => {
-  const { table, host, copy } = filled()
+  const { cluster, host, copy } = filled()
   host.stored = copy
-  host.failing.add('neighbours')
+  host.failingAdapters.add('neighbours')
   const id = allocate(host.restart(), 'f')
-  table.pass(30_000)
+  cluster.advance(30_000)
   assert.equal(answerTo(host, id), 'no-subnet')
   assert.equal(host.problems('leases-sought').length, 1)
   assert.equal(host.agent.view().convergence.converged, false)
-  host.failing.clear()
-  table.pass(10_000)
+  host.failingAdapters.clear()
+  cluster.advance(10_000)
   assert.equal(host.agent.view().ipam.leases().length, 5)
   assert.deepEqual(host.agent.view().problems, [])
 })

@@ -13,11 +13,11 @@ const turned = ['172.16.8.0/22']
 /** Creates a host that knows b, c and d, and has just connected to c. No dial to b has a result yet. */
 function returned(): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  cluster.answers = () => 'unknown'
-  const host = cluster.running(a)
-  cluster.pass(3_000)
-  host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
-  host.receive(c.seal(makeRecord(c)), d.seal(makeRecord(d)))
+  cluster.dialOutcome = () => 'unknown'
+  const host = cluster.startHost(a)
+  cluster.advance(3_000)
+  host.receive(b.signer(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
+  host.receive(c.signer(makeRecord(c)), d.signer(makeRecord(d)))
   host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
   cluster.settle()
   assert.deepEqual(host.routes, routed)
@@ -28,7 +28,7 @@ function returned(): [TestCluster, TestHost] {
 function reports(seqno = 2): SignedEntry[] {
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
   const version = { incarnation: 1, seqno }
-  return [c, d].map((watcher) => watcher.seal(makeRecord(watcher, { version, observed })))
+  return [c, d].map((watcher) => watcher.signer(makeRecord(watcher, { version, observed })))
 }
 
 function compare(host: TestHost, entries: readonly SignedEntry[]): void {
@@ -41,22 +41,22 @@ describe('a node that has returned', () => {
   it('keeps a reported route although the reports come late, until its own dial finds silence', () => {
     const [cluster, host] = returned()
     compare(host, [])
-    cluster.pass(40_000)
+    cluster.advance(40_000)
     compare(host, reports())
     cluster.settle()
     assert.deepEqual(host.routes, routed)
-    cluster.answers = () => 'silent'
-    cluster.pass(10_000)
+    cluster.dialOutcome = () => 'silent'
+    cluster.advance(10_000)
     assert.deepEqual(host.routes, turned)
   })
 
   it('keeps it while its dials prove nothing, but not for ever', () => {
     const [cluster, host] = returned()
     compare(host, reports())
-    cluster.pass(60_000)
-    assert.ok(host.of('probe-peer').filter(({ peer }) => peer === b.id).length > 5)
+    cluster.advance(60_000)
+    assert.ok(host.effectsOfType('probe-peer').filter(({ peer }) => peer === b.id).length > 5)
     assert.deepEqual(host.routes, routed)
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     assert.deepEqual(host.routes, turned)
   })
 
@@ -78,16 +78,16 @@ describe('a node that has returned', () => {
     const [cluster, host] = returned()
     // These are between the host and b on the ring.
     const others = nodesInIdOrder(24).filter(({ id }) => ![a, b, c, d].some((one) => one.id === id))
-    host.receive(...others.map((other) => other.seal(makeRecord(other))))
+    host.receive(...others.map((other) => other.signer(makeRecord(other))))
     const isWatched = () =>
       host
-        .of('connect')
+        .effectsOfType('connect')
         .at(-1)
         ?.peers.some(({ id, watched }) => id === b.id && watched)
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(isWatched(), false)
     compare(host, reports())
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(isWatched(), true)
   })
 })

@@ -28,9 +28,9 @@ function entryOf(index: number, seqno: number): SignedEntry {
 
 describe(`an agent among ${count} others`, () => {
   const cluster = new TestCluster()
-  const host: TestHost = cluster.running(testNode(9_000), { pools, seeded: true })
+  const host: TestHost = cluster.startHost(testNode(9_000), { pools, hasSeeds: true })
   // The invented nodes have no hosts that could be dialled.
-  cluster.answers = () => 'unknown'
+  cluster.dialOutcome = () => 'unknown'
   let id = 0
   const receive = (entry: SignedEntry): void => {
     id += 1
@@ -42,7 +42,7 @@ describe(`an agent among ${count} others`, () => {
     host.push({ type: 'seeds-are-self' })
     cluster.settle()
   })
-  cluster.pass(5_000)
+  cluster.advance(5_000)
 
   it('has a route to each of them and a subnet of its own', () => {
     assert.equal(host.routes.length, count)
@@ -50,13 +50,13 @@ describe(`an agent among ${count} others`, () => {
   })
 
   it('asks the kernel only about a new route and the subnet around it', () => {
-    const before = host.of('look-up-usage').length
+    const before = host.effectsOfType('look-up-usage').length
     const entry = entryOf(7, 3)
     const extras = [prefixOf('172.16.7.9/32')]
     host.receive({ ...entry, body: { ...entry.body, extras } as NodeRecord })
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const questions = host
-      .of('look-up-usage')
+      .effectsOfType('look-up-usage')
       .slice(before)
       .flatMap((each) => each.questions)
     assert.deepEqual(questions.map(({ key }) => key.prefix.text).sort(), [
@@ -70,7 +70,7 @@ describe(`an agent among ${count} others`, () => {
     const asked = host.command({ type: 'resync' })
     cluster.settle()
     assert.ok(host.replies.get(asked)?.ok)
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const sizesOf = (type: 'look-up-usage' | 'look-up-next-hops') =>
       host.effects
         .slice(before)
@@ -87,10 +87,10 @@ describe(`an agent among ${count} others`, () => {
     cluster.settle()
     assert.equal(host.problems('route-refused').length, 0)
     assert.equal(host.agent.view().convergence.kernelEqual, false)
-    cluster.pass(40)
+    cluster.advance(40)
     assert.equal(host.problems('route-refused').length, 1)
     host.kernel.removeAddress(held)
-    cluster.pass(3_000)
+    cluster.advance(3_000)
     assert.equal(host.problems('route-refused').length, 0)
     assert.equal(host.agent.view().convergence.kernelEqual, true)
   })
@@ -104,7 +104,7 @@ describe(`an agent among ${count} others`, () => {
 
   it('that has no subnet searches the full pool once for a burst of news', () => {
     const cluster = new TestCluster()
-    const waiting = cluster.running(testNode(9_001), { pools, seeded: true })
+    const waiting = cluster.startHost(testNode(9_001), { pools, hasSeeds: true })
     waiting.receive(...Array.from({ length: count + 1 }, (_, index) => entryOf(index, 1)))
     waiting.push({ type: 'seeds-are-self' })
     cluster.settle()
@@ -127,23 +127,23 @@ describe(`an agent among ${count} others`, () => {
   it('restores a deleted route without looking at the others', () => {
     const [route] = host.kernel.routes.filter(({ owned }) => owned)
     assert.ok(route)
-    const writes = host.writes.length
+    const writes = host.routeChanges.length
     host.kernel.removeRoute(route)
     cluster.settle()
-    assert.equal(host.writes.length, writes + 1)
+    assert.equal(host.routeChanges.length, writes + 1)
   })
 })
 
 it('leaves a seed to its watchers only among more than 32 nodes', () => {
   const cluster = new TestCluster()
-  const host = cluster.running(testNode(9_000), { pools })
+  const host = cluster.startHost(testNode(9_000), { pools })
   const address = '/ip4/10.0.1.0/tcp/7871'
   const seed = entryOf(0, 1)
   host.receive({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })
   for (let index = 1; index < 31; index += 1) host.receive(entryOf(index, 1))
   cluster.settle()
-  assert.equal(host.agent.forTransport.memberAt(address), undefined)
+  assert.equal(host.agent.transportView.memberAt(address), undefined)
   host.receive(entryOf(31, 1))
   cluster.settle()
-  assert.equal(host.agent.forTransport.memberAt(address), seed.body.origin)
+  assert.equal(host.agent.transportView.memberAt(address), seed.body.origin)
 })

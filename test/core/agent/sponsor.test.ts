@@ -9,57 +9,57 @@ import { TestCluster, type TestHost } from './harness.ts'
 /** A full mesh whose sponsorships have ended. */
 function cluster(size: number) {
   const testCluster = new TestCluster()
-  const seed = testCluster.running(testNode(1))
+  const seed = testCluster.startHost(testNode(1))
   const members = [seed]
   const join = (): TestHost => {
-    const host = testCluster.running(testNode(members.length + 1), { seeded: true })
+    const host = testCluster.startHost(testNode(members.length + 1), { hasSeeds: true })
     members.push(host)
     return host
   }
-  testCluster.pass(1_000)
+  testCluster.advance(1_000)
   while (members.length < size) {
     testCluster.connect(join(), seed)
-    testCluster.pass(100)
+    testCluster.advance(100)
   }
   testCluster.connectAll()
-  testCluster.pass(31_000)
-  return { table: testCluster, seed, members, join }
+  testCluster.advance(31_000)
+  return { cluster: testCluster, seed, members, join }
 }
 
 const wanted = (host: TestHost) =>
   host
-    .of('connect')
+    .effectsOfType('connect')
     .at(-1)
     ?.peers.map(({ id }) => id) ?? []
 
 describe('a newcomer', () => {
   it('has its route in every kernel long before the settling time, over one connection', () => {
-    const { table, seed, members, join } = cluster(4)
+    const { cluster: table, seed, members, join } = cluster(4)
     const newcomer = join()
     table.connect(newcomer, seed)
-    table.pass(100)
+    table.advance(100)
     assert.deepEqual(newcomer.claims, ['172.16.16.0/22'])
     for (const host of members) assert.equal(host.routes.length, 4)
   })
 
   it('waits out the settling time if a living node cannot be asked', () => {
-    const { table, seed, members, join } = cluster(4)
-    table.close(seed, members[3] as TestHost)
+    const { cluster: table, seed, members, join } = cluster(4)
+    table.disconnect(seed, members[3] as TestHost)
     const newcomer = join()
     table.connect(newcomer, seed)
-    table.pass(550)
+    table.advance(550)
     assert.deepEqual(newcomer.claims, ['(172.16.16.0/22)'])
-    table.pass(100)
+    table.advance(100)
     assert.deepEqual(newcomer.claims, ['172.16.16.0/22'])
   })
 
   it('waits if a living node has a rival that the sponsor lacks', () => {
-    const { table, seed, members, join } = cluster(3)
+    const { cluster: table, seed, members, join } = cluster(3)
     const first = join()
     const second = join()
     table.connect(first, seed)
     table.connect(second, members[1] as TestHost)
-    table.pass(3_000)
+    table.advance(3_000)
     assert.deepEqual([first, second].flatMap(({ claims }) => claims).sort(), [
       '172.16.12.0/22',
       '172.16.16.0/22',
@@ -73,43 +73,43 @@ describe('a newcomer', () => {
 
   it('ignores an agreement about other records', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(testNode(1))
+    const host = testCluster.startHost(testNode(1))
     const message = { type: 'agreed', root: '0123456789abcdef' } as const
     host.push({ type: 'sync-received', peer: testNode(2).id, message })
-    testCluster.pass(100)
+    testCluster.advance(100)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
   })
 
   it('takes no offered subnet that is claimed or outside its pool', () => {
     for (const subnet of ['172.16.0.0/22', '10.9.0.0/22', '172.16.8.0/24']) {
-      const { table, seed, join } = cluster(1)
+      const { cluster: table, seed, join } = cluster(1)
       const newcomer = join()
       const message = { type: 'welcome', subnets: [prefixOf(subnet)] } as const
       newcomer.push({ type: 'sync-received', peer: seed.node.id, message })
       table.connect(newcomer, seed)
-      table.pass(100)
+      table.advance(100)
       assert.deepEqual(newcomer.claims, ['172.16.4.0/22'])
     }
   })
 
   it('dials and is dialled once the news have ended, or at once without its sponsor', () => {
-    const { table, seed, members, join } = cluster(5)
+    const { cluster: table, seed, members, join } = cluster(5)
     const early = join()
     const late = join()
     const member = members[1] as TestHost
     for (const host of [early, late]) table.connect(host, seed)
-    table.pass(500)
+    table.advance(500)
     assert.deepEqual([early, late].map(wanted), [[seed.node.id], [seed.node.id]])
     assert.equal(wanted(member).length, 4)
-    table.close(early, seed)
+    table.disconnect(early, seed)
     table.settle()
     assert.equal(wanted(early).length, 6)
-    table.pass(1_000)
+    table.advance(1_000)
     for (const host of [late, member]) assert.equal(wanted(host).length, 6)
   })
 
   it('dials at once in a small cluster', () => {
-    const { table, seed, join } = cluster(4)
+    const { cluster: table, seed, join } = cluster(4)
     const newcomer = join()
     table.connect(newcomer, seed)
     table.settle()
@@ -117,22 +117,22 @@ describe('a newcomer', () => {
   })
 
   it('completes a large mesh only once the cluster has stopped growing', () => {
-    const { table, seed, join } = cluster(20)
+    const { cluster: table, seed, join } = cluster(20)
     const newcomer = join()
     table.connect(newcomer, seed)
-    table.pass(2_000)
+    table.advance(2_000)
     assert.ok(wanted(newcomer).length < 14, `${wanted(newcomer).length}`)
-    table.pass(30_000)
+    table.advance(30_000)
     assert.equal(wanted(newcomer).length, 20)
   })
 })
 
 describe('a sponsor', () => {
   it('keeps newcomers from racing each other', () => {
-    const { table, seed, join } = cluster(2)
+    const { cluster: table, seed, join } = cluster(2)
     const newcomers = Array.from({ length: 8 }, () => join())
     for (const host of newcomers) table.connect(host, seed)
-    table.pass(200)
+    table.advance(200)
     assert.deepEqual(
       newcomers.map(({ claims }) => claims.join()),
       newcomers.map((_, at) => `172.16.${8 + 4 * at}.0/22`),
@@ -141,18 +141,18 @@ describe('a sponsor', () => {
   })
 
   it('offers a subnet before any message that may let the newcomer choose one', () => {
-    const { table, seed } = cluster(1)
+    const { cluster: table, seed } = cluster(1)
     const peers = [2, 3, 4, 5, 6, 7].map((number) => testNode(number).id)
     for (const peer of peers) seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
     table.settle()
     const sentTo = (to: string) =>
-      seed.of('send').flatMap(({ peer, message }) => (peer === to ? message.type : []))
+      seed.effectsOfType('send').flatMap(({ peer, message }) => (peer === to ? message.type : []))
     assert.ok(peers.some((peer) => sentTo(peer).includes('probe')))
     for (const peer of peers) assert.equal(sentTo(peer)[0], 'welcome')
   })
 
   it('offers a subnet again if its newcomer went without it, and sponsors no crowd', () => {
-    const { table, seed } = cluster(1)
+    const { cluster: table, seed } = cluster(1)
     for (let stranger = 0; stranger < 100; stranger += 1) {
       const peer = testNode(100 + stranger).id
       seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
@@ -160,7 +160,7 @@ describe('a sponsor', () => {
     }
     table.settle()
     const offers = seed
-      .of('send')
+      .effectsOfType('send')
       .flatMap(({ message }) =>
         message.type === 'welcome' ? message.subnets.map(({ text }) => text) : [],
       )

@@ -11,18 +11,18 @@ const report = { code: 'store-unwritable', subject: 'known nodes', reason: 'EMFI
 
 it('writes the known nodes again until that works, even without a change', () => {
   const cluster = new TestCluster()
-  const host = cluster.running(a)
-  cluster.pass(10_000)
-  const writes = () => host.of('persist-known').length
+  const host = cluster.startHost(a)
+  cluster.advance(10_000)
+  const writes = () => host.effectsOfType('persist-known').length
   const before = writes()
   host.push({ type: 'problem-reported', report: { ...report, active: true } })
-  cluster.pass(6_000)
+  cluster.advance(6_000)
   assert.equal(writes(), before + 1)
   host.push({ type: 'problem-reported', report: { ...report, active: true } })
-  cluster.pass(6_000)
+  cluster.advance(6_000)
   assert.equal(writes(), before + 2)
   host.push({ type: 'problem-reported', report: { ...report, reason: '', active: false } })
-  cluster.pass(60_000)
+  cluster.advance(60_000)
   assert.equal(writes(), before + 2)
   assert.deepEqual(
     host.agent.view().problems.filter(({ code }) => code === 'store-unwritable'),
@@ -33,14 +33,14 @@ it('writes the known nodes again until that works, even without a change', () =>
 for (const state of ['hung', 'full'] as const) {
   it(`routes, announces and refutes with a disk that is ${state}, and grants nothing`, () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a)
-    const other = cluster.running(b)
+    const host = cluster.startHost(a)
+    const other = cluster.startHost(b)
     cluster.connectAll()
-    cluster.pass(10_000)
-    host.disk = state
-    const late = cluster.running(c, { seeded: true })
+    cluster.advance(10_000)
+    host.diskState = state
+    const late = cluster.startHost(c, { hasSeeds: true })
     cluster.connectAll()
-    cluster.pass(10_000)
+    cluster.advance(10_000)
     assert.equal(host.routes.length, 2)
     const announce = host.command({
       type: 'announce',
@@ -48,7 +48,7 @@ for (const state of ['hung', 'full'] as const) {
     })
     const allocate = host.command({ type: 'allocate', request: makeLeaseRequest('c1', {}) })
     other.command({ type: 'evict', node: a.name })
-    cluster.pass(90_000)
+    cluster.advance(90_000)
     assert.ok(host.replies.has(announce))
     assert.equal(host.replies.get(allocate)?.ok, false)
     for (const each of [other, late]) {
@@ -58,8 +58,8 @@ for (const state of ['hung', 'full'] as const) {
     const isReported = () =>
       host.agent.view().problems.some(({ code }) => code === 'store-unwritable')
     assert.ok(isReported())
-    host.disk = 'well'
-    cluster.pass(10_000)
+    host.diskState = 'well'
+    cluster.advance(10_000)
     assert.ok(!isReported())
     assert.ok(host.stored.own.announced.some(({ text }) => text === '10.1.0.0/16'))
   })
@@ -68,23 +68,23 @@ for (const state of ['hung', 'full'] as const) {
 for (const state of ['hung', 'full'] as const) {
   it(`answers commands after a start on a disk that is ${state}, and publishes nothing until that is over`, () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a)
-    const other = cluster.running(b)
+    const host = cluster.startHost(a)
+    const other = cluster.startHost(b)
     cluster.connectAll()
-    cluster.pass(10_000)
-    host.disk = state
-    host.restart({ seeded: true })
+    cluster.advance(10_000)
+    host.diskState = state
+    host.restart({ hasSeeds: true })
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.equal(host.routes.length, 1)
-    const published = host.of('publish').length
+    const published = host.effectsOfType('publish').length
     const id = host.command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
-    cluster.pass(3_000)
+    cluster.advance(3_000)
     const reply = host.replies.get(id)
     assert.equal(reply?.ok === false && reply.code, 'unwritable')
-    assert.equal(host.of('publish').length, published)
-    host.disk = 'well'
-    cluster.pass(10_000)
+    assert.equal(host.effectsOfType('publish').length, published)
+    host.diskState = 'well'
+    cluster.advance(10_000)
     assert.ok(other.routes.includes(`10.1.0.0/16 via ${a.nextHop.text}`))
   })
 }

@@ -28,10 +28,10 @@ describe('the transcript', () => {
   // After an intended change, run: npm test -- --test-update-snapshots test/core/agent/transcript.test.ts
   it('of a cold start into a cluster of one', (t) => {
     const cluster = new TestCluster()
-    const member = cluster.running(b, { name: 'node-b' })
-    cluster.pass(10_000)
+    const member = cluster.startHost(b, { name: 'node-b' })
+    cluster.advance(10_000)
     const startedAt = cluster.now
-    const host = cluster.host(a, { seeded: true })
+    const host = cluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute({
       prefix: prefixOf('172.16.200.0/22'),
       metric: 0,
@@ -39,11 +39,11 @@ describe('the transcript', () => {
       owned: true,
     })
     host.start()
-    cluster.pass(50)
+    cluster.advance(50)
     cluster.connect(host, member)
-    cluster.pass(150)
-    host.receive(c.seal(makeRecord(c, { name: 'node-c', claims: [makeClaim('172.16.8.0/22')] })))
-    cluster.pass(1_300)
+    cluster.advance(150)
+    host.receive(c.signer(makeRecord(c, { name: 'node-c', claims: [makeClaim('172.16.8.0/22')] })))
+    cluster.advance(1_300)
     t.assert.fileSnapshot(
       formatTranscript(host.steps, names, startedAt),
       join(transcripts, 'cold-start.txt'),

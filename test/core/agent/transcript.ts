@@ -17,20 +17,20 @@ export function formatTranscript(
   startedAt: number,
 ): string {
   const lines = steps.flatMap(({ at, event, effects }) => [
-    `${String(Math.round(at - startedAt)).padStart(6)} ms  ${eventText(event)}`,
-    ...effects.map((effect) => `               ${effectText(effect)}`),
+    `${String(Math.round(at - startedAt)).padStart(6)} ms  ${formatEvent(event)}`,
+    ...effects.map((effect) => `               ${formatEffect(effect)}`),
   ])
   let text = `${lines.join('\n')}\n`
   for (const [id, name] of names) text = text.replaceAll(id, name)
   return text
 }
 
-function eventText(event: AgentEvent): string {
+function formatEvent(event: AgentEvent): string {
   switch (event.type) {
     case 'gossip-received':
-      return `gossip from ${event.from}: ${bodyText(event.entry.body)}`
+      return `gossip from ${event.from}: ${formatEntryBody(event.entry.body)}`
     case 'sync-received':
-      return `${messageText(event.message)} from ${event.peer}`
+      return `${formatSyncMessage(event.message)} from ${event.peer}`
     case 'peer-connected':
       return `connected to ${event.peer}`
     case 'kernel-dumped': {
@@ -52,22 +52,22 @@ function eventText(event: AgentEvent): string {
   }
 }
 
-function effectText(effect: Effect): string {
+function formatEffect(effect: Effect): string {
   switch (effect.type) {
     case 'persist-own':
-      return `persist-own ${effect.own.entry ? bodyText(effect.own.entry.body) : 'nothing'}`
+      return `persist-own ${effect.own.entry ? formatEntryBody(effect.own.entry.body) : 'nothing'}`
     case 'persist-known':
-      return `persist-known ${effect.known.map(({ entry }) => bodyText(entry.body)).join(', ')}`
+      return `persist-known ${effect.known.map(({ entry }) => formatEntryBody(entry.body)).join(', ')}`
     case 'publish':
-      return `publish ${bodyText(effect.entry.body)}`
+      return `publish ${formatEntryBody(effect.entry.body)}`
     case 'verdict':
       return `verdict ${effect.verdict}`
     case 'send':
-      return `send ${messageText(effect.message)} to ${effect.peer}`
+      return `send ${formatSyncMessage(effect.message)} to ${effect.peer}`
     case 'connect':
       return `connect ${effect.peers.map(({ id }) => id).join(', ') || 'nobody'}`
     case 'apply-routes':
-      return `apply-routes ${effect.changes.map(changeText).join(', ')}`
+      return `apply-routes ${effect.changes.map(formatRouteChange).join(', ')}`
     case 'look-up-next-hops':
       return `look-up-next-hops ${effect.questions.map(({ nextHop }) => nextHop.text).join(', ')}`
     case 'reconcile': {
@@ -87,7 +87,7 @@ function effectText(effect: Effect): string {
   }
 }
 
-function bodyText(body: RecordOrTombstone): string {
+function formatEntryBody(body: RecordOrTombstone): string {
   const { origin, version } = body
   const at = `${origin} ${version.incarnation}.${version.seqno}`
   if (body.kind === 'tombstone') return `${at} ${body.reason}`
@@ -95,7 +95,7 @@ function bodyText(body: RecordOrTombstone): string {
   return `${at} ${claims.join(', ') || 'without a claim'}`
 }
 
-function messageText(message: SyncMessage): string {
+function formatSyncMessage(message: SyncMessage): string {
   switch (message.type) {
     case 'summary':
       return `summary of ${message.stamps.length}`
@@ -106,10 +106,12 @@ function messageText(message: SyncMessage): string {
   }
 }
 
-function changeText(change: RouteChange): string {
+function formatRouteChange(change: RouteChange): string {
   const { text } = change.key.prefix
-  return change.type === 'add' ? `add ${text} ${targetText(change.target)}` : `remove ${text}`
+  return change.type === 'add'
+    ? `add ${text} ${formatRouteTarget(change.target)}`
+    : `remove ${text}`
 }
 
-const targetText = (target: RouteTarget): string =>
+const formatRouteTarget = (target: RouteTarget): string =>
   target.type === 'via' ? `via ${target.nextHop.text} dev ${target.ifindex}` : target.type

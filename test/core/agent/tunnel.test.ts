@@ -24,12 +24,12 @@ import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 const [a] = nodesInIdOrder(1) as [NodeFixture]
 const far = testNode(300)
 const outer = addressOf('10.9.0.1')
-const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
-const offer = { port: 4790, isAlways: false, hasGateway: true }
+const tunnel = { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false }
+const offer = { port: 4790, isUsedOnLan: false, hasGateway: true }
 const encap = `encap ip id 83 src ${a.nextHop.text} dst 10.9.0.1 ttl 64 dev starling-x src 172.16.0.1`
 
 const wordOf = (more: Partial<NodeRecord> = {}): SignedEntry =>
-  far.seal(
+  far.signer(
     makeRecord(far, {
       claims: [makeClaim('172.16.20.0/22')],
       nextHops: [outer],
@@ -41,12 +41,12 @@ const wordOf = (more: Partial<NodeRecord> = {}): SignedEntry =>
 function apart(
   entry: SignedEntry = wordOf(),
   options: TestHostOptions = {},
-): { table: TestCluster; host: TestHost } {
+): { cluster: TestCluster; host: TestHost } {
   const cluster = new TestCluster()
-  const host = cluster.running(a, { tunnel, ...options })
+  const host = cluster.startHost(a, { tunnel, ...options })
   host.receive(entry)
-  cluster.pass(2_000)
-  return { table: cluster, host }
+  cluster.advance(2_000)
+  return { cluster, host }
 }
 
 const routes = ({ kernel }: TestHost): string[] =>
@@ -58,10 +58,10 @@ const guardOf = (host: TestHost) => host.kernel.firewall.guard
 
 describe('a host behind a router', () => {
   it('has its route at once, and an older agent is not tested', () => {
-    const { table, host } = apart()
+    const { cluster, host } = apart()
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
-    table.pass(60_000)
-    assert.deepEqual(host.of('send-probes'), [])
+    cluster.advance(60_000)
+    assert.deepEqual(host.effectsOfType('send-probes'), [])
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     const [route] = host.agent.view().routes
     assert.deepEqual([route?.state, route?.wrapped], ['installed', 'behind-router'])
@@ -85,122 +85,122 @@ describe('a host behind a router', () => {
       isTracked: true,
     })
     const created = host
-      .of('reconcile')
+      .effectsOfType('reconcile')
       .flatMap(({ resource, desired }) => (desired ? resource : []))
     assert.ok(created.indexOf('guard') < created.indexOf('tunnel'))
   })
 
   it('is not reached if nothing can keep strangers out', () => {
     const cluster = new TestCluster()
-    const host = cluster.host(a, { tunnel })
-    host.firewallAnswers = { guard: { error: 'nft is not there' } }
+    const host = cluster.addHost(a, { tunnel })
+    host.firewallResults = { guard: { error: 'nft is not there' } }
     host.start()
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     host.receive(wordOf())
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
     assert.equal(host.problems('firewall-failed').length, 1)
   })
 
   it('without a subnet is reached if it announces a prefix, and nobody is asked', () => {
-    const { table, host } = apart(wordOf({ claims: [], extras: [prefixOf('192.168.7.0/24')] }), {
+    const { cluster, host } = apart(wordOf({ claims: [], extras: [prefixOf('192.168.7.0/24')] }), {
       accept: [prefixOf('192.168.0.0/16')],
     })
     assert.deepEqual(routes(host), [`192.168.7.0/24 ${encap}`])
     host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
-    table.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(routes(host), [])
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
   })
 
   it('is reached even if the kernel refused the first route', () => {
     const cluster = new TestCluster()
-    const host = cluster.running(a, { tunnel })
+    const host = cluster.startHost(a, { tunnel })
     host.kernel.failWrites(1)
     host.receive(wordOf())
-    cluster.pass(10_000)
+    cluster.advance(10_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
   })
 
   it('is reached by a host that gets no subnet', () => {
     const pools = [poolOf('172.16.20.0/23', 24)]
     const cluster = new TestCluster()
-    const host = cluster.running(a, { tunnel, pools })
+    const host = cluster.startHost(a, { tunnel, pools })
     const rival = testNode(301)
     const record = makeRecord(rival, { claims: [makeClaim('172.16.21.0/24')], pools })
-    host.receive(wordOf({ claims: [makeClaim('172.16.20.0/24')], pools }), rival.seal(record))
-    cluster.pass(10_000)
+    host.receive(wordOf({ claims: [makeClaim('172.16.20.0/24')], pools }), rival.signer(record))
+    cluster.advance(10_000)
     assert.deepEqual(host.claims, [])
     assert.ok(routes(host).includes(`172.16.20.0/24 ${encap.replace(/ src [^ ]+$/, '')}`))
   })
 
   it('keeps its route while the agent restarts', () => {
-    const { table, host } = apart()
-    table.pass(5_000)
-    const { writes } = host.kernel
-    const before = host.desired(tunnelGuardTable).length
+    const { cluster, host } = apart()
+    cluster.advance(5_000)
+    const { routeWrites } = host.kernel
+    const before = host.desiredStates(tunnelGuardTable).length
     host.restart()
     host.receive(wordOf())
-    table.pass(20_000)
-    assert.equal(host.kernel.writes, writes)
+    cluster.advance(20_000)
+    assert.equal(host.kernel.routeWrites, routeWrites)
     // Nobody is locked out meanwhile either.
-    for (const guard of host.desired(tunnelGuardTable).slice(before))
+    for (const guard of host.desiredStates(tunnelGuardTable).slice(before))
       assert.equal(guard?.senders.length, 1)
   })
 
   for (const port of adapterCallKinds.filter((name) => name !== 'transport')) {
     it(`keeps its route, device and guard while the port fails: ${port}`, () => {
-      const { table, host } = apart()
-      table.pass(5_000)
+      const { cluster, host } = apart()
+      cluster.advance(5_000)
       const state = () => [
         routes(host),
-        host.kernel.writes,
+        host.kernel.routeWrites,
         guardOf(host),
         host.kernel.linkIndex('starling-x'),
         host.stored.own.entry?.body.kind === 'record' && host.stored.own.entry.body.nextHops,
       ]
       const before = state()
-      host.failing.add(port)
+      host.failingAdapters.add(port)
       host.command({ type: 'resync' })
-      table.pass(100_000)
+      cluster.advance(100_000)
       host.restart()
-      table.pass(100_000)
+      cluster.advance(100_000)
       assert.deepEqual(state(), before)
-      host.failing.clear()
-      table.pass(61_000)
+      host.failingAdapters.clear()
+      cluster.advance(61_000)
       assert.deepEqual(state(), before)
       assert.ok(host.agent.view().convergence.kernelEqual)
     })
   }
 
   it('loses the device while the guard is seen to be absent', () => {
-    const { table, host } = apart()
-    host.firewallAnswers = { guard: { error: 'EPERM', isAbsent: true } }
+    const { cluster, host } = apart()
+    host.firewallResults = { guard: { error: 'EPERM', isAbsent: true } }
     host.push({ type: 'firewall-changed' })
-    table.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
-    host.firewallAnswers = {}
-    table.pass(10_000)
+    host.firewallResults = {}
+    cluster.advance(10_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
   })
 
-  for (const disk of ['hung', 'full'] as const) {
-    it(`is reached, and the bridge repaired, while the disk is ${disk}`, () => {
+  for (const diskState of ['hung', 'full'] as const) {
+    it(`is reached, and the bridge repaired, while the disk is ${diskState}`, () => {
       const cluster = new TestCluster()
-      const host = cluster.running(a, { tunnel })
-      cluster.pass(2_000)
-      host.disk = disk
+      const host = cluster.startHost(a, { tunnel })
+      cluster.advance(2_000)
+      host.diskState = diskState
       host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
       host.kernel.removeLink('starling0')
       host.receive(wordOf())
-      cluster.pass(5_000)
+      cluster.advance(5_000)
       assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     })
   }
 
   it('is reached from the new place after this host has moved', () => {
     const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-    const { table, host } = apart(
+    const { cluster, host } = apart(
       wordOf({
         claims: [makeClaim('172.16.20.0/22'), makeClaim('fd00:10:1::/64')],
         nextHops: [outer, addressOf('fe80::1')],
@@ -208,36 +208,36 @@ describe('a host behind a router', () => {
       }),
       { pools },
     )
-    table.pass(5_000)
-    host.kernel.readdress([{ address: addressOf('10.7.0.1'), length: 24 }])
-    table.pass(5_000)
+    cluster.advance(5_000)
+    host.kernel.setUplinkAddresses([{ address: addressOf('10.7.0.1'), length: 24 }])
+    cluster.advance(5_000)
     for (const route of routes(host)) assert.match(route, /src 10\.7\.0\.1 dst 10\.9\.0\.1/)
     assert.equal(routes(host).length, 2)
   })
 
   it('takes the interface and the firewall guard along if it is the last', () => {
-    const { table, host } = apart()
-    table.pass(5_000)
+    const { cluster, host } = apart()
+    cluster.advance(5_000)
     host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
-    table.pass(10_000)
+    cluster.advance(10_000)
     assert.deepEqual(routes(host), [])
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
     assert.equal(guardOf(host), undefined)
   })
 
   it('leaves nothing behind when this node leaves', () => {
-    const { table, host } = apart()
-    table.pass(5_000)
+    const { cluster, host } = apart()
+    cluster.advance(5_000)
     host.command({ type: 'leave' })
-    table.pass(10_000)
+    cluster.advance(10_000)
     assert.equal(host.exitCode, 0)
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
     assert.equal(guardOf(host), undefined)
   })
 
   it('cannot announce a prefix that contains its own outer address', () => {
-    const { table, host } = apart(wordOf({ extras: [prefixOf('10.9.0.0/24')] }))
-    table.pass(5_000)
+    const { cluster, host } = apart(wordOf({ extras: [prefixOf('10.9.0.0/24')] }))
+    cluster.advance(5_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     assert.equal(host.problems('route-refused').length, 1)
   })
@@ -252,18 +252,20 @@ describe('a host behind a router', () => {
       const [problem] = host.problems('route-off-link')
       assert.equal(problem && 'lack' in problem && problem.lack, why)
       assert.deepEqual(routes(host), [])
-      assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
+      assert.equal(host.desiredStates('tunnel').filter(Boolean).length, 0)
     })
   }
 })
 
 it('on this LAN is reached by a plain route, unless one of the two says always', () => {
-  const { table, host } = apart(wordOf({ nextHops: [far.nextHop] }))
+  const { cluster, host } = apart(wordOf({ nextHops: [far.nextHop] }))
   assert.deepEqual(routes(host), [`172.16.20.0/22 via ${far.nextHop.text} dev eth0`])
-  assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
+  assert.equal(host.desiredStates('tunnel').filter(Boolean).length, 0)
   const version = { incarnation: 1, seqno: 9 }
-  host.receive(wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isAlways: true }, version }))
-  table.pass(5_000)
+  host.receive(
+    wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isUsedOnLan: true }, version }),
+  )
+  cluster.advance(5_000)
   assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap.replace('10.9.0.1', far.nextHop.text)}`])
   assert.equal(host.agent.view().routes[0]?.wrapped, 'always-there')
 })

@@ -51,10 +51,15 @@ class Derived {
 
   constructor(credentials: readonly Uint8Array[] = [], records?: RecordMap) {
     const own = { entry: undefined, incarnation: 0, announced: [], gateways: [], credentials }
-    const limits = { nodes: 4, remembered: 2, isOurs: (prefix: Prefix) => prefix.length === 22 }
+    const limits = {
+      nodes: 4,
+      tombstones: 2,
+      isPoolSubnet: (prefix: Prefix) => prefix.length === 22,
+    }
     this.trust = new TrustStore(config, own)
     this.records =
-      records ?? new RecordMap(tombstoneMs, limits, (change) => this.cluster.changed(change))
+      records ??
+      new RecordMap(tombstoneMs, limits, (change) => this.cluster.handleRecordChange(change))
     this.cluster = new ClusterState(
       this.context,
       this.records,
@@ -66,7 +71,7 @@ class Derived {
 
   receive(entry: SignedEntry): void {
     const { origin, kind } = entry.body
-    const isRefused = this.trust.refuses(entry.body, tombstoneMs, this.context.wallMs)
+    const isRefused = this.trust.reasonToRefuseEntry(entry.body, tombstoneMs, this.context.wallMs)
     const hasRoom = this.records.get(origin) || this.records.hasRoom(kind)
     if (isRefused || !hasRoom) return
     this.records.merge({ entry, remainMs: tombstoneMs }, this.context.now)
@@ -74,39 +79,42 @@ class Derived {
 
   pass(ms: number): void {
     this.context.now += ms
-    this.records.collect(this.context.now)
+    this.records.removeExpiredTombstones(this.context.now)
   }
 
   revoke(node: NodeFixture, serial: number): void {
-    this.trust.learn(makeRevocation(node, serial))
-    this.cluster.reevaluate(this.trust.pins)
+    this.trust.storeCredential(makeRevocation(node, serial))
+    this.cluster.reevaluateHolders(this.trust.pinnedSubnets)
     const { body } = this.records.get(node.id) ?? {}
-    if (body && this.trust.refuses(body, 1, this.context.wallMs)) this.records.forget(node.id)
+    if (body && this.trust.reasonToRefuseEntry(body, 1, this.context.wallMs))
+      this.records.forget(node.id)
   }
 
   get facts(): unknown {
     const { cluster, trust, records } = this
     const all = [...subnets, ...extras, ...addresses.map(singleAddressPrefix)]
     return {
-      excluding: records.excluding().map(({ origin }) => origin),
+      excluding: records.recordsWithExclusions().map(({ origin }) => origin),
       members: records.members,
       prefixes: all.map((prefix) => {
-        const { winner, announcers, keeper } = cluster.announced(prefix)
-        const broader = cluster.broader(prefix)
+        const { winner, announcers, keptAddressOwner } = cluster.claimsAndAnnouncersOf(prefix)
+        const broader = cluster.enclosingAnnouncements(prefix)
         return {
           prefix: prefix.text,
-          standings: cluster.ownership.standings(prefix),
+          standings: cluster.ownership.rankedClaims(prefix),
           winner,
           announcers: [...announcers].sort(),
           keepers: [true, false].map((isGone) =>
-            keeper({ self: config.self, isGone: () => isGone }),
+            keptAddressOwner({ self: config.self, isGone: () => isGone }),
           ),
           holder: cluster.holder(prefix)?.origin,
           broader: broader.map((each) => [each.prefix.text, [...each.nodes].sort()]),
-          pinnedTo: trust.pinnedTo(prefix),
+          pinnedTo: trust.assigneeOf(prefix),
         }
       }),
-      formerAwardees: addresses.map((address) => cluster.keepers.formerAwardee(address)),
+      formerAwardees: addresses.map((address) =>
+        cluster.keptAddressOwners.ownerChosenByDeparted(address),
+      ),
     }
   }
 }
@@ -128,7 +136,7 @@ const record: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
 }).map((published) => {
   const { claimed, awardee, witnessed } = published
   const inside = addresses.slice(claimed.text === '172.16.4.0/22' ? 1 : 0).slice(0, 1)
-  return published.node.seal(
+  return published.node.signer(
     makeRecord(published.node, {
       version: { incarnation: 1, seqno: published.seqno },
       claims: [makeClaim(claimed.text, { fence: published.fence })],
@@ -156,7 +164,7 @@ const change = fc.oneof(
       const known = to.records.record(body.origin) ?? body
       const { certificate = new Uint8Array() } = known
       const ender = nodes.find(({ id }) => id === body.origin)
-      to.receive((ender ?? testNode(1)).seal({ ...makeTombstone(known), certificate }))
+      to.receive((ender ?? testNode(1)).signer({ ...makeTombstone(known), certificate }))
     }),
   },
   { weight: 1, arbitrary: fc.constant((to: Derived) => to.pass(tombstoneMs)) },
@@ -177,7 +185,7 @@ it('the derived state depends only on the records, and not on their history', ()
       const afresh = new Derived(grown.trust.credentials, grown.records)
       for (const after of grown.records.entries()) {
         const node = after.body.origin
-        afresh.cluster.changed({ node, before: undefined, after, fences: [] })
+        afresh.cluster.handleRecordChange({ node, before: undefined, after, fences: [] })
       }
       afresh.cluster.flush()
       assert.deepEqual(grown.facts, afresh.facts)

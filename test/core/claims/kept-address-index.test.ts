@@ -38,8 +38,8 @@ describe('the node that keeps an address', () => {
   it("is unknown without the holder's word, except to itself", () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
-    assert.equal(keepers.keeper(kept, holder.id, self.id), undefined)
-    assert.equal(keepers.keeper(kept, holder.id, low.id), low.id)
+    assert.equal(keepers.resolveOwner(kept, holder.id, self.id), undefined)
+    assert.equal(keepers.resolveOwner(kept, holder.id, low.id), low.id)
   })
 
   it('is the one that the holder names, if that node keeps it', () => {
@@ -48,40 +48,40 @@ describe('the node that keeps an address', () => {
     keepers.update(high.id, keeps('172.16.0.5', '172.16.0.6'))
     keepers.update(holder.id, awards(high, '172.16.0.5'))
     for (const reader of [self, low, high])
-      assert.equal(keepers.keeper(kept, holder.id, reader.id), high.id)
+      assert.equal(keepers.resolveOwner(kept, holder.id, reader.id), high.id)
     keepers.update(high.id, keeps('172.16.0.6'))
     for (const reader of [self, low, high])
-      assert.equal(keepers.keeper(kept, holder.id, reader.id), undefined)
+      assert.equal(keepers.resolveOwner(kept, holder.id, reader.id), undefined)
   })
 
   it('is nobody if the holder has the address itself', () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(holder, '172.16.0.5'))
-    assert.equal(keepers.keeper(kept, holder.id, low.id), undefined)
-    assert.equal(keepers.awardee(addressOf('172.16.0.5'), holder.id), holder.id)
+    assert.equal(keepers.resolveOwner(kept, holder.id, low.id), undefined)
+    assert.equal(keepers.ownerChosenBy(addressOf('172.16.0.5'), holder.id), holder.id)
   })
 
   it('is named by nobody but the holder', () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     keepers.update(low.id, { ...keeps('172.16.0.5'), awarded: awards(low, '172.16.0.5').awarded })
-    assert.equal(keepers.keeper(kept, holder.id, self.id), undefined)
+    assert.equal(keepers.resolveOwner(kept, holder.id, self.id), undefined)
   })
 
   it('is the lowest of those that keep it while nobody holds the subnet', () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     keepers.update(high.id, keeps('172.16.0.5'))
-    assert.equal(keepers.keeper(kept, undefined, self.id), high.id)
+    assert.equal(keepers.resolveOwner(kept, undefined, self.id), high.id)
     keepers.update(low.id, keeps('172.16.0.5'))
-    assert.equal(keepers.keeper(kept, undefined, self.id), low.id)
+    assert.equal(keepers.resolveOwner(kept, undefined, self.id), low.id)
   })
 
   it('is the lowest of them if the holder named none before its host was gone', () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     for (const node of [low, high]) keepers.update(node.id, keeps('172.16.0.5'))
-    assert.equal(keepers.keeper(kept, holder.id, self.id, true), low.id)
+    assert.equal(keepers.resolveOwner(kept, holder.id, self.id, true), low.id)
     keepers.update(holder.id, awards(high, '172.16.0.5'))
-    assert.equal(keepers.keeper(kept, holder.id, self.id, true), high.id)
+    assert.equal(keepers.resolveOwner(kept, holder.id, self.id, true), high.id)
   })
 
   it('changes with each entry, and silent nodes are forgotten', () => {
@@ -106,18 +106,18 @@ describe('the node that keeps an address', () => {
     const published = awards(high, '172.16.0.5')
     keepers.update(holder.id, published)
     keepers.update(holder.id, makeTombstone(published))
-    assert.equal(keepers.keeper(kept, undefined, self.id), high.id)
-    assert.equal(keepers.formerAwardee(addressOf('172.16.0.5')), high.id)
+    assert.equal(keepers.resolveOwner(kept, undefined, self.id), high.id)
+    assert.equal(keepers.ownerChosenByDeparted(addressOf('172.16.0.5')), high.id)
   })
 
   it('is nobody if the address is in no subnet of ours, or its node does not claim it', () => {
     const keepers = new AddressOwnersInLostSubnets(isOurs)
     const wide = packAddresses(prefixOf('172.16.0.0/12'), [addressOf('172.16.0.5')])
     keepers.update(low.id, makeRecord(low, { claims: [], kept: [wide] }))
-    assert.equal(keepers.keeper(kept, undefined, self.id), undefined)
+    assert.equal(keepers.resolveOwner(kept, undefined, self.id), undefined)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, { ...awards(low, '172.16.0.5'), claims: [] })
-    assert.equal(keepers.awardee(addressOf('172.16.0.5'), high.id), undefined)
+    assert.equal(keepers.ownerChosenBy(addressOf('172.16.0.5'), high.id), undefined)
   })
 
   it('depends on the entries alone, in any order', () => {
@@ -129,7 +129,7 @@ describe('the node that keeps an address', () => {
     const results = [words, words.toReversed()].map((order) => {
       const keepers = new AddressOwnersInLostSubnets(isOurs)
       for (const [node, text] of order) keepers.update(node.id, keeps(text))
-      return [...keepers.keptIn(subnet)]
+      return [...keepers.keptAddressesIn(subnet)]
         .map(({ node, address }) => `${node} ${address.text}`)
         .sort()
     })

@@ -41,10 +41,10 @@ const fenceOf =
 /** All claims belong to one pool, and nobody has observed anything. */
 const plain: ClaimRankingRules = {
   fenceOf: () => 0,
-  isOurs: () => true,
+  isPoolSubnet: () => true,
   isPinned: () => false,
-  isHeld: () => false,
-  support: () => 0,
+  isProtected: () => false,
+  countVotes: () => 0,
 }
 
 const rulesOf = (raised: readonly { prefix: Prefix; fence: number }[]): ClaimRankingRules => ({
@@ -197,8 +197,8 @@ describe('the order of precedence', () => {
     }))
     const rules = {
       ...plain,
-      isHeld: ({ origin }: { origin: NodeId }) => origin === held,
-      support: ({ origin }: { origin: NodeId }) => (origin === witnessed ? 1 : 0),
+      isProtected: ({ origin }: { origin: NodeId }) => origin === held,
+      countVotes: ({ origin }: { origin: NodeId }) => (origin === witnessed ? 1 : 0),
     }
     const standings = resolveClaims(claims, {
       ...rules,
@@ -227,7 +227,7 @@ describe('the order of precedence', () => {
         { origin: low, claim: makeClaim('128.0.0.0/1', { used: true, confirmedAtMs: 1 }) },
         { origin: high, claim: makeClaim('172.16.0.0/22', { state: 'tentative' }) },
       ],
-      { ...plain, isOurs: ({ length }) => length === 22 },
+      { ...plain, isPoolSubnet: ({ length }) => length === 22 },
     )
     assert.deepEqual(
       standings.map(({ origin, standing, lostBy }) => [origin, standing, lostBy]),
@@ -302,7 +302,7 @@ describe('ownership', () => {
             ...plain,
             // A fence affects only the prefix that it names.
             fenceOf: ({ text }) => raised.get(text)?.fence ?? 0,
-            isOurs: ({ length }) => length === 22,
+            isPoolSubnet: ({ length }) => length === 22,
           }
           const ownership = new PrefixOwnership(rules)
           const known = new Map<string, string[]>()
@@ -365,7 +365,7 @@ describe('ownership', () => {
         .filter(({ claim, standing }) => standing !== 'winner' && claim.state === 'tentative')
         .map(({ origin }) => origin),
     )
-    assert.deepEqual(ownership.losers(defaultPool.prefix), [...losers].sort())
-    assert.deepEqual(ownership.losers(prefixOf('10.0.0.0/8')), [])
+    assert.deepEqual(ownership.tentativeLosersIn(defaultPool.prefix), [...losers].sort())
+    assert.deepEqual(ownership.tentativeLosersIn(prefixOf('10.0.0.0/8')), [])
   }
 })

@@ -26,7 +26,7 @@ const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf)
 
 function occupiedBy(taken: readonly Prefix[]) {
   const trie = buildTrieOfExcludedPrefixes(taken)
-  return { holder: (subnet: Prefix) => trie.overlapping(subnet).next().value ?? undefined }
+  return { occupyingPrefix: (subnet: Prefix) => trie.overlapping(subnet).next().value ?? undefined }
 }
 
 describe('the free subnet', () => {

@@ -68,10 +68,10 @@ describe('the causes of problems', () => {
   it('never form a circle', () => {
     const reached = (code: ProblemCode, seen: readonly ProblemCode[]): void => {
       assert.ok(!seen.includes(code), [...seen, code].join(' -> '))
-      for (const { from, to } of causalLinksBetweenProblems) {
-        if (from === code) for (const next of to) reached(next, [...seen, code])
+      for (const { cause, consequences } of causalLinksBetweenProblems) {
+        if (cause === code) for (const next of consequences) reached(next, [...seen, code])
       }
     }
-    for (const { from } of causalLinksBetweenProblems) reached(from, [])
+    for (const { cause } of causalLinksBetweenProblems) reached(cause, [])
   })
 })

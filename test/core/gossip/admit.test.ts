@@ -27,8 +27,8 @@ function judge(
   body: RecordOrTombstone,
   more: { known?: RecordOrTombstone; alive?: boolean; isFull?: boolean } = {},
 ) {
-  const known: SignedEntry | undefined = more.known && node.seal(more.known)
-  const admission = validateReceivedEntry(author.seal(body), {
+  const known: SignedEntry | undefined = more.known && node.signer(more.known)
+  const admission = validateReceivedEntry(author.signer(body), {
     cluster: testClusterName,
     known,
     hasRoom: () => more.isFull !== true,

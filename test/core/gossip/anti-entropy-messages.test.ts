@@ -144,7 +144,7 @@ describe('a comparison', () => {
         const b = setOf(right)
         const common = new Set(
           a
-            .allCarried(0)
+            .allEntriesWithTtl(0)
             .filter(({ entry }) => b.get(entry.body.origin)?.hash === entry.hash)
             .filter(({ entry }) => entry.body.kind === 'record')
             .map(({ entry }) => entry.hash),
@@ -157,19 +157,19 @@ describe('a comparison', () => {
   it('brings an old fence whose tombstone was collected', () => {
     const node = testNode(1)
     const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] })
-    const a = setOf([node.seal(makeTombstone(record))])
-    a.collect(tombstoneMs)
+    const a = setOf([node.signer(makeTombstone(record))])
+    a.removeExpiredTombstones(tombstoneMs)
     const b = setOf([])
     compare(b, a)
     assert.equal(b.root, a.root)
-    assert.deepEqual([b.fences, b.tombstones], [1, 0])
+    assert.deepEqual([b.fenceCount, b.tombstoneCount], [1, 0])
   })
 })
 
 describe('a comparison in a cluster of 4096 nodes', () => {
   const everybody = Array.from({ length: 4_096 }, (_, index) => {
     const node = testNode(index + 1)
-    return node.seal(makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] }))
+    return node.signer(makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] }))
   })
 
   function assertBounded({ bytes, messages }: Exchange): void {
@@ -222,7 +222,7 @@ describe('a comparison in a cluster of 4096 nodes', () => {
     const a = setOf(everybody)
     const b = setOf(everybody)
     const node = testNode(7)
-    const changed = node.seal(makeRecord(node, { version: { incarnation: 1, seqno: 2 } }))
+    const changed = node.signer(makeRecord(node, { version: { incarnation: 1, seqno: 2 } }))
     a.merge(carried(changed), 0)
     for (const [one, other] of [
       [a, b],

@@ -13,7 +13,7 @@ function clocksOf(...ahead: number[]): PeerClockOffsets {
   for (const [index, each] of ahead.entries()) {
     const { id } = testNode(index)
     // This is the answer to a question.
-    if (clocks.read(id, each, 0)) clocks.read(id, each, 0)
+    if (clocks.recordOffset(id, each, 0)) clocks.recordOffset(id, each, 0)
   }
   return clocks
 }
@@ -48,17 +48,19 @@ describe('clocks', () => {
   it('are right if a first message was late, and nobody is suspected meanwhile', () => {
     const clocks = new PeerClockOffsets()
     const { id } = testNode(0)
-    assert.equal(clocks.read(id, -6_000, 0), true)
+    assert.equal(clocks.recordOffset(id, -6_000, 0), true)
     assert.deepEqual([clocks.aheadMs(id), clocks.ownAheadMs], [0, 0])
-    assert.equal(clocks.read(id, -20, 0), false)
+    assert.equal(clocks.recordOffset(id, -20, 0), false)
     assert.equal(clocks.aheadMs(id), 0)
-    clocks.disconnected(id)
-    assert.equal(clocks.read(id, -6_000, 0), true, 'another connection begins anew')
+    clocks.handleDisconnect(id)
+    assert.equal(clocks.recordOffset(id, -6_000, 0), true, 'another connection begins anew')
   })
 
   it('are sent to nodes that ask, but not to the answer to an answer', () => {
     const clocks = clocksOf(10)
-    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) => clocks.read(testNode(0).id, 10, now))
+    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) =>
+      clocks.recordOffset(testNode(0).id, 10, now),
+    )
     assert.deepEqual(answers, [true, false, false, true, false])
   })
 
@@ -66,14 +68,17 @@ describe('clocks', () => {
     const one = new PeerClockOffsets()
     const other = new PeerClockOffsets()
     const { id } = testNode(0)
-    assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
-    assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
+    assert.deepEqual(
+      [one.recordOffset(id, -7_000, 0), other.recordOffset(id, -8_000, 0)],
+      [true, true],
+    )
+    assert.deepEqual([one.recordOffset(id, -30, 0), other.recordOffset(id, -30, 0)], [false, false])
   })
 
   it('of a peer that is gone no longer count', () => {
     const clocks = clocksOf(year, year)
-    clocks.disconnected(testNode(0).id)
-    clocks.disconnected(testNode(1).id)
+    clocks.handleDisconnect(testNode(0).id)
+    clocks.handleDisconnect(testNode(1).id)
     assert.equal(clocks.ownAheadMs, 0)
   })
 })
@@ -82,21 +87,22 @@ it('a host asks again for a clock that seems behind, because two messages may ha
   const a = testNode(0)
   const b = testNode(1)
   const cluster = new TestCluster()
-  const host = cluster.running(a)
+  const host = cluster.startHost(a)
   const receiveClock = (lateMs: number) => {
     const wallMs = 1_700_000_000_000 + cluster.now - lateMs
     host.push({ type: 'sync-received', peer: b.id, message: { type: 'clock', wallMs } })
     cluster.settle()
   }
   const questionsIn = (ms: number) => {
-    const sent = () => host.of('send').filter(({ message }) => message.type === 'clock').length
+    const sent = () =>
+      host.effectsOfType('send').filter(({ message }) => message.type === 'clock').length
     const before = sent()
-    cluster.pass(ms)
+    cluster.advance(ms)
     return sent() - before
   }
   host
     .push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' })
-    .receive(b.seal(makeRecord(b)))
+    .receive(b.signer(makeRecord(b)))
   receiveClock(20_000)
   receiveClock(20_000)
   assert.equal(host.problems('clock-skew').length, 1)
@@ -113,7 +119,7 @@ it('a late reading is checked again if it causes a report, although it is within
     [-4_950, -4_950, -4_950, 100],
   ]) {
     const clocks = new PeerClockOffsets()
-    for (const [at, id] of ids.entries()) clocks.read(id, readings[at] ?? 0, 0)
+    for (const [at, id] of ids.entries()) clocks.recordOffset(id, readings[at] ?? 0, 0)
     assert.ok(ids.some((id) => clocks.aheadMs(id) !== 0))
     assert.deepEqual(
       ids.map((id) => clocks.seemsBehind(id)),

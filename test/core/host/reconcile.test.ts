@@ -90,7 +90,7 @@ class ModelKernel {
   }
 
   get view(): FibView {
-    return FibView.of(this.routes.values())
+    return FibView.fromRoutes(this.routes.values())
   }
 }
 
@@ -156,7 +156,7 @@ describe('reconciling', () => {
           if (isRight || (have && !have.owned)) continue
           fewest += (have ? 1 : 0) + (want ? 1 : 0)
         }
-        assert.equal(reconcile(wanted, FibView.of(routes), allowed).length, fewest)
+        assert.equal(reconcile(wanted, FibView.fromRoutes(routes), allowed).length, fewest)
       }),
     )
   })
@@ -179,7 +179,7 @@ describe('the view of the kernel', () => {
   it('finds the aliens that overlap a prefix, and forgets removed ones', () => {
     fc.assert(
       fc.property(fib, key, (routes, { prefix: asked }) => {
-        const view = FibView.of(routes)
+        const view = FibView.fromRoutes(routes)
         const aliens = routes.filter((r) => !r.owned && r.prefix.text === asked.text)
         assert.deepEqual(linesOf(view.aliensOverlapping(asked)), linesOf(aliens))
         for (const route of routes) view.drop(route)
@@ -191,14 +191,14 @@ describe('the view of the kernel', () => {
 
   it('distinguishes an owned and an alien route to one prefix', () => {
     const at = { prefix: prefixOf('172.16.0.0/22'), target: { type: 'unreachable' as const } }
-    const view = FibView.of([
+    const view = FibView.fromRoutes([
       { ...at, metric: 0, owned: true },
       { ...at, metric: 5, owned: false },
     ])
-    assert.equal(view.owned({ ...at, metric: 0 })?.owned, true)
-    assert.equal(view.alien({ ...at, metric: 0 }), undefined)
-    assert.equal(view.alien({ ...at, metric: 5 })?.owned, false)
+    assert.equal(view.ownedRoute({ ...at, metric: 0 })?.owned, true)
+    assert.equal(view.findAlienRoute({ ...at, metric: 0 }), undefined)
+    assert.equal(view.findAlienRoute({ ...at, metric: 5 })?.owned, false)
     view.drop({ ...at, metric: 0, owned: false })
-    assert.ok(view.owned({ ...at, metric: 0 }), 'dropped as alien what is owned')
+    assert.ok(view.ownedRoute({ ...at, metric: 0 }), 'dropped as alien what is owned')
   })
 })

@@ -21,13 +21,13 @@ const openPolicy: RoutePolicy = {
   self: self.id,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
-  guards: () => false,
-  isLocal: () => false,
-  isInNetwork: () => false,
+  wouldDivertOwnTraffic: () => false,
+  isInsideAlienRoute: () => false,
+  isInConnectedNetwork: () => false,
   isOwnAddress: () => false,
   hasBridge: true,
   isGone: () => false,
-  wraps: false,
+  hasTunnel: false,
 }
 
 interface Situation {
@@ -60,8 +60,8 @@ function selected(text: string, situation: Situation) {
         standing: 'winner',
       },
       announcers: (announcers ?? []).map(({ id }) => id),
-      keeper: () => keeper?.id,
-      world: { holder: () => holder, broader: () => broader },
+      keptAddressOwner: () => keeper?.id,
+      ownerLookup: { holder: () => holder, enclosingAnnouncements: () => broader },
       record: (origin) => {
         const node = [self, low, high].find(({ id }) => id === origin)
         return node && makeRecord(node, record)
@@ -114,9 +114,12 @@ describe('the route to a subnet', () => {
 
   it('is refused if it would take addresses that this host uses itself', () => {
     const claim = { of: low }
-    assert.equal(outcome(subnet, { claim, policy: { guards: () => true } }), 'claim: own-address')
     assert.equal(
-      outcome(subnet, { claim, policy: { isLocal: () => true } }),
+      outcome(subnet, { claim, policy: { wouldDivertOwnTraffic: () => true } }),
+      'claim: own-address',
+    )
+    assert.equal(
+      outcome(subnet, { claim, policy: { isInsideAlienRoute: () => true } }),
       'claim: local-network',
     )
     const isOwnAddress = () => true
@@ -127,7 +130,7 @@ describe('the route to a subnet', () => {
     const claim = { of: low }
     const policy = { isOwnAddress: () => true, isGone: () => true }
     const found = selected(subnet, { claim, policy })?.outcome
-    assert.ok(found && 'isGone' in found && found.isGone)
+    assert.ok(found && 'isHostDown' in found && found.isHostDown)
   })
 
   it('is refused without a next hop of its family', () => {
@@ -206,7 +209,7 @@ describe('the route to an announced prefix', () => {
   })
 
   it('is refused inside a network of the host', () => {
-    const policy = { isInNetwork: () => true }
+    const policy = { isInConnectedNetwork: () => true }
     assert.equal(outcome('192.168.7.0/24', { announcers, policy }), 'extra: inside-network')
     assert.equal(outcome(subnet, { claim: { of: low }, policy }), `claim ${viaLow}`)
   })

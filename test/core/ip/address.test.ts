@@ -89,12 +89,12 @@ describe('an address', () => {
 
   it('has the text and the value that ip-num and Node give it', () => {
     fc.assert(
-      fc.property(anyAddress, ({ family: of, value, text }) => {
-        assert.equal(isIP(text), of)
-        const oracle = of === 4 ? new IPv4(text) : new IPv6(text)
+      fc.property(anyAddress, ({ family, value, text }) => {
+        assert.equal(isIP(text), family)
+        const oracle = family === 4 ? new IPv4(text) : new IPv6(text)
         assert.equal(oracle.getValue(), value)
         // Node's URL parser prints IPv6 by the same rules.
-        if (of === 6) assert.equal(new URL(`http://[${text}]`).hostname, `[${text}]`)
+        if (family === 6) assert.equal(new URL(`http://[${text}]`).hostname, `[${text}]`)
       }),
     )
   })
@@ -146,10 +146,10 @@ describe('an address', () => {
   it('has as many bits as its family', () => {
     fc.assert(
       fc.property(
-        anyFamily.chain((of: Family) => anyAddressOfFamily(of)),
-        ({ family: of, value }) => {
-          assert.ok(value >> BigInt(addressBits(of)) === 0n)
-          assert.equal(address(of, value).value, value)
+        anyFamily.chain((family: Family) => anyAddressOfFamily(family)),
+        ({ family, value }) => {
+          assert.ok(value >> BigInt(addressBits(family)) === 0n)
+          assert.equal(address(family, value).value, value)
         },
       ),
     )

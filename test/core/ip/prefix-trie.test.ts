@@ -57,11 +57,11 @@ describe('a prefix trie', () => {
         for (const at of [...asked, ...changes.map((made) => made.key)]) {
           assert.equal(trie.get(at), list.values((other) => other.text === at.text)[0])
           assert.deepEqual(
-            [...trie.covering(at)],
+            [...trie.valuesContaining(at)],
             list.values((other) => contains(other, at)),
           )
           assert.deepEqual(
-            [...trie.covered(at)],
+            [...trie.valuesWithin(at)],
             list.values((other) => contains(at, other)),
           )
           const overlapping = list.values((other) => overlaps(other, at))

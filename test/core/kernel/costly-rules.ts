@@ -9,8 +9,8 @@ import type { NftTableContents } from '../../../src/core/kernel/tables/table.ts'
  * Matches port comparisons that the kernel evaluates inline. `udp dport` is slower, because it first calls a function
  * to check the protocol.
  */
-const comparison = /^(th [sd]port|@th,\d+,16) \d+ /
-const exit = /^th [sd]port != \d+ return$/
+const inlinePortComparison = /^(th [sd]port|@th,\d+,16) \d+ /
+const earlyReturnRule = /^th [sd]port != \d+ return$/
 
 /**
  * Returns the expensive rules that a packet unrelated to starling would pass through. `nat` chains are ignored, because
@@ -20,6 +20,8 @@ export const findExpensiveRules = ({ chains }: NftTableContents): string[] =>
   chains
     .filter(({ base }) => base?.startsWith('type filter'))
     .flatMap(({ rules }) => {
-      const end = rules.findIndex((rule) => exit.test(rule))
-      return (end < 0 ? rules : rules.slice(0, end)).filter((rule) => !comparison.test(rule))
+      const end = rules.findIndex((rule) => earlyReturnRule.test(rule))
+      return (end < 0 ? rules : rules.slice(0, end)).filter(
+        (rule) => !inlinePortComparison.test(rule),
+      )
     })

@@ -18,17 +18,18 @@ function publications(busy: number, urgency: UrgencyOfListChange, forMs: number)
   const random = new Random(1)
   const all = Array.from({ length: busy }, (_, at) => ({
     id: `n${at}` as NodeId,
-    pacing: new RateLimiterForPublishingLists(() => random.next()),
+    rateLimiter: new RateLimiterForPublishingLists(() => random.next()),
     times: [] as number[],
   }))
   for (let now = 0; now < forMs; now += tickMs) {
-    const due = all.filter(({ pacing }) => pacing.dueAt(urgency) <= now)
-    for (const { pacing, times } of due) {
-      pacing.published({ cost: 1, nodes }, now)
+    const due = all.filter(({ rateLimiter }) => rateLimiter.earliestPublishAt(urgency) <= now)
+    for (const { rateLimiter, times } of due) {
+      rateLimiter.recordPublication({ cost: 1, nodes }, now)
       times.push(now)
     }
     for (const { id } of due)
-      for (const other of all) if (other.id !== id) other.pacing.received(id, 1, now)
+      for (const other of all)
+        if (other.id !== id) other.rateLimiter.recordReceivedChange(id, 1, now)
   }
   return all.map(({ times }) => times)
 }
@@ -53,26 +54,30 @@ for (const busy of [16, 128, nodes]) {
 }
 
 it('a stop passes at once while starts wait', () => {
-  const pacing = new RateLimiterForPublishingLists(() => 0)
-  for (let count = 0; count < 100; count += 1) pacing.received(`n${count}` as NodeId, 1, 0)
+  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
+  for (let count = 0; count < 100; count += 1)
+    rateLimiter.recordReceivedChange(`n${count}` as NodeId, 1, 0)
   let starts = 0
-  for (; pacing.dueAt('start') <= 0; starts += 1) pacing.published({ cost: 1, nodes }, 0)
-  assert.deepEqual([starts, pacing.dueAt('stop')], [5, 0])
-  assert.ok(pacing.dueAt('start') > 10_000)
+  for (; rateLimiter.earliestPublishAt('start') <= 0; starts += 1)
+    rateLimiter.recordPublication({ cost: 1, nodes }, 0)
+  assert.deepEqual([starts, rateLimiter.earliestPublishAt('stop')], [5, 0])
+  assert.ok(rateLimiter.earliestPublishAt('start') > 10_000)
 })
 
 it('a long record delays a stop no more than a short one in a busy cluster', () => {
-  const pacing = new RateLimiterForPublishingLists(() => 0)
-  for (let count = 0; count < 100; count += 1) pacing.received(`n${count}` as NodeId, 6, 0)
-  for (let count = 0; count < 20; count += 1) pacing.published({ cost: 6, nodes }, 0)
-  assert.equal(pacing.dueAt('stop'), longestPublishIntervalMs(nodes))
+  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
+  for (let count = 0; count < 100; count += 1)
+    rateLimiter.recordReceivedChange(`n${count}` as NodeId, 6, 0)
+  for (let count = 0; count < 20; count += 1) rateLimiter.recordPublication({ cost: 6, nodes }, 0)
+  assert.equal(rateLimiter.earliestPublishAt('stop'), longestPublishIntervalMs(nodes))
 })
 
 it('a node that floods is recognised, and does not slow the others', () => {
-  const pacing = new RateLimiterForPublishingLists(() => 0)
+  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
   const hostile = 'hostile' as NodeId
-  for (let now = 0; now < 20_000; now += 1) pacing.received(hostile, 1, now)
-  assert.ok(pacing.isExcessive(hostile))
-  for (let count = 0; count < 8; count += 1) pacing.published({ cost: 1, nodes }, 20_000)
-  assert.equal(pacing.dueAt('stop'), 20_200)
+  for (let now = 0; now < 20_000; now += 1) rateLimiter.recordReceivedChange(hostile, 1, now)
+  assert.ok(rateLimiter.isOverRateLimit(hostile))
+  for (let count = 0; count < 8; count += 1)
+    rateLimiter.recordPublication({ cost: 1, nodes }, 20_000)
+  assert.equal(rateLimiter.earliestPublishAt('stop'), 20_200)
 })

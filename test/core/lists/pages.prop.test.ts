@@ -52,7 +52,7 @@ it('the change in a record turns the previous list into the present one', () => 
       for (const [all, pauseMs] of versions) {
         now += pauseMs
         own.set(all)
-        const { root, added, removed } = own.takeHead(now)
+        const { root, added, removed } = own.takeVersionHeader(now)
         replica = applyLineDiff(
           replica,
           { added: splitPageIntoLines(added), removed: splitPageIntoLines(removed) },
@@ -70,11 +70,11 @@ it('lines beyond the limit of a page are counted, and return when there is room'
   const own = ownList()
   own.set(all)
   assert.equal(
-    own.leftOut,
+    own.omittedCount,
     all.length - replicatedListLimits.pages * replicatedListLimits.pageLines,
   )
   own.set(all.slice(10_000))
-  assert.deepEqual([own.leftOut, own.current], [0, listOf(all.slice(10_000))])
+  assert.deepEqual([own.omittedCount, own.current], [0, listOf(all.slice(10_000))])
 })
 
 it('after any updates, the places of a word are exactly the pages that have it', () => {
@@ -89,7 +89,7 @@ it('after any updates, the places of a word are exactly the pages that have it',
             wordsIn(text).includes(word) ? `n${node} ${text}` : [],
           ),
         )
-        const found = index.placesOf(word).flatMap((place) => index.at(place) ?? [])
+        const found = index.pagesContaining(word).flatMap((place) => index.pageById(place) ?? [])
         assert.deepEqual(found.map(({ node, text }) => `${node} ${text}`).sort(), expected.sort())
       }
     }),

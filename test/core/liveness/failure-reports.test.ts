@@ -21,10 +21,10 @@ const everybody = [a, b, c, d, x, y]
 class Cluster {
   readonly incarnations = new Map<NodeId, number>(everybody.map((node) => [node, 1]))
   readonly published = new Map<NodeId, FailureReport[]>()
-  readonly observations = new FailureReportStore((node) => this.incarnations.get(node), {
+  readonly failureReports = new FailureReportStore((node) => this.incarnations.get(node), {
     canDial: () => true,
-    isHidden: () => false,
-    openCount: everybody.length,
+    isBehindNat: () => false,
+    publicNodeCount: everybody.length,
   })
 
   reports(author: NodeId, state: NodeFailureState, ...nodes: readonly NodeId[]): this {
@@ -36,18 +36,18 @@ class Cluster {
     }))
     const kept = (this.published.get(author) ?? []).filter(({ node }) => !nodes.includes(node))
     this.published.set(author, [...kept, ...words])
-    this.observations.update(author, this.published.get(author) ?? [])
+    this.failureReports.update(author, this.published.get(author) ?? [])
     return this
   }
 
   refutes(node: NodeId): this {
     this.incarnations.set(node, (this.incarnations.get(node) ?? 0) + 1)
-    this.observations.update(node, this.published.get(node) ?? [])
+    this.failureReports.update(node, this.published.get(node) ?? [])
     return this
   }
 
   state(node: NodeId, loner?: NodeId): Liveness {
-    return this.observations.state(node, loner)
+    return this.failureReports.livenessOf(node, loner)
   }
 }
 
@@ -83,8 +83,8 @@ describe('what nodes report about each other', () => {
       observer: 1,
       state: 'host-down',
     } as const
-    cluster.observations.update(a, [word])
-    cluster.observations.update(b, [word])
+    cluster.failureReports.update(a, [word])
+    cluster.failureReports.update(b, [word])
     assert.equal(cluster.state(x), 'alive')
   })
 
@@ -160,7 +160,7 @@ describe('what nodes report about each other', () => {
             observer: cluster.incarnations.get(author) ?? 0,
             state: 'host-down' as const,
           }))
-          const touched = cluster.observations.update(author, words)
+          const touched = cluster.failureReports.update(author, words)
           for (const node of everybody) {
             if (cluster.state(node) !== before.get(node)) assert.ok(touched.has(node))
           }

@@ -21,24 +21,24 @@ class Surroundings {
   isDialable = true
   now = 1_000
   readonly members: NodeId[] = [self, a, b, c]
-  readonly watch = new RingFailureDetector(
+  readonly failureDetector = new RingFailureDetector(
     {
       self,
       sites: {
         rings: [this.members],
-        isHidden: () => false,
+        isBehindNat: () => false,
         canDial: () => true,
         canConnect: () => true,
       },
       isResponsive: (node) => this.connected.has(node) && !this.overdue.has(node),
-      isLost: (node) => this.isLost && !this.strangers.has(node),
+      hasLostContact: (node) => this.isLost && !this.strangers.has(node),
       hasNextHop: () => true,
       isDialable: () => this.isDialable,
-      isOverdue: (node) => this.overdue.has(node),
-      ending: () => this.ending,
-      missedBy: (node) => this.missedBy.get(node) ?? 0,
+      hasMissedHeartbeat: (node) => this.overdue.has(node),
+      nodesPendingEviction: () => this.ending,
+      countOtherReporters: (node) => this.missedBy.get(node) ?? 0,
       incarnationOf: (node) => this.incarnations.get(node),
-      unreachable: () => undefined,
+      onUnreachableFromHere: () => undefined,
       incarnation: () => this.own,
     },
     () => 0.5,
@@ -52,8 +52,8 @@ class Surroundings {
       this.members.push(id)
       this.incarnations.set(id, 1)
     }
-    if (!isDeaf) this.watch.received()
-    this.watch.review(this.now)
+    if (!isDeaf) this.failureDetector.recordMessageReceived()
+    this.failureDetector.updateMonitoredNodes(this.now)
   }
 
   /** Returns the nodes dialled within `ms`. Every dial has the same answer. */
@@ -61,12 +61,12 @@ class Surroundings {
     const dialled: NodeId[] = []
     const end = this.now + ms
     for (;;) {
-      this.watch.review(this.now)
-      for (const node of this.watch.take(this.now)) {
+      this.failureDetector.updateMonitoredNodes(this.now)
+      for (const node of this.failureDetector.takeNodesToProbe(this.now)) {
         dialled.push(node)
-        this.watch.answered(node, { type: answer }, this.now)
+        this.failureDetector.handleProbeResult(node, { type: answer }, this.now)
       }
-      const next = this.watch.nextDeadline()
+      const next = this.failureDetector.nextDeadline()
       if (next > end) break
       this.now = Math.max(this.now, next)
     }
@@ -75,7 +75,9 @@ class Surroundings {
   }
 
   get observed(): string[] {
-    return this.watch.observed.map(({ node, state }) => `${node === a ? 'a' : node} ${state}`)
+    return this.failureDetector.ownFailureReports.map(
+      ({ node, state }) => `${node === a ? 'a' : node} ${state}`,
+    )
   }
 }
 
@@ -114,10 +116,10 @@ describe('a watching node', () => {
 
   it('asks the nearest present neighbour on each side, and those before it', () => {
     const around = new Surroundings()
-    assert.deepEqual([...around.watch.nearest].sort(), [a, c])
+    assert.deepEqual([...around.failureDetector.heartbeatNeighbours].sort(), [a, c])
     around.overdue.add(a)
-    around.watch.review(around.now)
-    assert.deepEqual([...around.watch.nearest].sort(), [a, b, c])
+    around.failureDetector.updateMonitoredNodes(around.now)
+    assert.deepEqual([...around.failureDetector.heartbeatNeighbours].sort(), [a, b, c])
   })
 
   it('gives an agent a second to return before it reports it as down', () => {
@@ -136,10 +138,10 @@ describe('a watching node', () => {
       refutedEvery: number,
     ) => {
       const around = new Surroundings()
-      around.watch.refuted(around.now)
+      around.failureDetector.recordRefutation(around.now)
       around.connected.delete(a)
       for (let at = 0; at < seconds; at += 1) {
-        if (at % refutedEvery === 0) around.watch.refuted(around.now)
+        if (at % refutedEvery === 0) around.failureDetector.recordRefutation(around.now)
         around.pass(1_000, answer)
       }
       return around.observed
@@ -155,7 +157,7 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     around.pass(0, 'hung')
-    around.watch.starved(around.now)
+    around.failureDetector.handleCpuStarvation(around.now)
     around.pass(1_000, 'hung')
     assert.deepEqual(around.observed, [])
     around.pass(1_000, 'hung')
@@ -166,10 +168,10 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     for (const answer of ['refused', 'silent', 'displaced', 'hung', 'unknown'] as const) {
-      around.watch.review(around.now)
-      around.now = Math.max(around.now, around.watch.nextDeadline())
-      for (const node of around.watch.take(around.now)) {
-        around.watch.answered(node, { type: answer }, around.now)
+      around.failureDetector.updateMonitoredNodes(around.now)
+      around.now = Math.max(around.now, around.failureDetector.nextDeadline())
+      for (const node of around.failureDetector.takeNodesToProbe(around.now)) {
+        around.failureDetector.handleProbeResult(node, { type: answer }, around.now)
       }
     }
     assert.deepEqual(around.observed, [])
@@ -188,12 +190,12 @@ describe('a watching node', () => {
     around.connected.delete(a)
     around.pass(20_000, 'silent')
     assert.deepEqual(around.observed, [])
-    around.watch.received()
+    around.failureDetector.recordMessageReceived()
     around.pass(20_000, 'silent')
     assert.deepEqual(around.observed, ['a host-down'])
     const paused = new Surroundings()
     paused.overdue.add(a)
-    paused.watch.paused(paused.now)
+    paused.failureDetector.discardFailureEvidence(paused.now)
     paused.pass(20_000, 'silent')
     assert.deepEqual(paused.observed, [])
   })
@@ -202,7 +204,7 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.clear()
     around.pass(60_000, 'silent')
-    assert.equal(around.watch.observed.length, 3)
+    assert.equal(around.failureDetector.ownFailureReports.length, 3)
   })
 
   it('soon checks the next nodes if its neighbours are gone, a few of them at once', () => {
@@ -211,7 +213,7 @@ describe('a watching node', () => {
     const isStranger = (node: NodeId) => around.strangers.has(node)
     assert.ok(new Set(around.pass(2_000, 'silent').filter(isStranger)).size >= 2)
     around.pass(28_000, 'silent')
-    const known = around.watch.observed.length
+    const known = around.failureDetector.ownFailureReports.length
     assert.ok(known >= 3 + 8 && known < 30, `${known} of 60 after half a minute`)
   })
 
@@ -255,11 +257,11 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     around.pass(1_000, 'silent')
-    const [before] = around.watch.observed
+    const [before] = around.failureDetector.ownFailureReports
     around.own = 2
-    around.watch.probeAgain(around.now)
+    around.failureDetector.probeAgain(around.now)
     around.pass(1_000, 'silent')
-    const [after] = around.watch.observed
+    const [after] = around.failureDetector.ownFailureReports
     assert.deepEqual([before?.observer, after?.observer], [1, 2])
   })
 
@@ -269,6 +271,6 @@ describe('a watching node', () => {
     around.connected.delete(c)
     around.ending.push(c)
     around.pass(1_000, 'silent')
-    assert.ok(around.watch.misses(c))
+    assert.ok(around.failureDetector.hasDetectedFailure(c))
   })
 })

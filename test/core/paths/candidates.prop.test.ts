@@ -10,7 +10,7 @@ import type { UnderlayInfo } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, testNode } from '../fixtures.ts'
 
-const tunnel = { port: 4790, isAlways: false, hasGateway: true }
+const tunnel = { port: 4790, isUsedOnLan: false, hasGateway: true }
 const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))
 
 const host = (n: number): fc.Arbitrary<UnderlayInfo> =>
@@ -75,7 +75,7 @@ const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
 
 it('hidden hosts talk directly only within a site, and otherwise choose the same relay', () => {
   const chosen = (here: UnderlayInfo, there: UnderlayInfo): string => {
-    const facts = { ifindex: 7, isOnLink: true, placeOf: () => undefined }
+    const facts = { ifindex: 7, isOnLink: true, underlayOf: () => undefined }
     const found = encryptedPathCandidates(4, { here, there }, facts)
     return typeof found === 'string' ? found : found.map(({ id }) => id).join()
   }

@@ -28,9 +28,9 @@ function run({ asking = 'requested', reply, echoesAt = Number.POSITIVE_INFINITY 
     1,
     plan,
     {
-      readiness: () => 'ready',
-      probe: () => probed.push(now),
-      ask: () => {
+      readinessToProbe: () => 'ready',
+      sendProbes: () => probed.push(now),
+      requestJointTest: () => {
         asked.push(now)
         return asking
       },
@@ -40,8 +40,9 @@ function run({ asking = 'requested', reply, echoesAt = Number.POSITIVE_INFINITY 
   while (!test.result) {
     now = test.dueAt
     test.advance(now)
-    if (now >= echoesAt && probed.at(-1) === now) test.echoed({ test: 1, size: 1_500, rttMs: 1 })
-    if (reply && asked.at(-1) === now) test.replied(reply(now), now)
+    if (now >= echoesAt && probed.at(-1) === now)
+      test.handleProbeReply({ test: 1, size: 1_500, rttMs: 1 })
+    if (reply && asked.at(-1) === now) test.handlePeerReadiness(reply(now), now)
   }
   return { result: test.result, endedAt: now, asked }
 }

@@ -35,10 +35,12 @@ const stateOf = (set: RecordMap) => ({
   root: set.root,
   buckets: set.buckets,
   size: set.size,
-  tombstones: set.tombstones,
-  fences: set.fences,
+  tombstones: set.tombstoneCount,
+  fences: set.fenceCount,
   records: set.records(),
-  stamps: allBuckets.flatMap((bucket) => set.stamps(bucket)).sort((a, b) => (a.id < b.id ? -1 : 1)),
+  stamps: allBuckets
+    .flatMap((bucket) => set.versionStampsIn(bucket))
+    .sort((a, b) => (a.id < b.id ? -1 : 1)),
 })
 
 const allBuckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
@@ -67,7 +69,7 @@ describe('a record set', () => {
     fc.assert(
       fc.property(entries, entries, entries, (a, b, c) => {
         const join = (left: RecordMap, right: RecordMap): RecordMap => {
-          for (const item of right.allCarried(0)) left.merge(item, 0)
+          for (const item of right.allEntriesWithTtl(0)) left.merge(item, 0)
           return left
         }
         const leftFirst = join(join(setOf(a), setOf(b)), setOf(c))
@@ -86,7 +88,7 @@ describe('a record set', () => {
       fc.property(entries, (merged) => {
         const grown = setOf(merged)
         const fresh = new RecordMap(tombstoneMs)
-        for (const item of grown.allCarried(0)) fresh.merge(item, 0)
+        for (const item of grown.allEntriesWithTtl(0)) fresh.merge(item, 0)
         assert.equal(fresh.root, grown.root)
         assert.deepEqual(fresh.buckets, grown.buckets)
       }),
@@ -98,9 +100,9 @@ describe('a record set', () => {
       fc.property(entries, anySignedEntry, (merged, next) => {
         const set = setOf(merged)
         const before = set.root
-        const { isNews, isFencing } = set.merge(carried(next), 0)
-        assert.equal(set.root !== before, isNews || isFencing)
-        assert.deepEqual(set.merge(carried(next), 0).isNews, false)
+        const { isNew, hasFreedPrefixes } = set.merge(carried(next), 0)
+        assert.equal(set.root !== before, isNew || hasFreedPrefixes)
+        assert.deepEqual(set.merge(carried(next), 0).isNew, false)
       }),
     )
   })
@@ -115,9 +117,9 @@ describe('a record set', () => {
             body.kind === 'tombstone' ? body.fences.map(({ prefix }) => prefix.text) : [],
           ),
         )
-        assert.equal(set.size + set.tombstones, origins.size)
-        assert.equal(set.fences, fenced.size)
-        assert.ok(set.allCarried(0).length <= origins.size + fenced.size)
+        assert.equal(set.size + set.tombstoneCount, origins.size)
+        assert.equal(set.fenceCount, fenced.size)
+        assert.ok(set.allEntriesWithTtl(0).length <= origins.size + fenced.size)
       }),
       { numRuns: 30 },
     )
@@ -158,7 +160,7 @@ describe('the order of two entries of one origin', () => {
 
   const node = testNode(1)
   const at = (incarnation: number, seqno: number, name = 'a') =>
-    node.seal(makeRecord(node, { name, version: { incarnation, seqno } }))
+    node.signer(makeRecord(node, { name, version: { incarnation, seqno } }))
 
   it('compares the incarnation before the seqno', () => {
     assert.ok(supersedes(at(2, 1), at(1, 9)))
@@ -167,9 +169,9 @@ describe('the order of two entries of one origin', () => {
 
   it('puts a tombstone before a record of the same version', () => {
     const record = makeRecord(node)
-    const tombstone = testNode(2).seal(makeTombstone(record, testNode(2).id))
-    assert.ok(supersedes(tombstone, node.seal(record)))
-    assert.ok(!supersedes(node.seal(record), tombstone))
+    const tombstone = testNode(2).signer(makeTombstone(record, testNode(2).id))
+    assert.ok(supersedes(tombstone, node.signer(record)))
+    assert.ok(!supersedes(node.signer(record), tombstone))
   })
 
   it('distinguishes two entries of one version by the lower hash, and reports them', () => {
@@ -182,7 +184,7 @@ describe('the order of two entries of one origin', () => {
       const set = new RecordMap(tombstoneMs)
       const merges = order.map((entry) => set.merge(carried(entry), 0))
       assert.deepEqual(
-        merges.map(({ isTwin }) => isTwin),
+        merges.map(({ isFromClone }) => isFromClone),
         [false, true],
       )
       assert.equal(set.get(node.id)?.hash, low.hash)
@@ -193,17 +195,17 @@ describe('the order of two entries of one origin', () => {
 describe('a tombstone', () => {
   const node = testNode(1)
   const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] })
-  const left = node.seal(makeTombstone(record))
+  const left = node.signer(makeTombstone(record))
 
   it('is forgotten after its remaining time, but its fence stays', () => {
-    const set = setOf([node.seal(record)])
+    const set = setOf([node.signer(record)])
     set.merge(carried(left, 1_000), 500)
-    assert.deepEqual([set.size, set.tombstones, set.fences], [0, 1, 1])
+    assert.deepEqual([set.size, set.tombstoneCount, set.fenceCount], [0, 1, 1])
     assert.equal(set.nextExpiry(), 1_500)
-    set.collect(1_499)
-    assert.equal(set.tombstones, 1)
-    set.collect(1_500)
-    assert.deepEqual([set.size, set.tombstones, set.fences], [0, 0, 1])
+    set.removeExpiredTombstones(1_499)
+    assert.equal(set.tombstoneCount, 1)
+    set.removeExpiredTombstones(1_500)
+    assert.deepEqual([set.size, set.tombstoneCount, set.fenceCount], [0, 0, 1])
     assert.equal(set.nextExpiry(), never)
     assert.equal(set.fenceOf(prefixOf('172.16.4.0/22')), 1)
   })
@@ -217,20 +219,20 @@ describe('a tombstone', () => {
   it('travels with its remaining time', () => {
     const set = new RecordMap(tombstoneMs)
     set.merge(carried(left, 1_000), 0)
-    assert.equal(set.carried(node.id, 400)?.remainMs, 600)
-    assert.equal(set.carried('172.16.4.0/22', 400)?.remainMs, 600)
-    set.collect(1_000)
-    assert.equal(set.carried(node.id, 1_000), undefined)
-    assert.equal(set.carried('172.16.4.0/22', 1_000)?.remainMs, 0)
+    assert.equal(set.entryWithTtl(node.id, 400)?.remainMs, 600)
+    assert.equal(set.entryWithTtl('172.16.4.0/22', 400)?.remainMs, 600)
+    set.removeExpiredTombstones(1_000)
+    assert.equal(set.entryWithTtl(node.id, 1_000), undefined)
+    assert.equal(set.entryWithTtl('172.16.4.0/22', 1_000)?.remainMs, 0)
   })
 
   it('that is over elsewhere brings its fences and ends nobody', () => {
-    const newer = node.seal({ ...record, version: { incarnation: 2, seqno: 1 } })
+    const newer = node.signer({ ...record, version: { incarnation: 2, seqno: 1 } })
     const changes: RecordChange[] = []
     const set = new RecordMap(tombstoneMs, undefined, (change) => changes.push(change))
     set.merge(carried(newer), 0)
-    const { isNews, isFencing } = set.merge(carried(left, 0), 0)
-    assert.deepEqual([isNews, isFencing], [false, true])
+    const { isNew, hasFreedPrefixes } = set.merge(carried(left, 0), 0)
+    assert.deepEqual([isNew, hasFreedPrefixes], [false, true])
     assert.deepEqual(
       changes.at(-1)?.fences.map(({ text }) => text),
       ['172.16.4.0/22'],
@@ -239,9 +241,9 @@ describe('a tombstone', () => {
   })
 
   it('is replaced by a record with a later incarnation, and then needs no collecting', () => {
-    const set = setOf([left, node.seal({ ...record, version: { incarnation: 2, seqno: 1 } })])
+    const set = setOf([left, node.signer({ ...record, version: { incarnation: 2, seqno: 1 } })])
     assert.equal(set.nextExpiry(), never)
-    set.collect(never)
+    set.removeExpiredTombstones(never)
     assert.equal(set.size, 1)
   })
 
@@ -250,10 +252,10 @@ describe('a tombstone', () => {
       fc.property(entries, (merged) => {
         const one = setOf(merged)
         const other = setOf([...merged].reverse())
-        one.collect(tombstoneMs)
-        other.collect(tombstoneMs)
+        one.removeExpiredTombstones(tombstoneMs)
+        other.removeExpiredTombstones(tombstoneMs)
         assert.deepEqual(stateOf(one), stateOf(other))
-        assert.equal(one.tombstones, 0)
+        assert.equal(one.tombstoneCount, 0)
       }),
     )
   })
@@ -286,21 +288,25 @@ describe('a record set of 4096 nodes', () => {
 })
 
 describe('a set of the maximum size', () => {
-  const limits = { nodes: 2, remembered: 2, isOurs: ({ length }: Prefix) => length === 22 }
+  const limits = { nodes: 2, tombstones: 2, isPoolSubnet: ({ length }: Prefix) => length === 22 }
   const ended = (number: number, prefix: string, fence = 0) => {
     const node = testNode(number)
-    return node.seal(makeTombstone(makeRecord(node, { claims: [makeClaim(prefix, { fence })] })))
+    return node.signer(makeTombstone(makeRecord(node, { claims: [makeClaim(prefix, { fence })] })))
   }
 
   it('has no room for more, and room again when one is gone', () => {
     const set = new RecordMap(tombstoneMs, limits)
     assert.ok(set.hasRoom('record') && set.hasRoom('tombstone'))
     for (const number of [1, 2])
-      set.merge(carried(testNode(number).seal(makeRecord(testNode(number)))), 0)
+      set.merge(carried(testNode(number).signer(makeRecord(testNode(number)))), 0)
     assert.ok(!set.hasRoom('record'))
-    assert.ok(set.takes(testNode(1).id) && set.takes('172.16.0.0/22') && !set.takes(testNode(3).id))
+    assert.ok(
+      set.shouldRequest(testNode(1).id) &&
+        set.shouldRequest('172.16.0.0/22') &&
+        !set.shouldRequest(testNode(3).id),
+    )
     set.forget(testNode(1).id)
-    assert.ok(set.hasRoom('record') && set.takes(testNode(3).id))
+    assert.ok(set.hasRoom('record') && set.shouldRequest(testNode(3).id))
   })
 
   it('replaces the oldest tombstones, and keeps the fences', () => {
@@ -308,7 +314,7 @@ describe('a set of the maximum size', () => {
     for (const [index, number] of [1, 2, 3].entries()) {
       set.merge(carried(ended(number, '172.16.0.0/22', index), 1_000 + index), 0)
     }
-    assert.deepEqual([set.tombstones, set.fences], [2, 1])
+    assert.deepEqual([set.tombstoneCount, set.fenceCount], [2, 1])
     assert.equal(set.get(testNode(1).id), undefined)
     assert.equal(set.fenceOf(prefixOf('172.16.0.0/22')), 3)
     assert.deepEqual(
@@ -326,13 +332,13 @@ describe('a set of the maximum size', () => {
     ] as const) {
       set.merge(carried(ended(number, prefix), 0), 0)
     }
-    assert.deepEqual([set.fences, set.fenceOf(prefixOf('11.0.0.0/8'))], [2, 0])
+    assert.deepEqual([set.fenceCount, set.fenceOf(prefixOf('11.0.0.0/8'))], [2, 0])
     set.merge(carried(ended(4, '172.16.4.0/22'), 0), 0)
-    assert.equal(set.fences, 2)
+    assert.equal(set.fenceCount, 2)
     assert.equal(set.fenceOf(prefixOf('172.16.0.0/22')), 1)
     assert.equal(set.fenceOf(prefixOf('172.16.4.0/22')), 1)
     assert.equal(set.fenceOf(prefixOf('10.0.0.0/8')), 0)
     set.merge(carried(ended(5, '172.16.8.0/22'), 0), 0)
-    assert.equal(set.fences, 2)
+    assert.equal(set.fenceCount, 2)
   })
 })

@@ -6,15 +6,15 @@ import { TokenBucket } from '../../../src/core/step/bucket.ts'
 
 test('a bucket is empty at its limit, and full again after its time', () => {
   const bucket = new TokenBucket({ burst: 2, perMinute: 60 })
-  assert.ok(bucket.use(1, 0) && bucket.use(1, 0))
-  assert.equal(bucket.use(1, 999), false)
-  assert.equal(bucket.use(1, 1_000), true)
-  assert.equal(bucket.use(3, 600_000), false, 'it never holds more than its burst')
+  assert.ok(bucket.tryTake(1, 0) && bucket.tryTake(1, 0))
+  assert.equal(bucket.tryTake(1, 999), false)
+  assert.equal(bucket.tryTake(1, 1_000), true)
+  assert.equal(bucket.tryTake(3, 600_000), false, 'it never holds more than its burst')
 })
 
 test('a debt to a bucket says how long it takes to repay', () => {
   const bucket = new TokenBucket({ burst: 10, perMinute: 60 })
-  assert.equal(bucket.owe(10, 0), 0)
-  assert.equal(bucket.owe(5, 0), 5_000)
-  assert.equal(bucket.owe(0, 5_000), 0)
+  assert.equal(bucket.charge(10, 0), 0)
+  assert.equal(bucket.charge(5, 0), 5_000)
+  assert.equal(bucket.charge(0, 5_000), 0)
 })

@@ -17,13 +17,13 @@ const netconf = {
 }
 
 fuzz({
-  'cni call'(chance) {
-    const command = chance.of(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
-    const config = stringifyIgnoringBigints(mutateValue(netconf, chance))
+  'cni call'(random) {
+    const command = random.pick(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
+    const config = stringifyIgnoringBigints(mutateValue(netconf, random))
     const body =
-      chance.next() < 0.5
+      random.next() < 0.5
         ? encodeCniCall(command, config)
-        : mutateBytes(encodeCniCall(command, netconf), chance)
+        : mutateBytes(encodeCniCall(command, netconf), random)
     const call = parseCall(body)
     if (call) parseRequest(call)
   },

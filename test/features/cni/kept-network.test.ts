@@ -56,12 +56,12 @@ afterEach(async () => {
 })
 
 /** The agent has looked, and waits for the next time. */
-const checked = () => until('it has looked', () => clock.armed.length === 1)
+const checked = () => until('it has looked', () => clock.timerDeadlines.length === 1)
 
 async function begin(): Promise<void> {
   kept = maintainCniNetworkFile({
     places: { binDir, confDir, cniSocket: undefined },
-    operator: { view: () => view },
+    agentControl: { view: () => view },
     clock,
     reportProblem: (report) => reports.push(report),
   })
@@ -69,7 +69,7 @@ async function begin(): Promise<void> {
 }
 
 async function pass(ms: number): Promise<void> {
-  clock.pass(ms)
+  clock.advance(ms)
   await checked()
 }
 
@@ -104,7 +104,7 @@ describe('the network that an agent keeps', () => {
     await begin()
     const { ino } = statSync(conflist)
     await kept?.close()
-    assert.equal(clock.armed.length, 0)
+    assert.equal(clock.timerDeadlines.length, 0)
     assert.ok(existsSync(conflist) && existsSync(binary))
     await begin()
     assert.equal(statSync(conflist).ino, ino)

@@ -36,26 +36,26 @@ export class CniListenerFixture {
   readonly #problems: ProblemsByTopic = new Map()
   readonly directory = mkdtempSync('/run/starling-cni-')
   readonly socket = join(this.directory, 'cni.sock')
-  readonly queue = join(this.directory, 'del')
+  readonly deleteQueueDirectory = join(this.directory, 'del')
   readonly clock = new ManualClock()
-  readonly table = new LeaseTable()
-  readonly reports: string[] = []
+  readonly leaseTable = new LeaseTable()
+  readonly reportedProblems: string[] = []
   /** The commands that the listener has sent to the agent, oldest first. */
   readonly commands: AgentCommand[] = []
   /** While true, disk writes stay pending. */
-  isHeld = false
+  areWritesPaused = false
   /** If set, simulates damaged storage: when the agent next starts, loading the leases fails with this reason. */
-  damage: string | undefined
+  leaseLoadError: string | undefined
   /** If set, disk writes fail with this error. */
   diskError: string | undefined
-  #context = this.#open()
-  #ipam = this.#make()
-  #pending: readonly LeaseChange[] | undefined
+  #context = this.#createContext()
+  #ipam = this.#createIpam()
+  #pendingChanges: readonly LeaseChange[] | undefined
   #nextId = 1
-  readonly #waiting = new Map<number, (result: CommandResult) => void>()
+  readonly #pendingCommands = new Map<number, (result: CommandResult) => void>()
   #listener: ClosableListener | undefined
 
-  readonly #operator: AgentControl = {
+  readonly #agentControl: AgentControl = {
     view: () => ({
       ...healthyView(),
       ipam: this.#ipam.view(),
@@ -65,13 +65,15 @@ export class CniListenerFixture {
       this.commands.push(command)
       const id = this.#nextId
       this.#nextId += 1
-      const answered = new Promise<CommandResult>((resolve) => this.#waiting.set(id, resolve))
+      const answered = new Promise<CommandResult>((resolve) =>
+        this.#pendingCommands.set(id, resolve),
+      )
       this.#context.now = performance.now()
       if (command.type === 'allocate') this.#ipam.allocate(id, command.request)
       else if (command.type === 'release') {
         this.#ipam.release(id, command.attachment, command.address)
       } else assert.fail(command.type)
-      this.#perform()
+      this.#processEffects()
       return answered
     },
     watch: () => () => undefined,
@@ -79,34 +81,34 @@ export class CniListenerFixture {
 
   async open(): Promise<void> {
     this.#listener = await listenForCni({
-      operator: this.#operator,
+      agentControl: this.#agentControl,
       containers: hostContainerInspector,
       clock: this.clock,
       bootId: hostBootId,
       wallMs: () => performance.now() + wallOffsetMs,
-      queue: this.queue,
+      delQueueDirectory: this.deleteQueueDirectory,
       listen: (server) =>
         new Promise((resolve, reject) => {
           server.once('error', reject)
           server.listen(this.socket, resolve)
         }),
-      reportProblem: ({ reason }) => this.reports.push(reason),
+      reportProblem: ({ reason }) => this.reportedProblems.push(reason),
     })
   }
 
   /** Simulates a crash of the agent. Pending disk writes are lost. */
   async crash(): Promise<void> {
     await this.close()
-    this.#pending = undefined
-    this.#waiting.clear()
-    this.#context = this.#open()
-    this.#ipam = this.#make()
+    this.#pendingChanges = undefined
+    this.#pendingCommands.clear()
+    this.#context = this.#createContext()
+    this.#ipam = this.#createIpam()
   }
 
   async close(): Promise<void> {
     const closed = this.#listener?.close()
     // Advance the clock past the listener's grace period, so that it closes the remaining connections.
-    this.clock.pass(1_000)
+    this.clock.advance(1_000)
     await closed
     this.#listener = undefined
   }
@@ -117,23 +119,23 @@ export class CniListenerFixture {
   }
 
   /** Lets pending disk writes complete. */
-  let(): void {
-    this.isHeld = false
-    this.#perform()
+  resumeWrites(): void {
+    this.areWritesPaused = false
+    this.#processEffects()
   }
 
   /** Advances the allocator's clock, so that requests waiting for the disk time out. */
-  expire(): void {
+  expirePendingRequests(): void {
     this.#context.now = performance.now() + 10_000
-    this.#context.runDue()
-    this.#perform()
+    this.#context.runDueTimers()
+    this.#processEffects()
   }
 
   get leases(): readonly Lease[] {
     return this.#ipam.view().leases()
   }
 
-  held(id = 'c1'): string[] {
+  addressesLeasedTo(id = 'c1'): string[] {
     return this.leases
       .filter(({ attachment }) => attachment.id === id)
       .map(({ address }) => address.text)
@@ -141,65 +143,65 @@ export class CniListenerFixture {
 
   /** Writes a CNI DEL request to the on-disk queue, as the plugin does when it cannot reach the agent. */
   queueDelete(name: string, body: Buffer): void {
-    mkdirSync(this.queue, { recursive: true })
-    writeFileSync(join(this.queue, name), body)
+    mkdirSync(this.deleteQueueDirectory, { recursive: true })
+    writeFileSync(join(this.deleteQueueDirectory, name), body)
   }
 
-  get aside(): string[] {
-    return readdirSync(this.queue)
+  get queuedDeletes(): string[] {
+    return readdirSync(this.deleteQueueDirectory)
   }
 
-  async call(
+  async startCall(
     command: string,
     config?: object | string,
-    given?: EnvOverrides,
+    env?: EnvOverrides,
   ): Promise<FakePluginClient> {
     const caller = new FakePluginClient(connect(this.socket))
-    await caller.send(encodeTimestampedCniCall(command, config, given))
+    await caller.send(encodeTimestampedCniCall(command, config, env))
     return caller
   }
 
   /** Acts as the CNI plugin: sends a CNI command to the agent's listener, reads the response, and acknowledges it. */
-  async ask(
+  async callAndAcknowledge(
     command: string,
     config?: object | string,
-    given?: EnvOverrides,
+    env?: EnvOverrides,
   ): Promise<CniListenerResponse | undefined> {
-    const caller = await this.call(command, config, given)
-    const reply = await caller.answer()
+    const caller = await this.startCall(command, config, env)
+    const reply = await caller.waitForResponse()
     caller.acknowledge()
-    await caller.gone
+    await caller.closed
     return reply
   }
 
-  #open(): AgentContext {
+  #createContext(): AgentContext {
     const config = { ...makeCoreConfig(testNode(1)), wallOffsetMs, bootId: hostBootId }
     this.#problems.clear()
     return new AgentContext(config, () => 0, performance.now(), this.#problems)
   }
 
-  #make(): Ipam {
-    const ipam = new Ipam(this.#context, this.damage ?? this.table.stored())
+  #createIpam(): Ipam {
+    const ipam = new Ipam(this.#context, this.leaseLoadError ?? this.leaseTable.snapshot())
     ipam.start()
-    ipam.allocator.serve(subnets.map(prefixOf))
+    ipam.allocator.setActiveSubnets(subnets.map(prefixOf))
     return ipam
   }
 
-  #perform(): void {
+  #processEffects(): void {
     for (;;) {
-      if (this.#pending && !this.isHeld) {
-        if (this.diskError === undefined) this.table.apply(this.#pending)
-        this.#pending = undefined
-        this.#ipam.persisted(this.diskError)
+      if (this.#pendingChanges && !this.areWritesPaused) {
+        if (this.diskError === undefined) this.leaseTable.apply(this.#pendingChanges)
+        this.#pendingChanges = undefined
+        this.#ipam.handleWriteResult(this.diskError)
       }
       this.#ipam.flush()
       const effects = this.#context.takeEffects()
       if (effects.length === 0) return
       for (const effect of effects) {
-        if (effect.type === 'persist-leases') this.#pending = effect.changes
+        if (effect.type === 'persist-leases') this.#pendingChanges = effect.changes
         else if (effect.type === 'reply') {
-          this.#waiting.get(effect.id)?.(effect.result)
-          this.#waiting.delete(effect.id)
+          this.#pendingCommands.get(effect.id)?.(effect.result)
+          this.#pendingCommands.delete(effect.id)
         }
       }
     }
@@ -209,12 +211,12 @@ export class CniListenerFixture {
 export const encodeTimestampedCniCall = (
   command: string,
   config?: object | string,
-  given: EnvOverrides = {},
+  env: EnvOverrides = {},
 ): Buffer =>
   encodeCniCall(command, config, {
     STARLING_UPTIME_MS: uptimeMs(),
     STARLING_BOOT_ID: hostBootId,
-    ...given,
+    ...env,
   })
 
 export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
@@ -227,38 +229,38 @@ export interface CniListenerResponse {
 /** The plugin's end of a connection. */
 export class FakePluginClient {
   readonly #socket: Socket
-  readonly #answer = Promise.withResolvers<CniListenerResponse | undefined>()
-  readonly gone: Promise<unknown>
-  #reply = Buffer.alloc(0)
+  readonly #response = Promise.withResolvers<CniListenerResponse | undefined>()
+  readonly closed: Promise<unknown>
+  #receivedBytes = Buffer.alloc(0)
 
   constructor(socket: Socket) {
     this.#socket = socket
-    this.gone = once(socket, 'close')
+    this.closed = once(socket, 'close')
     socket.on('error', () => {})
-    socket.on('close', () => this.#answer.resolve(undefined))
+    socket.on('close', () => this.#response.resolve(undefined))
     socket.on('data', (chunk) => {
-      this.#reply = Buffer.concat([this.#reply, chunk])
-      if (this.#reply.length < 5) return
-      const end = 5 + this.#reply.readUInt32BE(1)
-      if (this.#reply.length < end) return
-      const text = this.#reply.toString('utf8', 5, end)
-      this.#answer.resolve({ exitCode: this.#reply.readUInt8(), text })
+      this.#receivedBytes = Buffer.concat([this.#receivedBytes, chunk])
+      if (this.#receivedBytes.length < 5) return
+      const end = 5 + this.#receivedBytes.readUInt32BE(1)
+      if (this.#receivedBytes.length < end) return
+      const text = this.#receivedBytes.toString('utf8', 5, end)
+      this.#response.resolve({ exitCode: this.#receivedBytes.readUInt8(), text })
     })
   }
 
   async send(body: Buffer): Promise<void> {
     const head = Buffer.alloc(4)
     head.writeUInt32BE(body.length)
-    await this.raw(Buffer.concat([head, body]))
+    await this.sendRaw(Buffer.concat([head, body]))
   }
 
-  raw(bytes: Buffer): Promise<void> {
+  sendRaw(bytes: Buffer): Promise<void> {
     return new Promise((resolve) => this.#socket.write(bytes, () => resolve()))
   }
 
   /** Resolves with the agent's response, or undefined if the agent closed the connection without one. */
-  answer(): Promise<CniListenerResponse | undefined> {
-    return this.#answer.promise
+  waitForResponse(): Promise<CniListenerResponse | undefined> {
+    return this.#response.promise
   }
 
   acknowledge(): void {
@@ -266,9 +268,9 @@ export class FakePluginClient {
   }
 
   /** Drops the connection, as if the plugin had been killed. */
-  async die(): Promise<void> {
+  async dropConnection(): Promise<void> {
     this.#socket.destroy()
-    await this.gone
+    await this.closed
   }
 }
 
@@ -278,5 +280,5 @@ const wallOffsetMs = Date.now() - performance.now()
  * Waits until a condition holds. It checks after each turn of the event loop, so that no step of the listener is
  * missed.
  */
-export const until = (what: string, holds: () => boolean): Promise<true> =>
-  pollUntil(what, holds, 10_000, { pauseMs: 0 })
+export const until = (what: string, condition: () => boolean): Promise<true> =>
+  pollUntil(what, condition, 10_000, { pauseMs: 0 })

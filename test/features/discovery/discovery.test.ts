@@ -20,8 +20,8 @@ const uplink = { link: 'eth0', nextHops: [] }
 const key = new Uint8Array(32).fill(1)
 const otherKey = new Uint8Array(32).fill(2)
 const names = mdnsServiceNames('c', [key])
-const beacon = (port: number, forMs = 120_000) =>
-  encodeResponse(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
+const beacon = (port: number, ttlMs = 120_000) =>
+  encodeResponse(names, { instance: `i${port}._starling._tcp.local`, port, ttlMs })
 
 class Node {
   readonly events: DiscoveryEvent[] = []
@@ -41,12 +41,12 @@ class Node {
       port: 7000 + number,
       clock,
       rng: () => 0.5,
-      open: lan.at(this.#address),
+      open: lan.socketOpenerFor(this.#address),
       findLink: fakeMulticastLinkFinder(this.#address),
       ...options,
     })
     this.discovery.start((event) => this.events.push(event))
-    this.discovery.follow(uplink)
+    this.discovery.setUplink(uplink)
   }
 
   /** The ports of the agents that it finds. */
@@ -162,10 +162,10 @@ describe('what others send on the LAN', () => {
     const { on, clock } = lan()
     const node = new Node(on, clock, 1)
     for (let count = 0; count < 251; count += 1) on.send('10.0.1.2', randomBytes(40))
-    assert.equal(on.listening, 0)
+    assert.equal(on.openSocketCount, 0)
     assert.deepEqual(node.reports, ['eth0: more than 250 packets came in a second'])
     await clock.advance(12_000)
-    assert.equal(on.listening, 1)
+    assert.equal(on.openSocketCount, 1)
     assert.match(node.reports.at(-1) ?? '', /^over: /)
     on.send('10.0.1.3', beacon(7003))
     assert.deepEqual(node.received, [7003])
@@ -195,13 +195,13 @@ describe('what others send on the LAN', () => {
   })
 
   it('is what was written', () => {
-    const announcement = { instance: 'x._starling._tcp.local', port: 7871, forMs: 300_000 }
+    const announcement = { instance: 'x._starling._tcp.local', port: 7871, ttlMs: 300_000 }
     assert.deepEqual(decodePacket(encodeResponse(names, announcement), names), {
-      asks: false,
+      queriesAllNames: false,
       announcement,
     })
     assert.deepEqual(decodePacket(encodeQuery(names), names), {
-      asks: true,
+      queriesAllNames: true,
       announcement: undefined,
     })
     assert.equal(
@@ -220,7 +220,7 @@ describe('an uplink', () => {
     assert.deepEqual(node.reports, ['eth0: bind EADDRINUSE'])
     on.socketError = undefined
     await clock.advance(15_000)
-    assert.equal(on.listening, 1)
+    assert.equal(on.openSocketCount, 1)
     assert.deepEqual(node.reports.slice(1), ['over: eth0: bind EADDRINUSE'])
   })
 
@@ -245,12 +245,12 @@ describe('an uplink', () => {
     await clock.advance(1_000)
     const { length } = on.packets
     address = '10.0.1.6'
-    node.discovery.follow(uplink)
+    node.discovery.setUplink(uplink)
     await clock.advance(500)
     assert.ok(on.packets.length > length, 'it says anew that it is there')
-    node.discovery.follow({ link: '', nextHops: [] })
-    assert.deepEqual([on.listening, node.received], [1, []])
-    node.discovery.follow(uplink)
+    node.discovery.setUplink({ link: '', nextHops: [] })
+    assert.deepEqual([on.openSocketCount, node.received], [1, []])
+    node.discovery.setUplink(uplink)
     await clock.advance(1_500)
     assert.deepEqual(node.received, [7002])
     assert.deepEqual(other.received, [7001])

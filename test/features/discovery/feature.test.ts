@@ -6,7 +6,7 @@ import { discovery } from '../../../src/features/discovery/feature.ts'
 import { loadTestConfig } from '../../config/configured.ts'
 
 test('a cluster key switches discovery on, unless the setting decides', () => {
-  const isOn = (...args: string[]) => discovery.isOn?.(loadTestConfig(...args))
+  const isOn = (...args: string[]) => discovery.isEnabled?.(loadTestConfig(...args))
   const key = ['--cluster-key', 'ab'.repeat(32)]
   assert.deepEqual(
     [isOn(), isOn('--discover'), isOn(...key), isOn('--discover', 'off', ...key)],

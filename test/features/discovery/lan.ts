@@ -14,10 +14,10 @@ export class FakeMulticastLan {
   socketError: string | undefined
 
   /** Returns an `openSocket` function for the host with this address. */
-  at = (address: string): typeof openSocket => {
+  socketOpenerFor = (address: string): typeof openSocket => {
     return (_place, listener) => {
       const error = this.socketError
-      if (error !== undefined) queueMicrotask(() => listener.failed(error))
+      if (error !== undefined) queueMicrotask(() => listener.onError(error))
       else this.#sockets.set(listener, address)
       return {
         send: async (bytes) => {
@@ -32,10 +32,10 @@ export class FakeMulticastLan {
 
   send(from: string, bytes: Uint8Array, port: 'its-port' | 'another-port' = 'its-port'): void {
     this.packets.push({ from, bytes })
-    for (const listener of [...this.#sockets.keys()]) listener.received(bytes, from, port)
+    for (const listener of [...this.#sockets.keys()]) listener.onPacket(bytes, from, port)
   }
 
-  get listening(): number {
+  get openSocketCount(): number {
     return this.#sockets.size
   }
 }

@@ -37,7 +37,7 @@ function withDocker(names: string) {
       hasHealthCheck: false,
       startedAt: '',
       stop: { signal: 15, timeoutMs: 10_000 },
-      restarts: false,
+      hasRestartPolicy: false,
       error: '',
     })
   }
@@ -45,7 +45,7 @@ function withDocker(names: string) {
     get revision() {
       return index.revision
     },
-    at: (address) => index.at(address),
+    containerAt: (address) => index.at(address),
     otherAddresses: () => [],
     isPending: (address) => unnamed.has(address),
   })
@@ -78,7 +78,10 @@ it("answers from the asker's own networks first, at any of its addresses", async
 it('refuses no client about whom Docker may still tell', async () => {
   const { ask, inDocker, unnamed, clock, responder } = withDocker('')
   unnamed.add('192.0.2.2')
-  const waiting = [ask('example.test', 'A', { from: '192.0.2.2' }), responder.admits('192.0.2.2')]
+  const waiting = [
+    ask('example.test', 'A', { from: '192.0.2.2' }),
+    responder.isClientAllowed('192.0.2.2'),
+  ]
   inDocker('app', { backend: '192.0.2.2' })
   unnamed.clear()
   await clock.advance(20)

@@ -5,12 +5,12 @@ import { callIgnoringAllowedErrors, fuzz, stringifyIgnoringBigints } from '../..
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 
 fuzz({
-  'docker body'(chance) {
+  'docker body'(random) {
     const text = JSON.stringify({ PoolID: 'p', Options: { a: 'b' }, Address: '172.16.4.2' })
     const changed =
-      chance.next() < 0.5
-        ? stringifyIgnoringBigints(mutateValue(JSON.parse(text), chance))
-        : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
+      random.next() < 0.5
+        ? stringifyIgnoringBigints(mutateValue(JSON.parse(text), random))
+        : Buffer.from(mutateBytes(Buffer.from(text), random)).toString()
     callIgnoringAllowedErrors([IpamDriverError], () => parseBody(changed))
   },
 })

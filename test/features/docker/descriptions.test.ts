@@ -33,30 +33,33 @@ async function workloadFrom(
   answers: { container?: Answer[]; image: Answer[] },
 ): Promise<Workload | undefined> {
   const engine = await startFakeDockerEngine()
-  const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
+  const agentControl = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
-  await operator.command({ type: 'allocate', request: { ...makeLeaseRequest('', {}), attachment } })
+  await agentControl.command({
+    type: 'allocate',
+    request: { ...makeLeaseRequest('', {}), attachment },
+  })
   const NetworkSettings = { Networks: { starling: { IPAddress: '172.16.8.2' } } }
   const container = { Id: 'c', Name: `/${name}`, Image: 'i', Config: { Labels }, NetworkSettings }
-  engine.answers.set('/containers/json', [[200, [container]]])
-  engine.answers.set('/containers/c/json', [...(answers.container ?? []), [200, container]])
-  engine.answers.set('/images/i/json', answers.image)
+  engine.queuedResponses.set('/containers/json', [[200, [container]]])
+  engine.queuedResponses.set('/containers/c/json', [...(answers.container ?? []), [200, container]])
+  engine.queuedResponses.set('/images/i/json', answers.image)
   const clock = new FakeClock()
   const watch = new DockerEventWatcher({
-    operator,
+    agentControl,
     clock,
     effects: new FeatureEffectDispatcher(assert.ifError),
     reportProblem: () => undefined,
     engine: createDockerClient(engine.host),
     driver: 'starling',
     stateDir: '/nonexistent',
-    instance: async () => 'running',
-    silent: async () => [],
+    identifyDockerd: async () => 'running',
+    findUnresponsive: async () => [],
   })
   t.after(() => watch.close().then(engine.stop))
   const described = await until('the container is described', async () => {
     await clock.advance(2_000)
-    return operator.commands.find((command) => command.type === 'describe')
+    return agentControl.commands.find((command) => command.type === 'describe')
   })
   return described.details.workload
 }

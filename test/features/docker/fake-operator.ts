@@ -22,7 +22,7 @@ export class FakeAgentControl implements AgentControl {
   readonly leases = new Map<string, Lease>()
   subnets: readonly Prefix[]
   /** If set, the result of every command. */
-  refusal: CommandResult | undefined
+  forcedResult: CommandResult | undefined
 
   constructor(...subnets: readonly Prefix[]) {
     this.subnets = subnets
@@ -55,7 +55,7 @@ export class FakeAgentControl implements AgentControl {
 
   async command(command: AgentCommand): Promise<CommandResult> {
     this.commands.push(command)
-    if (this.refusal) return this.refusal
+    if (this.forcedResult) return this.forcedResult
     if (command.type === 'allocate') return this.#allocate(command.request)
     if (command.type === 'release') return this.#release(command.attachment)
     const lease = command.type === 'describe' && this.leases.get(command.address.text)
@@ -77,7 +77,7 @@ export class FakeAgentControl implements AgentControl {
     }
     const families = request.families === 'served' ? [4 as const] : request.families
     const subnet = this.subnets.find(({ family }) => families.includes(family))
-    const free = requested ?? (subnet && this.#free(subnet))
+    const free = requested ?? (subnet && this.#findFreeAddress(subnet))
     if (!subnet || !free) return { ok: false, code: 'exhausted', message: 'no address is free' }
     const { attachment, name, witness, mac } = request
     const lease: Lease = {
@@ -94,7 +94,7 @@ export class FakeAgentControl implements AgentControl {
     return { ok: true, message: 'granted', leases: [lease] }
   }
 
-  #free(subnet: Prefix): Address | undefined {
+  #findFreeAddress(subnet: Prefix): Address | undefined {
     for (let value = subnet.first + 2n; value < subnet.last; value += 1n) {
       const candidate = address(subnet.family, value)
       if (containsAddress(subnet, candidate) && !this.leases.has(candidate.text)) return candidate

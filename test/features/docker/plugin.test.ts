@@ -28,7 +28,7 @@ const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress'
 
 let socket = ''
 let sockets = 0
-let operator: FakeAgentControl
+let agentControl: FakeAgentControl
 let listener: ClosableListener | undefined
 const reports: ProblemReport[] = []
 /** Nobody answers for these addresses. */
@@ -37,7 +37,7 @@ const silent = new Set<string>()
 beforeEach(() => {
   sockets += 1
   socket = join(directory, `${sockets}`, 'plugins', 'starling.sock')
-  operator = new FakeAgentControl(prefixOf(pool), prefixOf(pool6))
+  agentControl = new FakeAgentControl(prefixOf(pool), prefixOf(pool6))
   reports.length = 0
   silent.clear()
 })
@@ -46,8 +46,8 @@ afterEach(() => listener?.close())
 async function open(clock: Clock = realClock): Promise<void> {
   listener = await serveDockerIpamPlugin({
     listen: (server) => listenOnSocket(server, socket, '--docker-plugin'),
-    operator,
-    silent: async (questions) =>
+    agentControl,
+    findUnresponsive: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
     clock,
     reportProblem: (report) => reports.push(report),
@@ -131,7 +131,7 @@ describe('the driver', () => {
     })
     assert.deepEqual(await done('ReleasePool', { PoolID: pool }), {})
     assert.deepEqual(await done('ReleasePool', { PoolID: 'long ago' }), {})
-    assert.deepEqual(operator.commands, [])
+    assert.deepEqual(agentControl.commands, [])
   })
 
   test('refuses at once what Docker would otherwise repeat for ever, and says what to do', async () => {
@@ -157,7 +157,7 @@ describe('the driver', () => {
       Address: '172.16.8.3/22',
       Data: {},
     })
-    const [lease] = operator.leases.values()
+    const [lease] = agentControl.leases.values()
     assert.deepEqual(lease?.attachment, { door: 'docker', network: pool, id: mac, ifname: '' })
     assert.equal(lease?.mac, mac)
   })
@@ -180,13 +180,13 @@ describe('the driver', () => {
     const auxiliary = { Address: '172.16.8.9' }
     for (const options of [{}, null])
       assert.equal((await requestAddress(options as object, auxiliary)).Address, '172.16.8.9/22')
-    assert.equal(operator.leases.get('172.16.8.9')?.attachment.id, '172.16.8.9')
+    assert.equal(agentControl.leases.get('172.16.8.9')?.attachment.id, '172.16.8.9')
     const { Address } = await requestAddress(macOption(mac))
     const again = await requestAddress({}, { Address: String(Address).split('/')[0] })
     assert.equal(again.Address, Address)
-    assert.equal(operator.leases.size, 2)
+    assert.equal(agentControl.leases.size, 2)
     await done('ReleaseAddress', { PoolID: pool, Address: '172.16.8.9' })
-    assert.equal(operator.leases.size, 1)
+    assert.equal(agentControl.leases.size, 1)
   })
 
   test('returns the gateway whenever asked, and accepts its release', async () => {
@@ -200,25 +200,25 @@ describe('the driver', () => {
       /the gateway of .* is 172\.16\.8\.1: leave --gateway out/,
     )
     assert.deepEqual(await done('ReleaseAddress', { PoolID: pool, Address: '172.16.8.1' }), {})
-    assert.deepEqual(operator.commands, [])
+    assert.deepEqual(agentControl.commands, [])
   })
 
   test('names the lease after the endpoint', async () => {
     await requestAddress({ ...macOption(mac), 'com.docker.network.endpoint.name': 'web' })
-    assert.equal(operator.leases.get('172.16.8.2')?.name, 'web')
+    assert.equal(agentControl.leases.get('172.16.8.2')?.name, 'web')
   })
 
   test('releases granted addresses, and accepts the release of others', async () => {
     await requestAddress(macOption(mac))
     for (const Address of ['172.16.8.2', '172.16.8.2', '172.16.8.200', '172.16.8.2/22'])
       assert.deepEqual(await done('ReleaseAddress', { PoolID: pool, Address }), {})
-    assert.equal(operator.leases.size, 0)
+    assert.equal(agentControl.leases.size, 0)
   })
 
   test('never releases an address from another door', async () => {
     const attachment = { door: 'cni', network: 'pods', id: 'c1', ifname: 'eth0' } as const
     const held = address(4, prefixOf(pool).first + 5n)
-    operator.leases.set(held.text, {
+    agentControl.leases.set(held.text, {
       attachment,
       address: held,
       subnet: prefixOf(pool),
@@ -232,22 +232,22 @@ describe('the driver', () => {
     await refused('ReleaseAddress', release, /172\.16\.8\.5 is not Docker's: .* by cni/)
     const other = { ...release, Options: macOption(mac) }
     await refused('RequestAddress', other, /172\.16\.8\.5 is taken/)
-    assert.ok(operator.leases.has(held.text))
+    assert.ok(agentControl.leases.has(held.text))
   })
 
   test("passes on the agent's reason for a refusal", async () => {
-    operator.refusal = { ok: false, code: 'exhausted', message: 'IP allocation exhausted' }
+    agentControl.forcedResult = { ok: false, code: 'exhausted', message: 'IP allocation exhausted' }
     const asked = { PoolID: pool, Options: macOption(mac) }
     await refused('RequestAddress', asked, /IP allocation exhausted/)
   })
 
   test('keeps no address from a subnet that was lost during the request', async () => {
     const lost = prefixOf('172.16.12.0/22')
-    const { subnets } = operator
-    operator.subnets = [...subnets, lost]
+    const { subnets } = agentControl
+    agentControl.subnets = [...subnets, lost]
     const asked = { PoolID: lost.text, Options: macOption(mac) }
     await refused('RequestAddress', asked, /172\.16\.12\.0\/22 is not this host's subnet/)
-    assert.equal(operator.leases.size, 0)
+    assert.equal(agentControl.leases.size, 0)
   })
 
   test('gives an address to its next container if the former one was never released', async () => {
@@ -257,21 +257,21 @@ describe('the driver', () => {
     await refused('RequestAddress', next, /172\.16\.8\.77 is taken/)
     silent.add('172.16.8.77')
     assert.equal((await done('RequestAddress', next)).Address, '172.16.8.77/22')
-    assert.equal(operator.leases.get('172.16.8.77')?.mac, '02:42:ac:10:08:09')
+    assert.equal(agentControl.leases.get('172.16.8.77')?.mac, '02:42:ac:10:08:09')
   })
 
   test('recognises a call that Docker repeats without its contents', async () => {
     await requestAddress(macOption(mac))
     await refused('RequestAddress', '', /start the container again/)
     assert.deepEqual(await done('ReleaseAddress', ''), {})
-    assert.equal(operator.leases.size, 1)
+    assert.equal(agentControl.leases.size, 1)
   })
 
   test('finishes its work before its socket closes', async () => {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const command = operator.command.bind(operator)
+    const command = agentControl.command.bind(agentControl)
     const asked = new Promise<void>((begun) => {
-      operator.command = async (each) => {
+      agentControl.command = async (each) => {
         begun()
         await promise
         return command(each)
@@ -323,7 +323,7 @@ describe('bad input gets an answer, and nothing is lost:', () => {
   for (const [name, call, body, why] of cases) {
     test(name, async () => {
       await refused(call, body, why)
-      assert.equal(operator.leases.size, 0)
+      assert.equal(agentControl.leases.size, 0)
       await requestAddress(macOption(mac))
     })
   }
@@ -390,15 +390,15 @@ describe('the door', () => {
   })
 
   test('lets requests wait for the subnet of an agent that has just started', async () => {
-    operator.subnets = []
+    agentControl.subnets = []
     await open()
     const asked = done('RequestPool', { Pool: pool })
-    operator.subnets = [prefixOf(pool)]
+    agentControl.subnets = [prefixOf(pool)]
     assert.equal((await asked).Pool, pool)
   })
 
   test('stops waiting for a subnet when it closes', async () => {
-    operator.subnets = []
+    agentControl.subnets = []
     await open()
     const cutOff = refused('RequestPool', { Pool: pool }, /start the container again/)
     await post('Plugin.Activate')
@@ -407,7 +407,7 @@ describe('the door', () => {
   })
 
   test('does not wait for ever', async () => {
-    operator.subnets = []
+    agentControl.subnets = []
     let now = 0
     await open({
       now: () => now,

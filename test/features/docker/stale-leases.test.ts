@@ -11,14 +11,14 @@ import { FakeAgentControl } from './fake-operator.ts'
 
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
-  const operator = new FakeAgentControl(prefixOf(subnet))
-  const grant = async (id: string, grantor: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
-    const attachment = { door: grantor, network: subnet, id, ifname: '' }
-    await operator.command({
+  const agentControl = new FakeAgentControl(prefixOf(subnet))
+  const grant = async (id: string, source: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
+    const attachment = { door: source, network: subnet, id, ifname: '' }
+    await agentControl.command({
       type: 'allocate',
       request: { ...makeLeaseRequest('', {}), attachment, mac },
     })
-    return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
+    return agentControl.view().ipam.of(attachment)[0]?.address.text ?? ''
   }
   const listed = [await grant('listed')]
   const starting = await grant('starting')
@@ -27,14 +27,14 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
   await grant('reserved', 'docker', '')
   await grant('of CNI', 'cni')
   await releaseStaleLeases({
-    operator,
+    agentControl,
     engine: {
       networks: async () => [
         { name: 'pods', subnets: [subnet] } as Partial<DockerNetwork> as DockerNetwork,
       ],
-      attached: async () => [{ name: 'any', addresses: [...listed] }],
+      attachedContainers: async () => [{ name: 'any', addresses: [...listed] }],
     },
-    async silent(questions) {
+    async findUnresponsive(questions) {
       listed.push(starting)
       await grant('new')
       return questions.flatMap(({ address }) => (address.text === answering ? [] : address))
@@ -42,7 +42,7 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
     signal: new AbortController().signal,
   })
   assert.deepEqual(
-    [...operator.leases.values()].map(({ attachment }) => attachment.id),
+    [...agentControl.leases.values()].map(({ attachment }) => attachment.id),
     ['listed', 'starting', 'answering', 'reserved', 'of CNI', 'new'],
   )
 })

@@ -21,9 +21,12 @@ const sigterm = 15
 async function running(t: TestContext, config: object = {}, State: object = {}) {
   const fake = await startFakeDockerEngine()
   t.after(fake.stop)
-  const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
+  const agentControl = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
-  await operator.command({ type: 'allocate', request: { ...makeLeaseRequest('', {}), attachment } })
+  await agentControl.command({
+    type: 'allocate',
+    request: { ...makeLeaseRequest('', {}), attachment },
+  })
   const container = {
     Id: 'c',
     Name: '/api',
@@ -32,26 +35,35 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
     Config: { Labels: { 'starling.address': 'auto' }, ...config },
     NetworkSettings: { Networks: { starling: { IPAddress: '172.16.8.2' } } },
   }
-  fake.answers.set('/containers/c/json', [[200, container]])
-  fake.answers.set('/images/i/json', [[200, {}]])
+  fake.queuedResponses.set('/containers/c/json', [[200, container]])
+  fake.queuedResponses.set('/images/i/json', [[200, {}]])
   const stateDir = await mkdtemp(join(tmpdir(), 'starling-states-'))
   t.after(() => rm(stateDir, { recursive: true }))
   const clock = new FakeClock()
   const start = async (): Promise<ContainerMetadataSync> => {
-    const descriptions = new ContainerMetadataSync({
-      operator,
+    const metadata = new ContainerMetadataSync({
+      agentControl,
       clock,
       stateDir,
       engine: createDockerClient(fake.host),
       reportProblem: () => undefined,
-      described: () => undefined,
+      onMetadataStored: () => undefined,
     })
-    await descriptions.read('c')
-    await descriptions.close()
-    return descriptions
+    await metadata.syncContainer('c')
+    await metadata.close()
+    return metadata
   }
-  const state = () => operator.leases.get('172.16.8.2')?.workload?.state
-  return { descriptions: await start(), start, state, clock, fake, container, operator, stateDir }
+  const state = () => agentControl.leases.get('172.16.8.2')?.workload?.state
+  return {
+    descriptions: await start(),
+    start,
+    state,
+    clock,
+    fake,
+    container,
+    operator: agentControl,
+    stateDir,
+  }
 }
 
 for (const [StopSignal, stops, other] of [
@@ -64,40 +76,43 @@ for (const [StopSignal, stops, other] of [
 ] as const)
   test(`with the stop signal ${StopSignal ?? 'unset'}, ${stops} stops a container and ${other} does not`, async (t) => {
     const { descriptions, state } = await running(t, { StopSignal })
-    await descriptions.signalled('c', other)
+    await descriptions.handleSignal('c', other)
     assert.equal(state(), undefined)
-    await descriptions.signalled('c', stops)
+    await descriptions.handleSignal('c', stops)
     assert.equal(state(), 'stopping')
   })
 
 test('a container that outlives its stop signal by an hour serves again, also after a restart of the agent', async (t) => {
   const { descriptions, start, state, clock } = await running(t, { StopTimeout: 60 })
-  await descriptions.signalled('c', sigterm)
+  await descriptions.handleSignal('c', sigterm)
   const restarted = await start()
   await clock.advance(3_655_000)
-  await restarted.expireStops()
+  await restarted.expireStopSignals()
   assert.equal(state(), 'stopping')
   await clock.advance(10_000)
-  await restarted.expireStops()
+  await restarted.expireStopSignals()
   assert.equal(state(), undefined)
 })
 
 test("an event counts over Docker's older answer", async (t) => {
   const { descriptions, state } = await running(t)
-  await Promise.all([descriptions.read('c'), descriptions.changed('c', { isPaused: true })])
+  await Promise.all([
+    descriptions.syncContainer('c'),
+    descriptions.handleStateChange('c', { isPaused: true }),
+  ])
   assert.equal(state(), 'paused')
 })
 
 test('a container that serves nothing has no state, so that its leases are not written again', async (t) => {
   const { descriptions, state } = await running(t, { Labels: {} })
-  await descriptions.signalled('c', sigterm)
-  await descriptions.read('c')
+  await descriptions.handleSignal('c', sigterm)
+  await descriptions.syncContainer('c')
   assert.equal(state(), undefined)
 })
 
 test('a container that has started again while the agent was away is not stopping', async (t) => {
   const { descriptions, start, state, container } = await running(t)
-  await descriptions.signalled('c', sigterm)
+  await descriptions.handleSignal('c', sigterm)
   container.State.StartedAt = 'second'
   await start()
   assert.equal(state(), undefined)
@@ -107,11 +122,11 @@ test('a healthy container stays ready through a live-restore, but not through it
   const Health = { Status: 'healthy' }
   const { descriptions, start, state, container } = await running(t, {}, { Health })
   Health.Status = 'starting'
-  await descriptions.read('c')
+  await descriptions.syncContainer('c')
   await start()
   assert.equal(state(), undefined)
   container.State.StartedAt = 'second'
-  await descriptions.read('c')
+  await descriptions.syncContainer('c')
   assert.equal(state(), 'starting')
 })
 
@@ -119,12 +134,12 @@ test('a container keeps its labels through a reboot after its image has gone, un
   const { start, fake, operator, stateDir } = await running(t)
   const { workload, ...undescribed } = operator.leases.get('172.16.8.2') ?? assert.fail()
   operator.leases.set('172.16.8.2', undescribed)
-  fake.answers.delete('/images/i/json')
+  fake.queuedResponses.delete('/images/i/json')
   await start()
   assert.deepEqual(operator.leases.get('172.16.8.2')?.workload, workload)
-  fake.answers.delete('/containers/c/json')
+  fake.queuedResponses.delete('/containers/c/json')
   const later = await start()
-  await later.prune()
+  await later.pruneStoredLabels()
   await later.close()
   assert.deepEqual(await readdir(stateDir), [])
 })

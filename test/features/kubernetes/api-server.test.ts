@@ -11,8 +11,8 @@ import { FakeKubernetesApi } from './fake-api.ts'
 it('waits for a list longer than for a connection or another answer', async (t) => {
   const api = await FakeKubernetesApi.start(t)
   const held = Promise.withResolvers<ServerResponse>()
-  api.answers.list = held.resolve
-  api.answers.patch = () => {}
+  api.responseOverrides.list = held.resolve
+  api.responseOverrides.patch = () => {}
   const items: unknown[] = []
   const slow = api.client.list('/api/v1/pods', (item) => items.push(item))
   const response = await held.promise
@@ -22,7 +22,11 @@ it('waits for a list longer than for a connection or another answer', async (t) 
   t.after(() => frozen.close())
   await once(frozen, 'listening')
   const port = `${(frozen.address() as AddressInfo).port}`
-  const other = new KubernetesClient(t.signal, { host: '127.0.0.1', port, account: api.account })
+  const other = new KubernetesClient(t.signal, {
+    host: '127.0.0.1',
+    port,
+    serviceAccountDir: api.serviceAccountDirectory,
+  })
   await Promise.all(
     [other.list('/api/v1/pods', () => {}), api.client.patch('/api/v1/nodes/a', {})].map((each) =>
       assert.rejects(each, /127\.0\.0\.1 does not answer/),

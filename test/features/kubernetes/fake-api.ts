@@ -15,9 +15,9 @@ import { loopbackCertificate } from '../../../simulations/lab/certificate.ts'
 import { KubernetesClient } from '../../../src/features/kubernetes/api-server.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'
-type Answer = (response: ServerResponse) => void
+type Responder = (response: ServerResponse) => void
 
-interface State {
+interface ResourceSnapshot {
   readonly version: number
   readonly items: readonly Node[]
 }
@@ -25,83 +25,87 @@ interface State {
 const certificate = loopbackCertificate()
 
 export const expiredStatus: Status = { code: 410, message: 'too old resource version' }
-const tooLarge: Status = {
+const versionTooLargeStatus: Status = {
   code: 504,
   message: 'Too large resource version',
   details: { causes: [{ reason: 'ResourceVersionTooLarge' }], retryAfterSeconds: 1 },
 }
 
 export const errorResponse =
-  (status: Status, headers = {}): Answer =>
+  (status: Status, headers = {}): Responder =>
   (response) =>
     response.writeHead(status.code ?? 500, headers).end(JSON.stringify(status))
 
 export const answerWithErrorEvent =
-  (status: Status): Answer =>
+  (status: Status): Responder =>
   (response) =>
     response.end(`${JSON.stringify({ type: 'ERROR', object: status })}\n`)
 
 export class FakeKubernetesApi {
   client!: KubernetesClient
   /** The directory of the service account. */
-  account!: string
-  etcd: State = { version: 10, items: [] }
+  serviceAccountDirectory!: string
+  etcd: ResourceSnapshot = { version: 10, items: [] }
   /**
    * If set, simulates a stale watch cache: list requests that accept cached data return this state instead of `etcd`.
    */
-  cache: State | undefined
+  staleCache: ResourceSnapshot | undefined
   /** The oldest resource version that can still be watched. Older watches fail with 410. */
-  oldest = 0
+  oldestWatchableVersion = 0
   /** Overrides for the normal responses, by verb. */
-  readonly answers: { [Key in Verb]?: Answer | undefined } = {}
-  connections = 0
-  packedLists = 0
+  readonly responseOverrides: { [Key in Verb]?: Responder | undefined } = {}
+  connectionCount = 0
+  gzippedListCount = 0
   #requests: string[] = []
   readonly #history: { readonly version: number; readonly line: string }[] = []
   readonly #watches = new Map<ServerResponse, number>()
   readonly #server = createServer(certificate, (request, response) =>
-    this.#answer(request.resume(), response),
+    this.#handleRequest(request.resume(), response),
   ).on('secureConnection', () => {
-    this.connections += 1
+    this.connectionCount += 1
   })
 
   static async start(t: TestContext): Promise<FakeKubernetesApi> {
     const api = new FakeKubernetesApi()
-    const account = await mkdtemp(join(tmpdir(), 'starling-account-'))
-    await writeFile(join(account, 'ca.crt'), certificate.cert)
-    await writeFile(join(account, 'token'), 'secret')
-    api.account = account
+    const serviceAccountDir = await mkdtemp(join(tmpdir(), 'starling-account-'))
+    await writeFile(join(serviceAccountDir, 'ca.crt'), certificate.cert)
+    await writeFile(join(serviceAccountDir, 'token'), 'secret')
+    api.serviceAccountDirectory = serviceAccountDir
     api.#server.keepAliveTimeout = 0
     await once(api.#server.listen(0, '127.0.0.1'), 'listening')
     const { port } = api.#server.address() as AddressInfo
     const stop = new AbortController()
-    api.client = new KubernetesClient(stop.signal, { host: '127.0.0.1', port: `${port}`, account })
+    api.client = new KubernetesClient(stop.signal, {
+      host: '127.0.0.1',
+      port: `${port}`,
+      serviceAccountDir,
+    })
     t.after(async () => {
       stop.abort()
       api.#server.close().closeAllConnections()
-      await rm(account, { recursive: true })
+      await rm(serviceAccountDir, { recursive: true })
     })
     return api
   }
 
   /** Returns the requests received since the last call, each as its verb and resource version. */
-  requests(): string[] {
+  takeRequests(): string[] {
     return this.#requests.splice(0)
   }
 
   put(name: string, { metadata, ...rest }: Node = {}): void {
-    this.#change('MODIFIED', { ...rest, metadata: { ...metadata, name } })
+    this.#applyChange('MODIFIED', { ...rest, metadata: { ...metadata, name } })
   }
 
   delete(name: string): void {
-    this.#change('DELETED', { metadata: { name } })
+    this.#applyChange('DELETED', { metadata: { name } })
   }
 
   bookmark(): void {
-    this.#change('BOOKMARK', {})
+    this.#applyChange('BOOKMARK', {})
   }
 
-  restore(backup: State): void {
+  restore(backup: ResourceSnapshot): void {
     this.etcd = backup
     this.#history.length = 0
   }
@@ -116,7 +120,7 @@ export class FakeKubernetesApi {
     this.#watches.clear()
   }
 
-  #change(type: string, { metadata = {}, ...rest }: Node): void {
+  #applyChange(type: string, { metadata = {}, ...rest }: Node): void {
     const version = this.etcd.version + 1
     const object = { ...rest, metadata: { ...metadata, resourceVersion: `${version}` } }
     const others = this.etcd.items.filter(
@@ -129,26 +133,28 @@ export class FakeKubernetesApi {
     for (const [response, from] of this.#watches) if (version > from) response.write(line)
   }
 
-  #answer({ url, method, headers }: IncomingMessage, response: ServerResponse): void {
+  #handleRequest({ url, method, headers }: IncomingMessage, response: ServerResponse): void {
     const query = new URLSearchParams(url?.split('?')[1])
     const version = query.get('resourceVersion')
     const read = query.has('watch') ? 'watch' : query.has('fieldSelector') ? 'verify' : 'list'
     const verb = method === 'PATCH' ? 'patch' : read
     this.#requests.push(`${verb} ${verb === 'patch' ? url : (version ?? 'etcd')}`)
     const answer =
-      headers.authorization === 'Bearer secret' ? this.answers[verb] : errorResponse({ code: 401 })
+      headers.authorization === 'Bearer secret'
+        ? this.responseOverrides[verb]
+        : errorResponse({ code: 401 })
     if (answer) answer(response)
     else if (verb === 'patch') response.end('{}')
-    else if (verb === 'watch') this.#watch(Number(version), response)
-    else this.#list(query, headers['accept-encoding'] === 'gzip', response)
+    else if (verb === 'watch') this.#serveWatch(Number(version), response)
+    else this.#serveList(query, headers['accept-encoding'] === 'gzip', response)
   }
 
   /**
    * Serves a watch request by streaming the changes after resource version `from`. Like the real API server, it
    * accepts a version that it has not reached yet.
    */
-  #watch(from: number, response: ServerResponse): void {
-    if (from < this.oldest) {
+  #serveWatch(from: number, response: ServerResponse): void {
+    if (from < this.oldestWatchableVersion) {
       answerWithErrorEvent(expiredStatus)(response)
       return
     }
@@ -157,11 +163,11 @@ export class FakeKubernetesApi {
     this.#watches.set(response, from)
   }
 
-  #list(query: URLSearchParams, mayPack: boolean, response: ServerResponse): void {
+  #serveList(query: URLSearchParams, acceptsGzip: boolean, response: ServerResponse): void {
     const wanted = query.get('resourceVersion')
-    const { version, items } = wanted === null ? this.etcd : (this.cache ?? this.etcd)
+    const { version, items } = wanted === null ? this.etcd : (this.staleCache ?? this.etcd)
     if (Number(wanted) > version) {
-      errorResponse(tooLarge)(response)
+      errorResponse(versionTooLargeStatus)(response)
       return
     }
     const from = Number(query.get('continue'))
@@ -169,9 +175,9 @@ export class FakeKubernetesApi {
     const metadata = { resourceVersion: `${version}`, continue: to < items.length ? `${to}` : '' }
     const page = query.has('fieldSelector') ? [] : items.slice(from, to)
     const text = JSON.stringify({ metadata, items: page })
-    const isPacked = mayPack && page.length > 0
-    if (isPacked) this.packedLists += 1
-    response.writeHead(200, isPacked ? { 'content-encoding': 'gzip' } : {})
-    response.end(isPacked ? gzipSync(text) : text)
+    const isGzipped = acceptsGzip && page.length > 0
+    if (isGzipped) this.gzippedListCount += 1
+    response.writeHead(200, isGzipped ? { 'content-encoding': 'gzip' } : {})
+    response.end(isGzipped ? gzipSync(text) : text)
   }
 }

@@ -34,18 +34,18 @@ async function setUp(t: TestContext, rng = () => 0) {
     reportProblem: ({ reason }) => {
       seen.problem = reason
     },
-    changed: () => {
+    onChange: () => {
       seen.changes += 1
     },
   })
   let round = Promise.resolve(0)
   /** Starts a round, and waits until its watch is open. */
   const open = async () => {
-    round = nodes.follow()
-    await soon('a watch is open', () => clock.armed.length > 0)
+    round = nodes.listAndWatch()
+    await soon('a watch is open', () => clock.timerDeadlines.length > 0)
   }
   const end = (afterMs: number) => {
-    clock.pass(afterMs)
+    clock.advance(afterMs)
     api.endWatches()
     return round
   }
@@ -55,7 +55,7 @@ async function setUp(t: TestContext, rng = () => 0) {
   }
   const rounds = async (count: number) => {
     const pauses: number[] = []
-    while (pauses.length < count) pauses.push(await nodes.follow())
+    while (pauses.length < count) pauses.push(await nodes.listAndWatch())
     return pauses
   }
   /** A lost Node has no address, and ends in a question mark. */
@@ -78,8 +78,11 @@ describe('following Nodes', () => {
     api.bookmark()
     await end(120_000)
     await open()
-    assert.deepEqual(api.requests(), ['list 0', 'watch 12', 'watch 16'])
-    assert.deepEqual([names(), seen.changes, api.connections, api.packedLists], ['b c', 3, 1, 1])
+    assert.deepEqual(api.takeRequests(), ['list 0', 'watch 12', 'watch 16'])
+    assert.deepEqual(
+      [names(), seen.changes, api.connectionCount, api.gzippedListCount],
+      ['b c', 3, 1, 1],
+    )
   })
 
   for (const how of ['dies', 'shuts down']) {
@@ -90,7 +93,7 @@ describe('following Nodes', () => {
       api.delete('a')
       await open()
       await end(120_000)
-      assert.deepEqual(api.requests(), ['list 0', 'watch 12', 'verify 12', 'watch 12'])
+      assert.deepEqual(api.takeRequests(), ['list 0', 'watch 12', 'verify 12', 'watch 12'])
       assert.equal(names(), 'b')
     })
   }
@@ -100,30 +103,30 @@ describe('following Nodes', () => {
     await open()
     await cut()
     api.delete('a')
-    api.oldest = 13
-    api.requests()
+    api.oldestWatchableVersion = 13
+    api.takeRequests()
     await open()
-    assert.deepEqual(api.requests(), ['verify 12', 'watch 12', 'list 12', 'watch 13'])
+    assert.deepEqual(api.takeRequests(), ['verify 12', 'watch 12', 'list 12', 'watch 13'])
     assert.equal(names(), 'b')
   })
 
   it('gives up a watch that the server should have ended', async (t) => {
     const { api, clock, open, ended } = await setUp(t)
     await open()
-    clock.pass(135_000)
+    clock.advance(135_000)
     await ended()
     await open()
-    assert.deepEqual(api.requests(), ['list 0', 'watch 12', 'verify 12', 'watch 12'])
+    assert.deepEqual(api.takeRequests(), ['list 0', 'watch 12', 'verify 12', 'watch 12'])
   })
 
   it('follows any kind, by namespace and name', async (t) => {
     const api = await FakeKubernetesApi.start(t)
     for (const namespace of ['x', 'y']) api.put('web', { metadata: { namespace } })
-    api.answers.watch = errorResponse({ code: 403 })
-    const kind = { plural: 'Pods', path: '/api/v1/pods', factsOf: (pod: Pod) => pod.status }
-    const options = { clock: new ManualClock(), rng: () => 0, reportProblem() {}, changed() {} }
+    api.responseOverrides.watch = errorResponse({ code: 403 })
+    const kind = { plural: 'Pods', path: '/api/v1/pods', extractFields: (pod: Pod) => pod.status }
+    const options = { clock: new ManualClock(), rng: () => 0, reportProblem() {}, onChange() {} }
     const pods = new Reflector(api.client, kind, options)
-    await pods.round()
+    await pods.listAndWatch()
     assert.deepEqual([...pods.objects.keys()], ['x/web', 'y/web'])
   })
 })
@@ -135,19 +138,19 @@ describe('a server that fails', () => {
     ['forbids the watch', errorResponse({ code: 403, message: 'forbidden' }), /forbidden/],
     ['ends each watch at once', (response) => response.end(), /at once/],
     ['sends no JSON', (response) => response.end('<html>\n'), /JSON/],
-  ] satisfies [string, FakeKubernetesApi['answers']['watch'], RegExp][]
+  ] satisfies [string, FakeKubernetesApi['responseOverrides']['watch'], RegExp][]
   for (const [how, answer, reason] of failures) {
     it(`gets longer pauses, and is reported until it works, if it ${how}`, async (t) => {
       const { api, clock, open, rounds, seen } = await setUp(t)
-      api.answers.watch = answer
+      api.responseOverrides.watch = answer
       assert.deepEqual([await rounds(3), seen.problem], [[500, 1_000, 2_000], ''])
       assert.deepEqual(await rounds(4), [4_000, 8_000, 15_000, 15_000])
-      const lists = api.requests().filter((request) => request.startsWith('list'))
+      const lists = api.takeRequests().filter((request) => request.startsWith('list'))
       assert.equal(lists.length, how.includes('410') ? 7 : 1)
-      api.answers.watch = undefined
+      api.responseOverrides.watch = undefined
       await open()
       assert.match(seen.problem, reason)
-      clock.pass(2_000)
+      clock.advance(2_000)
       assert.equal(seen.problem, '')
     })
   }
@@ -157,7 +160,7 @@ describe('a server that fails', () => {
     const pauses: number[] = []
     for (const ms of [5_000, 5_000, 5_000, 30_000]) {
       await open()
-      clock.pass(ms)
+      clock.advance(ms)
       pauses.push(await cut())
     }
     assert.deepEqual(pauses, [750, 1_500, 3_000, 750])
@@ -165,24 +168,27 @@ describe('a server that fails', () => {
 
   it('gets the pause that it asks for, with jitter and within a limit', async (t) => {
     const { api, rounds } = await setUp(t, () => 0.5)
-    api.answers.list = errorResponse({ code: 429 }, { 'retry-after': '20' })
+    api.responseOverrides.list = errorResponse({ code: 429 }, { 'retry-after': '20' })
     assert.deepEqual(await rounds(1), [25_000])
-    api.answers.list = errorResponse({ code: 503 }, { 'retry-after': '86400' })
+    api.responseOverrides.list = errorResponse({ code: 503 }, { 'retry-after': '86400' })
     assert.deepEqual(await rounds(1), [375_000])
-    api.answers.list = undefined
-    api.answers.watch = answerWithErrorEvent({ code: 429, details: { retryAfterSeconds: 8 } })
+    api.responseOverrides.list = undefined
+    api.responseOverrides.watch = answerWithErrorEvent({
+      code: 429,
+      details: { retryAfterSeconds: 8 },
+    })
     assert.deepEqual(await rounds(1), [10_000])
   })
 
   it('takes no Node away with a list that is cut off, or is none', async (t) => {
     const { api, rounds, names } = await setUp(t)
-    api.answers.watch = answerWithErrorEvent(expiredStatus)
+    api.responseOverrides.watch = answerWithErrorEvent(expiredStatus)
     await rounds(1)
     const start = '{"metadata":{"resourceVersion":"13"},"items":[{"metadata":{"name":"a"}}'
     const packed = gzipSync(`${start}]}`).subarray(0, -12)
     for (const body of [start, '{}', packed]) {
       const headers = body === packed ? { 'content-encoding': 'gzip' } : {}
-      api.answers.list = (response) => response.writeHead(200, headers).end(body)
+      api.responseOverrides.list = (response) => response.writeHead(200, headers).end(body)
       await rounds(1)
       assert.equal(names(), 'a b')
     }
@@ -193,14 +199,14 @@ describe('a server that is behind', () => {
   it('cannot take a Node away with a stale cache', async (t) => {
     const { api, open, end, names } = await setUp(t)
     await open()
-    api.cache = api.etcd
+    api.staleCache = api.etcd
     api.put('c', { status })
     await end(120_000)
     api.bookmark()
-    api.oldest = 14
-    api.requests()
+    api.oldestWatchableVersion = 14
+    api.takeRequests()
     await open()
-    assert.deepEqual(api.requests(), ['watch 13', 'list 13', 'list etcd', 'watch 14'])
+    assert.deepEqual(api.takeRequests(), ['watch 13', 'list 13', 'list etcd', 'watch 14'])
     assert.equal(names(), 'a b c')
   })
 
@@ -211,9 +217,9 @@ describe('a server that is behind', () => {
     for (const name of ['c', 'd', 'e']) api.put(name, { status })
     await end(40_000)
     api.restore(backup)
-    api.requests()
+    api.takeRequests()
     await open()
-    assert.deepEqual(api.requests(), ['verify 15', 'list etcd', 'watch 12'])
+    assert.deepEqual(api.takeRequests(), ['verify 15', 'list etcd', 'watch 12'])
     assert.equal(names(), 'a b c? d? e?')
     for (const name of ['c', 'd']) api.put(name, { status })
     api.delete('d')
@@ -239,14 +245,14 @@ describe('a server that is behind', () => {
     for (const name of ['a', 'c']) api.put(name, { status })
     await open()
     assert.equal(names(), 'a b')
-    api.requests()
+    api.takeRequests()
     while (clock.now() < 7_200_000) {
       api.bookmark()
       await end(120_000)
       await open()
     }
     assert.deepEqual(
-      api.requests().filter((request) => !request.startsWith('watch')),
+      api.takeRequests().filter((request) => !request.startsWith('watch')),
       ['list 27'],
     )
     assert.equal(names(), 'a b? c')
@@ -255,27 +261,27 @@ describe('a server that is behind', () => {
   it('is read in pages from etcd', async (t) => {
     const { api, nodes, open } = await setUp(t)
     for (let count = 0; count < 600; count += 1) api.put(`n${count}`)
-    api.answers.list = (response) => {
-      api.answers.list = undefined
+    api.responseOverrides.list = (response) => {
+      api.responseOverrides.list = undefined
       errorResponse(expiredStatus)(response)
     }
     await open()
-    assert.deepEqual(api.requests(), ['list 0', 'list etcd', 'list etcd', 'watch 612'])
-    assert.deepEqual([nodes.hosts.length, api.connections], [602, 1])
+    assert.deepEqual(api.takeRequests(), ['list 0', 'list etcd', 'list etcd', 'watch 612'])
+    assert.deepEqual([nodes.hosts.length, api.connectionCount], [602, 1])
   })
 })
 
 describe('the mark on the own Node', () => {
   const patch = 'patch /api/v1/nodes/a/status'
   const patches = (api: FakeKubernetesApi) =>
-    api.requests().filter((each) => each.startsWith('patch'))
+    api.takeRequests().filter((each) => each.startsWith('patch'))
 
   it('is set once, also while lists and watch do not show it', async (t) => {
     const { api, nodes, rounds } = await setUp(t)
-    api.answers.watch = answerWithErrorEvent(expiredStatus)
+    api.responseOverrides.watch = answerWithErrorEvent(expiredStatus)
     for (const _ of [1, 2, 3]) {
       await rounds(1)
-      await nodes.mark('a', () => true)
+      await nodes.markNetworkReady('a', () => true)
     }
     assert.deepEqual(patches(api), [patch])
   })
@@ -284,15 +290,15 @@ describe('the mark on the own Node', () => {
     const { api, nodes, open, end } = await setUp(t)
     api.put('a', { status: marked })
     await open()
-    await nodes.mark('a', () => true)
+    await nodes.markNetworkReady('a', () => true)
     api.put('a', { status })
     await end(120_000)
-    await nodes.mark('a', () => false)
+    await nodes.markNetworkReady('a', () => false)
     assert.deepEqual(patches(api), [])
-    api.answers.patch = errorResponse({ code: 500 })
-    await assert.rejects(nodes.mark('a', () => true))
-    api.answers.patch = undefined
-    await nodes.mark('a', () => true)
+    api.responseOverrides.patch = errorResponse({ code: 500 })
+    await assert.rejects(nodes.markNetworkReady('a', () => true))
+    api.responseOverrides.patch = undefined
+    await nodes.markNetworkReady('a', () => true)
     assert.deepEqual(patches(api), [patch, patch])
   })
 })

@@ -28,7 +28,7 @@ let kernelWaitMs: number | undefined
 let now = 1_000
 const listeners = new Set<(note: LogNote) => void>()
 const traffic = emptyTrafficCounters()
-const applied = emptyHistogram([1, 10])
+const routeWriteDurations = emptyHistogram([1, 10])
 const report = (note: LogNote): void => {
   for (const listener of listeners) listener(note)
 }
@@ -37,7 +37,7 @@ async function open(): Promise<void> {
   port = await findFreePort()
   server = await serveMetrics({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    operator: {
+    agentControl: {
       view: () => view,
       watch: (listener) => {
         listeners.add(listener)
@@ -45,7 +45,7 @@ async function open(): Promise<void> {
       },
     },
     traffic,
-    applied,
+    routeWriteDurations,
     metrics: featureMetrics,
     offers: {},
     describe: messageCatalogue.describe,
@@ -155,8 +155,8 @@ describe('/metrics', () => {
     addToMessageCounts(traffic.gossip.sent, 900, 3)
     addToMessageCounts(traffic.sync.received.beat, 9)
     traffic.verdicts.reject += 1
-    addDurationToHistogram(applied, 4)
-    addDurationToHistogram(applied, 40)
+    addDurationToHistogram(routeWriteDurations, 4)
+    addDurationToHistogram(routeWriteDurations, 40)
     const after = await numbers()
     const grown = [...after].flatMap(([sample, value]) => {
       const growth = value - (before.get(sample) ?? 0)

@@ -11,7 +11,7 @@ import { featureParts, nftTablesOfFeatures, serviceBackendFixture } from './part
 
 const options = {
   parts: featureParts,
-  tables: nftTablesOfFeatures,
+  featureTables: nftTablesOfFeatures,
   pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
 }
 const full = 4_093
@@ -51,12 +51,14 @@ test('all 4,093 containers are known on every host, and the last costs no more b
   const cluster = new TestCluster()
   const join = (at: number): TestHost => {
     const node = nodesInIdOrder(3)[at] ?? assert.fail()
-    const host = cluster.running(node, { ...options, seeded: at > 0 })
+    const host = cluster.startHost(node, { ...options, hasSeeds: at > 0 })
     const places = [node.nextHop, addressOf(`fd00:a::${at + 1}`)]
-    host.kernel.readdress(places.map((address) => ({ address, length: lanPrefixLength(address) })))
-    host.disorder = { squash: true }
+    host.kernel.setUplinkAddresses(
+      places.map((address) => ({ address, length: lanPrefixLength(address) })),
+    )
+    host.deliveryFaults = { batch: true }
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     return host
   }
   const sender = join(0)
@@ -65,11 +67,11 @@ test('all 4,093 containers are known on every host, and the last costs no more b
   /** Returns the bytes sent for the last one. */
   const growTo = (count: number): number => {
     for (; started < count - 1; started += 1) start(sender, started)
-    cluster.pass(10_000)
+    cluster.advance(10_000)
     const from = sender.effects.length
     start(sender, started)
     started += 1
-    cluster.pass(500)
+    cluster.advance(500)
     return bytesSent(sender, from)
   }
   const few = growTo(21)

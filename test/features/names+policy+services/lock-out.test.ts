@@ -20,15 +20,15 @@ interface Layout {
   readonly name: string
   /** The tables that only this layout has. */
   readonly tables: readonly string[]
-  arrange(swarm: SimulatedCluster): void
+  arrange(cluster: SimulatedCluster): void
 }
 
 const layouts: readonly Layout[] = [
   {
     name: 'through the tunnel',
     tables: ['guard'],
-    arrange(swarm) {
-      for (const lan of [1, 2]) swarm.place(swarm.host(lan), uplinkAddressesOf(lan, lan))
+    arrange(cluster) {
+      for (const lan of [1, 2]) cluster.place(cluster.host(lan), uplinkAddressesOf(lan, lan))
     },
   },
   { name: 'with encryption', tables: ['killSwitch'], arrange: placeHostsBehindOneRouter },
@@ -46,7 +46,7 @@ const recentChanges: Readonly<Record<string, AgentCommand>> = {
 }
 
 function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
-  const swarm = new SimulatedCluster({
+  const cluster = new SimulatedCluster({
     world: new SimulatedWorld(seed),
     nodes: 3,
     pool: defaultScenarioPool(),
@@ -56,13 +56,13 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
     parts: featureParts,
   })
-  distributeClusterKey(swarm)
-  arrange(swarm)
-  swarm.start(swarm.hosts, 500)
-  swarm.settle('start')
-  for (const host of swarm.hosts) swarm.command(host, startContainer('shop'))
-  swarm.world.runFor(5_000)
-  return swarm
+  distributeClusterKey(cluster)
+  arrange(cluster)
+  cluster.start(cluster.hosts, 500)
+  cluster.settle('start')
+  for (const host of cluster.hosts) cluster.command(host, startContainer('shop'))
+  cluster.world.runFor(5_000)
+  return cluster
 }
 
 /** Returns the names of the host's tables, and `routes`, that contain one of the strings. */
@@ -74,23 +74,23 @@ function placesWith({ kernel }: SimulatedHost, traces: readonly string[]): strin
 }
 
 function assertLockedOut(layout: Layout, recentChange: AgentCommand, seed: number): void {
-  const swarm = startCluster(layout, seed)
-  const host = swarm.host(0)
-  const stolen = swarm.host(2)
+  const cluster = startCluster(layout, seed)
+  const host = cluster.host(0)
+  const stolen = cluster.host(2)
   const runUntil = (isDone: () => boolean): void => {
-    swarm.world.runUntil(isDone, { withinMs: 500, everyMs: 0.1 })
+    cluster.world.runUntil(isDone, { withinMs: 500, everyMs: 0.1 })
     assert.ok(isDone(), `seed ${seed}`)
   }
   const leases = stolen.agent?.view().ipam.leases() ?? []
-  const traces = [swarm.subnetOf(stolen) ?? '', ...leases.map(({ address }) => address.text)]
+  const traces = [cluster.subnetOf(stolen) ?? '', ...leases.map(({ address }) => address.text)]
   const everywhere = [...layout.tables, 'masquerade', 'policy', 'routes', 'services']
   assert.deepEqual(placesWith(host, traces), everywhere)
 
   const { firewall } = host.kernel
   stolen.command(recentChange)
   runUntil(() => host.kernel.firewall !== firewall)
-  swarm.disown(stolen)
-  rotateClusterKey(swarm, host, [stolen])
+  cluster.markStolen(stolen)
+  rotateClusterKey(cluster, host, [stolen])
   runUntil(() => host.replyToLastCommand?.ok === true)
   assert.deepEqual(placesWith(host, traces), [], `seed ${seed}`)
 }

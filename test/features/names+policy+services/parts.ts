@@ -17,14 +17,14 @@ import { makeLinksReadEvent } from '../policy/links.ts'
  * Creates the component that isolates projects, and sends it a fake `links-read` event. On a real host, an adapter
  * sends this event after reading the bridge's ports. Simulated hosts lack that adapter.
  */
-const withLinks: FeaturePartFactory = (context, base) => {
+const createPolicyWithFakeLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)
-  context.timer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
+  context.createTimer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
   return part
 }
 
 export const featureParts = [
-  withLinks,
+  createPolicyWithFakeLinks,
   servicesFeatureFactory({ mac: '', absent: [], isolates: true }),
   createNames,
 ]
@@ -34,13 +34,13 @@ export const nftTablesOfFeatures = features.flatMap((feature) => feature.tables 
 /** Describes a container in the `backend` group of a Nomad job, with a service address. */
 export function serviceBackendFixture(
   job: string,
-  more: Workload = {},
+  overrides: Workload = {},
 ): Pick<LeaseDetails, 'naming'> & { workload: Workload } {
   const labels = [['starling.address', 'auto'] as const]
   const workload = {
     ...nomadWorkload({ namespace: 'default', job, group: 'backend' }),
     labels,
-    ...more,
+    ...overrides,
   }
   return { workload, naming: nomadJobDnsNames(workload) }
 }

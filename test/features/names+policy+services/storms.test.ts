@@ -50,8 +50,8 @@ class ListSwarm extends SimulatedCluster {
     }
   }
 
-  override mark(what: string): void {
-    super.mark(what)
+  override addTimelineMark(what: string): void {
+    super.addTimelineMark(what)
     if (what.startsWith('settled')) return
     const random = this.#random
     const soon = (action: () => void) => this.world.after(random.between(0, churnMs), action)
@@ -60,7 +60,7 @@ class ListSwarm extends SimulatedCluster {
       soon(() => this.#start(host))
       soon(() => this.#start(host))
       soon(() => this.#changeHealth(host))
-      soon(() => this.tryRelease(host))
+      soon(() => this.releaseWithoutWaiting(host))
       // Each later start of this host uses the other version.
       if (this.#isMixed && random.chance(0.3)) host.isDowngraded = !host.isDowngraded
       if (this.#isMixed && random.chance(0.1)) soon(() => this.#restart(host))
@@ -147,14 +147,14 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1)
       pool: scenario.pool(nodes),
       seeds: scenario.seeds(nodes),
       timing: scenario.timing ?? {},
-      isSigned: scenario.isSigned ?? false,
+      isSigned: scenario.requiresCertificates ?? false,
       faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
       parts: featureParts,
     }
     const swarm = new ListSwarm(options, seed)
     swarm.network.pageLossRate = 0.3
     try {
-      scenario.play(swarm, 1)
+      scenario.run(swarm, 1)
     } catch (thrown) {
       // The violations say why.
       if (!(thrown instanceof ScenarioAborted)) throw thrown

@@ -39,11 +39,11 @@ function assertSameChanges(before: NftTableObjects, after: NftTableObjects): voi
 test('while containers come and go, the changed parts give all changes, and most parts stay', () => {
   const cluster = new TestCluster()
   const random = new Random(1)
-  const host = cluster.running(testNode(1), {
+  const host = cluster.startHost(testNode(1), {
     parts: featureParts,
-    tables: nftTablesOfFeatures,
+    featureTables: nftTablesOfFeatures,
   })
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   const running = new Map<string, string>()
   for (let step = 0; step < 200; step += 1) {
     const [ended] = step > 100 && random.chance(0.6) ? random.sample([...running.keys()], 1) : []
@@ -59,7 +59,7 @@ test('while containers come and go, the changed parts give all changes, and most
         request: { ...request, mac, ...serviceBackendFixture(`job${random.below(60)}`) },
       })
     }
-    cluster.pass(50)
+    cluster.advance(50)
     const ports = [...running].map(([name, each]) => ({
       name,
       mac: each,
@@ -67,10 +67,10 @@ test('while containers come and go, the changed parts give all changes, and most
       siblings: [],
     }))
     host.push(makeLinksReadEvent({ ports }))
-    cluster.pass(50)
+    cluster.advance(50)
   }
   for (const kept of [policyTable, servicesTable]) {
-    const all = host.desired(kept).flatMap((state) => state?.contents ?? [])
+    const all = host.desiredStates(kept).flatMap((state) => state?.contents ?? [])
     assert.ok(all.length >= 200)
     all.reduce((before: NftTableContents, after) => {
       assertSameChanges(before, after)

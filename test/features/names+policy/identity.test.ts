@@ -33,7 +33,7 @@ const allowing = (value: string): WorkloadWithDnsNames =>
 
 const withDns = {
   parts: [...hostOptionsWithPolicyFeature.parts, createNames],
-  tables: [...hostOptionsWithPolicyFeature.tables, dnsRedirectTable],
+  featureTables: [...hostOptionsWithPolicyFeature.featureTables, dnsRedirectTable],
 }
 
 const strangers: readonly (readonly [
@@ -70,7 +70,7 @@ for (const [one, other, dnsName] of strangers) {
       runContainer([cluster, far], 'one', one),
       runContainer([cluster, far], 'other', other),
     ]
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const verdicts = servers.map((server) =>
       clients.map((client) => isConnectionAllowed(near, server, client)),
     )
@@ -80,14 +80,14 @@ for (const [one, other, dnsName] of strangers) {
     ])
     stopContainer(near, 'other')
     stopContainer(far, 'one')
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const collisions = () =>
       [near, far].map((host) =>
         host.problems('names-collide').map((each) => 'name' in each && each.name),
       )
     assert.deepEqual(collisions(), dnsName ? [[dnsName], [dnsName]] : [[], []])
     stopContainer(far, 'other')
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.deepEqual(collisions(), [[], []])
   })
 }
@@ -104,7 +104,7 @@ test('all launches of a job are its project, and labels call them by the job', (
   const clients = launches.map((launch) =>
     runContainer([cluster, far], launch, makeNomadWorkload(`backup/${launch}`)),
   )
-  cluster.pass(2_000)
+  cluster.advance(2_000)
   for (const client of clients)
     assert.ok(isConnectionAllowed(near, server, client) && isConnectionAllowed(near, db, client))
 })
@@ -137,7 +137,7 @@ for (const [label, admitted, refused] of callers) {
       runContainer([cluster, far], 'refused', refused),
       runContainer([cluster, far], 'admitted', admitted),
     ]
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.deepEqual(
       clients.map((client) => isConnectionAllowed(near, 'db', client)),
       [false, true],
@@ -155,7 +155,7 @@ test('letter case in a label counts only while somebody is called exactly so', (
     () => stopContainer(near, 'web.billing'),
   ].map((change) => {
     change()
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     return isConnectionAllowed(near, 'db', client)
   })
   assert.deepEqual(verdicts, [true, false, true])
@@ -170,7 +170,7 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
   ]
   const stranger = runContainer([cluster, host], 'db.shop')
   host.receive(makeRecordWithProjectMembers(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
-  cluster.pass(100)
+  cluster.advance(100)
   assert.deepEqual(
     [...servers, stranger].map((server) => isConnectionAllowed(host, server, '172.20.0.2')),
     [true, true, true, false],
@@ -189,7 +189,7 @@ test('a project that 2a62183 cannot name admits its containers without a project
         at + 1,
       ),
     )
-    cluster.pass(100)
+    cluster.advance(100)
     return ['172.20.0.2', '172.20.0.3'].map((from) => isConnectionAllowed(host, db, from))
   })
   assert.deepEqual(verdicts, [
@@ -213,13 +213,13 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   )
   const ops = runContainer([cluster, host], 'web.ops')
   const blog = runContainer([cluster, host], 'web.blog')
-  cluster.pass(100)
+  cluster.advance(100)
   assert.deepEqual(
     [isConnectionAllowed(host, db, ops), isConnectionAllowed(host, alone, blog)],
     [false, false],
   )
   assert.deepEqual(
-    host.agent.view().policy?.written?.flatMap(({ routes }) => routes),
+    host.agent.view().policy?.containersInKernel?.flatMap(({ routes }) => routes),
     [],
   )
   assert.partialDeepStrictEqual(host.agent.view().problems, [{ code: 'image-label-ignored' }])

@@ -19,13 +19,13 @@ test("a service's name gives its address, in its project even before the asker's
     leased: undefined,
     resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
   }
-  const docker = { ...emptyDockerContainersView, at: () => onOwnNetwork }
-  const { ask, containerOf, table, host } = createDnsResponderFixture(
+  const docker = { ...emptyDockerContainersView, containerAt: () => onOwnNetwork }
+  const { ask, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
     [createFeatureCore],
   )
-  const own = runContainer(table, host, 'api.shop')
+  const own = runContainer(cluster, host, 'api.shop')
   const address = serviceAddressSeenBy(host, 'api.shop') ?? ''
   const shop = { from: containerOf('shop') }
   const blog = { from: containerOf('blog') }
@@ -43,13 +43,13 @@ test("a service's name gives its address, in its project even before the asker's
 })
 
 test('running containers win over an empty service', async () => {
-  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
+  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
-  runContainer(table, host, 'api.shop').stop()
+  runContainer(cluster, host, 'api.shop').stop()
   assert.deepEqual(await ask('api', 'A', shop), [serviceAddressSeenBy(host, 'api.shop')])
   hear('172.20.0.2 shop-api-1 api.shop')
   for (const name of ['api', full('api.shop')])
@@ -57,19 +57,19 @@ test('running containers win over an empty service', async () => {
 })
 
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
-  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
+  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
-  runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
+  runWorkload(cluster, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
     [await ask(full('db.shop')), serviceProblemsOf(host)],
     [[serviceAddressSeenBy(host, 'db.shop')], []],
   )
   hear('172.20.0.2 shop-db-1 db.shop')
-  table.pass(100)
+  cluster.advance(100)
   for (const name of ['db', full('db.shop')])
     assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
   assert.deepEqual(serviceProblemsOf(host), [
@@ -78,13 +78,13 @@ test("a container that is called like a project's service does not get that name
 })
 
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
-  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
+  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
     emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
-  const [unready] = runContainer(table, host, 'api.shop', { check: '80' }).address.split(' ')
+  const [unready] = runContainer(cluster, host, 'api.shop', { check: '80' }).address.split(' ')
   for (const name of ['tasks.api', full('tasks.api'), full('Tasks.api.shop')])
     assert.deepEqual([await ask(name, 'A', shop)].flat().sort(), [unready, '172.20.0.2'])
   assert.equal(await ask('tasks.org', 'A', shop), 'forwarded')

@@ -21,11 +21,11 @@ const timeoutMs = 60_000
 
 test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
   const parts = [servicesFeatureFactory({ mac: '', absent: [], isolates: false }), createNames]
-  const swarm = startSettledCluster({ nodes: hosts, parts })
-  const { world } = swarm
-  const host = swarm.host(hosts - 1)
+  const cluster = startSettledCluster({ nodes: hosts, parts })
+  const { world } = cluster
+  const host = cluster.host(hosts - 1)
   const callers = (service: number, { address }: Lease): SimulatedHost[] =>
-    swarm.hosts.filter(({ agent }) => {
+    cluster.hosts.filter(({ agent }) => {
       const view = agent?.view()
       const [called] = view?.services?.addressesOf(`s${service}.shop`) ?? []
       return (
@@ -73,5 +73,5 @@ test(`each stop of a rolling update reaches the last of ${hosts} hosts within 50
   const summary = `milliseconds for each stop: ${takenMs.join(' ')}`
   t.diagnostic(summary)
   assert.ok(Math.max(...takenMs) <= 500, summary)
-  assert.deepEqual(swarm.violations, [])
+  assert.deepEqual(cluster.violations, [])
 })

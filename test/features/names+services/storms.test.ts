@@ -38,17 +38,17 @@ class ServedSwarm extends SimulatedCluster {
   }
 
   /** Soon after each fault, two hosts start a new pair at the same moment, and other containers change. */
-  override mark(what: string): void {
-    super.mark(what)
+  override addTimelineMark(what: string): void {
+    super.addTimelineMark(what)
     const pair = pairs[this.names.length / 2]
     if (!pair) return
     this.names.push(...pair)
     const random = this.#random
     const delayMs = random.between(1_000, 4_000)
     for (const [at, host] of random.sample(this.hosts, 2).entries()) {
-      this.world.after(0, () => this.tryAllocate(host))
+      this.world.after(0, () => this.allocateWithoutWaiting(host))
       this.world.after(delayMs, () => this.#describe(host, pair[at] ?? ''))
-      if (random.chance(0.5)) this.world.after(2 * delayMs, () => this.tryRelease(host))
+      if (random.chance(0.5)) this.world.after(2 * delayMs, () => this.releaseWithoutWaiting(host))
     }
   }
 
@@ -136,16 +136,16 @@ test('under storms, no two services keep one address, and only a conflict change
         pool: scenario.pool(nodes),
         seeds: scenario.seeds(nodes),
         timing: scenario.timing ?? {},
-        isSigned: scenario.isSigned ?? false,
+        isSigned: scenario.requiresCertificates ?? false,
         faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
         parts: [createFeatureCore, createNames],
       }
       const swarm = new ServedSwarm(options, seed)
-      scenario.play(swarm, 1)
+      scenario.run(swarm, 1)
       swarm.world.runFor(30_000)
       // A new cluster has no services.
       assert.deepEqual(
-        swarm.violations.filter(({ what }) => what !== 'only here: service-unready'),
+        swarm.violations.filter(({ message }) => message !== 'only here: service-unready'),
         [],
       )
       for (const name of swarm.names) assertAgreed(swarm, name)

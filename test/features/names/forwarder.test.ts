@@ -50,7 +50,7 @@ async function withResolvers(t: TestContext, manners: Manner[], options: Resolve
     t.after(() => socket.close())
   }
   t.after(() => forwarder.close())
-  const follow = () => forwarder.follow(addresses, options)
+  const follow = () => forwarder.updateResolvers(addresses, options)
   follow()
   const ask = async (client = 'client') => {
     const response = await forwarder.forward(query, client, 'udp')
@@ -59,7 +59,8 @@ async function withResolvers(t: TestContext, manners: Manner[], options: Resolve
   }
   const received = (count: number) =>
     until('it is asked', () => asked.length >= count, 10_000, { pauseMs: 0 })
-  const usable = (count: number) => until('it is probed', () => forwarder.usable.length === count)
+  const usable = (count: number) =>
+    until('it is probed', () => forwarder.usableResolvers.length === count)
   return { clock, asked, ids, ask, received, follow, usable }
 }
 

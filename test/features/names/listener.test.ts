@@ -13,7 +13,7 @@ it('a slow query does not hold up the next, and is answered after the client has
   const port = await findFreePort()
   const slow = Promise.withResolvers<Buffer>()
   const listener = await listenForDns(parseAddress(host) ?? assert.fail(), port, {
-    admits: () => true,
+    isClientAllowed: () => true,
     respond: (query) => (`${query}` === 'slow' ? slow.promise : query),
   })
   t.after(listener.close)

@@ -22,9 +22,9 @@ for (const [listed, down, expected] of [
 ] as [string[], string[], string][]) {
   it(`${expected} for ${listed}, while ${down.length} do not answer`, async () => {
     const forwarder = {
-      usable: [] as string[],
-      follow(all: readonly string[]) {
-        this.usable = all.filter((each) => !down.includes(each))
+      usableResolvers: [] as string[],
+      updateResolvers(all: readonly string[]) {
+        this.usableResolvers = all.filter((each) => !down.includes(each))
       },
     }
     const reported: string[] = []
@@ -36,17 +36,20 @@ for (const [listed, down, expected] of [
         reported.push(`${event.fallbacks.map(({ text }) => text)}`),
       async (path) => ({ nameservers: upstreams.get(path) ?? listed, search: [], options: {} }),
     )
-    for (const _ of ['once', 'again']) await resolvers.follow(({ text }) => text === gateway)
+    for (const _ of ['once', 'again']) await resolvers.refresh(({ text }) => text === gateway)
     assert.deepEqual(reported, [expected])
   })
 }
 
 it("applies the file's options only to the file's resolvers", async () => {
   const followed: unknown[] = []
-  const forwarder = { usable: [], follow: (...given: unknown[]) => followed.push(given) }
+  const forwarder = {
+    usableResolvers: [],
+    updateResolvers: (...given: unknown[]) => followed.push(given),
+  }
   const read = async () => parseResolvConf('nameserver 10.0.0.1\noptions use-vc')
   for (const setting of [undefined, [addressOf('10.0.0.2')]])
-    await new HostResolvers(forwarder, setting, () => {}, read).follow(() => false)
+    await new HostResolvers(forwarder, setting, () => {}, read).refresh(() => false)
   assert.deepEqual(followed, [
     [['10.0.0.1'], { isTcpOnly: true }],
     [['10.0.0.2'], {}],

@@ -101,10 +101,10 @@ it('follows the rules of EDNS', async () => {
 })
 
 it("refuses other hosts' containers and strangers, and answers its own host", async () => {
-  const { ask, host, table } = createDnsResponderFixture(sampleDnsNameList)
+  const { ask, host, cluster } = createDnsResponderFixture(sampleDnsNameList)
   const ifindex = host.kernel.addLink('lo')
   host.kernel.addAddress({ ifindex, address: addressOf('127.0.0.1'), length: 8 })
-  table.settle()
+  cluster.settle()
   assert.deepEqual(await ask('db', 'A', { from: '127.0.0.1' }), ['172.20.0.2'])
   for (const from of ['172.20.0.2', '198.51.100.7', 'fe80::1%eth0'])
     for (const name of ['db', 'example.test'])
@@ -112,18 +112,18 @@ it("refuses other hosts' containers and strangers, and answers its own host", as
 })
 
 it("answers on a runtime's bridge while it is up, and on no other network of the host", async () => {
-  const { ask, host, table } = createDnsResponderFixture(sampleDnsNameList)
+  const { ask, host, cluster } = createDnsResponderFixture(sampleDnsNameList)
   for (const [name, text] of Object.entries({ docker0: '192.168.1.1', office0: '192.168.2.1' })) {
     const ifindex = host.kernel.addLink(name)
     host.kernel.addAddress({ ifindex, address: addressOf(text), length: 24 })
     host.kernel.setLink(name, 'up')
     host.kernel.setCarrier(name, 'on')
   }
-  table.settle()
+  cluster.settle()
   assert.deepEqual(await ask('db', 'A', { from: '192.168.1.2' }), ['172.20.0.2'])
   assert.equal(await ask('db', 'A', { from: '192.168.2.2' }), rcode.refused)
   host.kernel.setLink('docker0', 'down')
-  table.settle()
+  cluster.settle()
   assert.equal(await ask('db', 'A', { from: '192.168.1.2' }), rcode.refused)
 })
 

@@ -19,24 +19,28 @@ export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 export const sampleDnsNameList =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 
-const tables = features.flatMap((feature) => feature.tables ?? [])
+const featureTables = features.flatMap((feature) => feature.tables ?? [])
 
 export const emptyDockerContainersView: DockerContainersView = {
   revision: 0,
-  at: () => undefined,
+  containerAt: () => undefined,
   otherAddresses: () => [],
   isPending: () => false,
 }
 
 export function createDnsResponderFixture(
-  list: string,
+  nameList: string,
   docker = emptyDockerContainersView,
-  more: readonly FeaturePartFactory[] = [],
+  extraParts: readonly FeaturePartFactory[] = [],
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = cluster.running(testNode(1), { parts: [createFeatureCore, ...more], tables, pools })
-  cluster.pass(5_000)
+  const host = cluster.startHost(testNode(1), {
+    parts: [createFeatureCore, ...extraParts],
+    featureTables,
+    pools,
+  })
+  cluster.advance(5_000)
   let seqno = 0
   const receive = (text: string) => {
     seqno += 1
@@ -47,16 +51,16 @@ export function createDnsResponderFixture(
       extensions: [['names', text] as const],
       version: { incarnation: 1, seqno },
     }
-    host.receive(testNode(2).seal(makeRecord(testNode(2), more)))
+    host.receive(testNode(2).signer(makeRecord(testNode(2), more)))
     cluster.settle()
   }
-  receive(list)
-  const containerOf = (project: string, grantor: LeaseSource = 'cni', names = ['client']) => {
-    const attachment = { door: grantor, network: '', id: `in-${project}`, ifname: '' }
+  receive(nameList)
+  const containerOf = (project: string, source: LeaseSource = 'cni', names = ['client']) => {
+    const attachment = { door: source, network: '', id: `in-${project}`, ifname: '' }
     const request = { ...makeLeaseRequest('', {}), attachment, naming: { names, project } }
-    const asked = host.command({ type: 'allocate', request })
+    const commandId = host.command({ type: 'allocate', request })
     cluster.settle()
-    return formatAllocationResult(host.replies.get(asked)).split(' ')[0] ?? ''
+    return formatAllocationResult(host.replies.get(commandId)).split(' ')[0] ?? ''
   }
   const clock = new FakeClock()
   const view = host.agent.view()
@@ -105,7 +109,7 @@ export function createDnsResponderFixture(
     state,
     /** Makes the DNS responder behave as if the agent had just started and not yet synchronised with its peers. */
     startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
-    table: cluster,
+    cluster,
     host,
   }
 }

@@ -7,13 +7,13 @@ import { path } from '../../../setup/machine.ts'
 
 export const launchBrowser = (): Promise<Browser> =>
   chromium.launch({
-    executablePath: programNamed('chromium'),
+    executablePath: findExecutable('chromium'),
     // Disable Chromium's sandbox, which refuses to run as root. This is acceptable because the browser only visits
     // this machine.
     args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update'],
   })
 
-function programNamed(name: string): string {
+function findExecutable(name: string): string {
   const found = path.split(delimiter).find((directory) => {
     try {
       accessSync(join(directory, name), constants.X_OK)

@@ -29,17 +29,26 @@ const down: ReadonlyMap<number, Liveness> = new Map([
   [29, 'agent-down'],
   [41, 'suspect'],
 ])
-const common = { liveness: down, tentative: [63], leaving: [44], excluded: ['172.17.0.0/16'] }
+const commonViewOptions = {
+  liveness: down,
+  tentative: [63],
+  leaving: [44],
+  excluded: ['172.17.0.0/16'],
+}
 const containers = ['db', 'web', 'cache'].map((service, at) => ({
   names: [`shop-${service}-1`, `${service}.shop`],
   addresses: [addressOf(`172.16.${4 * at}.9`)],
   node: fakeNodeId(at),
 }))
-const small = troubled(makeClusterView({ nodes: 64, ...common }))
-const busy = { ...common, contested: [77, 300] }
-const thousand = troubled(makeClusterView({ nodes: 1_024, ...busy, excluded: [] }))
+const viewWith64Nodes = withSampleProblems(makeClusterView({ nodes: 64, ...commonViewOptions }))
+const contestedViewOptions = { ...commonViewOptions, contested: [77, 300] }
+const viewWith1024Nodes = withSampleProblems(
+  makeClusterView({ nodes: 1_024, ...contestedViewOptions, excluded: [] }),
+)
 const pool4096 = { prefix: defaultPool.prefix, subnetLength: 24 }
-const many = troubled(makeClusterView({ nodes: 3_000, pool: pool4096, ...busy, excluded: [] }))
+const viewWith3000Nodes = withSampleProblems(
+  makeClusterView({ nodes: 3_000, pool: pool4096, ...contestedViewOptions, excluded: [] }),
+)
 
 const notes: readonly LogNote[] = [
   { code: 'in-sync', by: 'peer' },
@@ -56,7 +65,7 @@ function downNote(index: number, state: 'host-down' | 'agent-down') {
 }
 
 /** Adds a missing route, two nodes that are down and some container names to a view. */
-function troubled(view: AgentView): AgentView {
+function withSampleProblems(view: AgentView): AgentView {
   const routes = view.routes.map(
     (route, index): RouteView =>
       index === 30 && route.origin ? { ...route, state: 'missing', kernel: undefined } : route,
@@ -86,12 +95,12 @@ function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHe
   }
 }
 
-async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
+async function withServedPage(view: AgentView, action: () => Promise<void>): Promise<void> {
   const page = await serveWebPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () =>
+    createSnapshotter: () => () =>
       createSnapshotBuilder(messageCatalogue.describe)(view, { links, inabilities: [] }),
-    event: (noted) => toEventInfo(noted, messageCatalogue.describe),
+    formatEvent: (noted) => toEventInfo(noted, messageCatalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),
@@ -99,10 +108,10 @@ async function show(view: AgentView, refresh: () => Promise<void>): Promise<void
     health: async () => toClusterHealthResponse(view.nodes.map((node) => healthOf(node, view))),
     clock: realClock,
     wallMs: Date.now,
-    failed: (thrown) => console.error(thrown),
+    onError: (thrown) => console.error(thrown),
   })
   try {
-    await refresh()
+    await action()
   } finally {
     await page.close()
   }
@@ -118,7 +127,7 @@ const [directory] = process.argv.slice(2)
 await buildPage(join(import.meta.dirname, '../../..'))
 const browser = await launchBrowser()
 try {
-  const shoot = async (
+  const takeScreenshot = async (
     path: string,
     options: { width: number; height: number; colorScheme?: 'dark' | 'light'; fullPage?: boolean },
   ): Promise<void> => {
@@ -130,22 +139,30 @@ try {
     console.log(path)
   }
   const wide = { width: 1_120, height: 1_000 }
-  await show(small, async () => {
+  await withServedPage(viewWith64Nodes, async () => {
     if (directory === undefined) {
       const docs = join(import.meta.dirname, '../../../docs/images')
       for (const colorScheme of ['light', 'dark'] as const)
-        await shoot(join(docs, `page-${colorScheme}.png`), { ...wide, colorScheme })
+        await takeScreenshot(join(docs, `page-${colorScheme}.png`), { ...wide, colorScheme })
       return
     }
-    await shoot(join(directory, 'light.png'), { ...wide, fullPage: true })
-    await shoot(join(directory, 'dark.png'), { ...wide, fullPage: true, colorScheme: 'dark' })
-    await shoot(join(directory, 'phone.png'), { width: 390, height: 844, fullPage: true })
-    await shoot(join(directory, 'huge.png'), { width: 2_560, height: 1_400 })
+    await takeScreenshot(join(directory, 'light.png'), { ...wide, fullPage: true })
+    await takeScreenshot(join(directory, 'dark.png'), {
+      ...wide,
+      fullPage: true,
+      colorScheme: 'dark',
+    })
+    await takeScreenshot(join(directory, 'phone.png'), { width: 390, height: 844, fullPage: true })
+    await takeScreenshot(join(directory, 'huge.png'), { width: 2_560, height: 1_400 })
   })
   if (directory !== undefined) {
-    await show(makeClusterView({ nodes: 4 }), () => shoot(join(directory, '4.png'), wide))
-    await show(thousand, () => shoot(join(directory, '1024.png'), wide))
-    await show(many, () => shoot(join(directory, '4096.png'), { ...wide, colorScheme: 'dark' }))
+    await withServedPage(makeClusterView({ nodes: 4 }), () =>
+      takeScreenshot(join(directory, '4.png'), wide),
+    )
+    await withServedPage(viewWith1024Nodes, () => takeScreenshot(join(directory, '1024.png'), wide))
+    await withServedPage(viewWith3000Nodes, () =>
+      takeScreenshot(join(directory, '4096.png'), { ...wide, colorScheme: 'dark' }),
+    )
   }
 } finally {
   await browser.close()

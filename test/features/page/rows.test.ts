@@ -16,7 +16,7 @@ beforeEach(() => {
 })
 
 const of = (list: readonly Fact[], context: object = {}) =>
-  rows.of(list, context, {
+  rows.buildRows(list, context, {
     key: ({ name }) => name,
     row: ({ name, state, by }) => ({ text: `${name} ${state} ${by}` }),
   })

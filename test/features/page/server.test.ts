@@ -30,9 +30,9 @@ let surveys = 0
 
 const optionsAt = (at: number): WebPageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
-  follow: () => () =>
+  createSnapshotter: () => () =>
     createSnapshotBuilder(messageCatalogue.describe)(view, { links: new Map(), inabilities: [] }),
-  event: ({ note: { code } }) => ({ code }),
+  formatEvent: ({ note: { code } }) => ({ code }),
   recent: () => [],
   health: async () => ({ surveys: ++surveys }),
   watch: () => () => undefined,
@@ -43,7 +43,7 @@ const optionsAt = (at: number): WebPageOptions => ({
   },
   clock: realClock,
   wallMs: Date.now,
-  failed: (thrown) => failures.push(thrown),
+  onError: (thrown) => failures.push(thrown),
 })
 
 describe('the files', () => {
@@ -100,9 +100,9 @@ test('all viewers share a survey of the hosts for five seconds', async () => {
   const survey = async () => (await fetch(`http://127.0.0.1:${at}/api/health`)).json()
   try {
     const first = await survey()
-    clock.pass(4_999)
+    clock.advance(4_999)
     assert.deepEqual(await survey(), first)
-    clock.pass(1)
+    clock.advance(1)
     assert.notDeepEqual(await survey(), first)
   } finally {
     await own.close()
@@ -167,7 +167,7 @@ describe('the stream', () => {
     let text = ''
     const own = await serveWebPage({
       ...optionsAt(at),
-      follow: () => () => ({ head: { text }, lists: {} }),
+      createSnapshotter: () => () => ({ head: { text }, lists: {} }),
       clock,
     })
     t.after(() => own.close())
@@ -181,7 +181,7 @@ describe('the stream', () => {
     // This is more than the kernel's buffers hold.
     for (let count = 1; count < 30; count += 1) {
       text = `${'x'.repeat(2_000_000)} ${count}.`
-      clock.pass(1_000)
+      clock.advance(1_000)
       while (!got.includes(` ${count}.`)) {
         assert.ok(!other.destroyed, 'nobody else is dropped')
         await new Promise(setImmediate)

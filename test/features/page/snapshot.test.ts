@@ -176,7 +176,7 @@ describe('the map', () => {
     })
     const back = applySnapshotChange(left, parsed(diffSnapshots(textOf(two), textOf(three))))
     assert.equal(cellsIn(back)[2]?.state, 'confirmed')
-    assert.equal(back.former.size, 0)
+    assert.equal(back.formerHolders.size, 0)
   })
 
   test('shows the used part wherever it lies, and moves its cells when that grows', () => {
@@ -239,7 +239,7 @@ describe('the status line', () => {
   test('is good if all has converged', () => {
     assert.deepEqual(summarizeStatus(healthy), {
       tone: 'good',
-      word: 'OK',
+      label: 'OK',
       text: 'node-0 has 172.16.0.0/22, 2 peers agree, 2 of 2 routes are in the kernel',
     })
   })
@@ -275,6 +275,6 @@ describe('the status line', () => {
       'node-0: waits for a first peer to answer before it claims a subnet',
       'node-0: it has no subnet; some connected peers may not have the same records yet; 1 of 2 routes is not in the kernel',
     ])
-    assert.equal(summarizeStatus(state).word, 'Not converged')
+    assert.equal(summarizeStatus(state).label, 'Not converged')
   })
 })

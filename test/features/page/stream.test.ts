@@ -60,12 +60,12 @@ beforeEach(() => {
   failures = []
   noted = []
   stream = new WebPageEventStream({
-    follow: () => () => {
+    createSnapshotter: () => () => {
       asked += 1
-      clock.pass(costMs)
+      clock.advance(costMs)
       return snapshot
     },
-    event: ({ note: { code } }) => ({ code }),
+    formatEvent: ({ note: { code } }) => ({ code }),
     recent: (count) => noted.slice(-count).map((each) => ({ note: each, timeMs: 0 })),
     watch: (listener) => {
       note = (reported) => {
@@ -76,7 +76,7 @@ beforeEach(() => {
     },
     clock,
     wallMs: () => clock.now(),
-    failed: (thrown) => failures.push(thrown),
+    onError: (thrown) => failures.push(thrown),
   })
 })
 
@@ -86,7 +86,7 @@ const boardWith = (text: string): DiffableSnapshot => ({
 })
 
 function join(viewer = new Viewer()): Viewer {
-  stream.join(viewer as unknown as ResponseStreamToBrowser)
+  stream.addViewer(viewer as unknown as ResponseStreamToBrowser)
   return viewer
 }
 
@@ -95,21 +95,21 @@ describe('a viewer', () => {
     const viewer = join()
     assert.deepEqual(viewer.names(), ['beat', 'snapshot', 'events'])
     snapshot = boardWith('odd')
-    clock.pass(999)
+    clock.advance(999)
     assert.deepEqual(viewer.names(), [])
-    clock.pass(1)
+    clock.advance(1)
     assert.deepEqual(viewer.got, [
       'event: change\ndata: {"lists":{"nodes":{"set":[["a",{"text":"odd"}]],"gone":[]}}}\n\n',
     ])
     viewer.names()
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.deepEqual(viewer.names(), [], 'nothing has changed')
   })
 
   test('gets the same as the others if it comes later', () => {
     join()
     snapshot = boardWith('odd')
-    clock.pass(1_000)
+    clock.advance(1_000)
     const later = join()
     assert.match(later.got[1] ?? '', /"odd"/)
   })
@@ -120,7 +120,7 @@ describe('a viewer', () => {
     assert.match(viewer.got[2] ?? '', /"in-sync"/)
     viewer.names()
     note({ code: 'kernel-forbidden' })
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.deepEqual(viewer.got, [
       'event: events\ndata: {"events":[{"code":"kernel-forbidden"}],"missed":0}\n\n',
     ])
@@ -130,7 +130,7 @@ describe('a viewer', () => {
     join()
     note({ code: 'kernel-forbidden' })
     const second = join()
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.equal(second.got.join('').split('kernel-forbidden').length - 1, 1)
   })
 
@@ -138,7 +138,7 @@ describe('a viewer', () => {
     const viewer = join()
     for (let index = 0; index < 130; index += 1) note({ code: 'kernel-forbidden' })
     viewer.names()
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.match(viewer.got[0] ?? '', /"missed":30/)
   })
 })
@@ -146,10 +146,10 @@ describe('a viewer', () => {
 test('shares a board that is computed once for all, and never without viewers', () => {
   const viewers = [join(), join(), join()]
   assert.equal(asked, 1)
-  clock.pass(1_000)
+  clock.advance(1_000)
   assert.equal(asked, 2)
   for (const viewer of viewers) viewer.destroy()
-  assert.deepEqual(clock.armed, [])
+  assert.deepEqual(clock.timerDeadlines, [])
   note({ code: 'kernel-forbidden' })
   assert.equal(asked, 2)
 })
@@ -157,14 +157,14 @@ test('shares a board that is computed once for all, and never without viewers', 
 test('gets slow boards less often, but still every few seconds', () => {
   join()
   costMs = 30
-  clock.pass(1_000)
+  clock.advance(1_000)
   asked = 0
-  clock.pass(2_999)
+  clock.advance(2_999)
   assert.equal(asked, 0)
   costMs = 1_000
-  clock.pass(1)
+  clock.advance(1)
   assert.equal(asked, 1)
-  clock.pass(5_000)
+  clock.advance(5_000)
   assert.equal(asked, 2)
 })
 
@@ -184,11 +184,11 @@ describe('a slow viewer', () => {
     for (let index = 0; !slow.destroyed; index += 1) {
       assert.ok(slow.writableLength <= unsentBytesMax + 200_000, `${slow.writableLength}`)
       snapshot = boardWith(`${index}`.padEnd(100_000, 'x'))
-      clock.pass(1_000)
+      clock.advance(1_000)
     }
     snapshot = boardWith('after')
     quick.names()
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.match(quick.got.join(''), /"after"/)
     assert.equal(quick.destroyed, false)
   })
@@ -199,7 +199,7 @@ describe('a slow viewer', () => {
     slow.isStuck = true
     join(slow)
     snapshot = boardWith('calm')
-    clock.pass(1_000)
+    clock.advance(1_000)
     assert.equal(slow.destroyed, false)
   })
 
@@ -208,7 +208,7 @@ describe('a slow viewer', () => {
     stuck.isStuck = true
     for (let beat = 0; beat < 2; beat += 1) {
       assert.equal(stuck.destroyed, false)
-      clock.pass(15_000)
+      clock.advance(15_000)
     }
     assert.equal(stuck.destroyed, true)
   })
@@ -217,15 +217,15 @@ describe('a slow viewer', () => {
 test('a board that fails ends the viewers, but not the agent', () => {
   const viewer = join()
   snapshot = { head: { size: 1n }, lists: {} }
-  clock.pass(1_000)
+  clock.advance(1_000)
   assert.equal(viewer.destroyed, true)
   assert.equal(failures.length, 1)
-  assert.deepEqual(clock.armed, [])
+  assert.deepEqual(clock.timerDeadlines, [])
 })
 
 test('closing ends every viewer', () => {
   const viewer = join()
   stream.close()
   assert.equal(viewer.destroyed, true)
-  assert.deepEqual(clock.armed, [])
+  assert.deepEqual(clock.timerDeadlines, [])
 })

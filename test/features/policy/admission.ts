@@ -15,20 +15,20 @@ const nodes = Number(process.argv[2] ?? 64)
  * Creates the network policy feature and sends it a fake `links-read` event, because simulated hosts have no bridge
  * ports to read.
  */
-const withLinks: FeaturePartFactory = (context, base) => {
+const createPolicyWithFakeLinks: FeaturePartFactory = (context, base) => {
   const part = createFeatureCore(context, base)
   part.handle(makeLinksReadEvent())
   return part
 }
-const takenMs = measurePropagation({
+const delaysMs = measurePropagation({
   nodes,
-  parts: [withLinks],
+  parts: [createPolicyWithFakeLinks],
   samples: 100,
-  knows({ policy }, { address }) {
+  knowsContainer({ policy }, { address }) {
     const peer = policy?.containers[0]?.ingress.rules?.[0]?.peers[0]
     return peer?.kind === 'group' && peer.group.has(address.text)
   },
 })
 console.log(
-  `${nodes} hosts: the last admits a new container after ${median(takenMs)} ms, at most ${Math.max(...takenMs)} ms`,
+  `${nodes} hosts: the last admits a new container after ${median(delaysMs)} ms, at most ${Math.max(...delaysMs)} ms`,
 )

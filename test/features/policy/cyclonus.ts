@@ -19,7 +19,7 @@ import { type PodPlacement, PolicyTestbed } from './stage.ts'
  * One JSON line of the input file. It describes a test step from Cyclonus, a NetworkPolicy test generator. Pod names
  * have the form NAMESPACE/NAME.
  */
-interface Line extends Pick<KubernetesClusterState, 'namespaces'> {
+interface CyclonusStep extends Pick<KubernetesClusterState, 'namespaces'> {
   readonly policies: KubernetesClusterState['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
@@ -37,29 +37,32 @@ const { values, positionals } = parseArgs({
   allowNegative: true,
   options: { packets: { type: 'boolean', default: true } },
 })
-const lines = await readLines(positionals[0])
+const lines = await readSteps(positionals[0])
 const addresses = [...new Set(lines.flatMap(({ pods }) => pods.map(({ ip }) => ip)))]
-const places = addresses.map(
+const placements = addresses.map(
   (ip, slot): PodPlacement => ({ addresses: [ip], node: slot % 2 ? 1 : 0 }),
 )
 
 const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
-await check('the compiler', probesOf, async (scene, probes) => {
-  for (const node of nodes) node.show(scene)
-  return probes.filter((probe) => nodes.every((node) => node.passes(probe)) !== probe.isExpected)
+await checkAllSteps('the compiler', probesOf, async (state, probes) => {
+  for (const compiler of nodes) compiler.applyState(state)
+  return probes.filter(
+    (probe) => nodes.every((compiler) => compiler.allowsConnection(probe)) !== probe.isExpected,
+  )
 })
 if (values.packets) {
   await withLab('cyclonus', async (lab) => {
-    const stage = await PolicyTestbed.build(lab, places)
-    const sendable = (line: Line) => probesOf(line).filter(({ protocol }) => protocol !== 'sctp')
-    await check('TCP and UDP on two hosts', sendable, async (scene, probes) => {
-      await stage.show(scene)
-      return stage.wrong(probes)
+    const testbed = await PolicyTestbed.build(lab, placements)
+    const sendable = (line: CyclonusStep) =>
+      probesOf(line).filter(({ protocol }) => protocol !== 'sctp')
+    await checkAllSteps('TCP and UDP on two hosts', sendable, async (state, probes) => {
+      await testbed.applyState(state)
+      return testbed.findMismatches(probes)
     })
   })
 }
 
-async function readLines(path = ''): Promise<Line[]> {
+async function readSteps(path = ''): Promise<CyclonusStep[]> {
   try {
     return (await readFile(path, 'utf8'))
       .trim()
@@ -71,19 +74,19 @@ async function readLines(path = ''): Promise<Line[]> {
   }
 }
 
-async function check(
+async function checkAllSteps(
   what: string,
-  ask: typeof probesOf,
-  wrongIn: (
-    scene: KubernetesClusterState,
+  selectProbes: typeof probesOf,
+  findMismatches: (
+    state: KubernetesClusterState,
     probes: ReturnType<typeof probesOf>,
   ) => Promise<readonly ConnectionAttempt[]>,
 ): Promise<void> {
   let agreeing = 0
   let verdicts = 0
   for (const [at, line] of lines.entries()) {
-    const probes = ask(line)
-    const wrong = await wrongIn(sceneOf(line), probes)
+    const probes = selectProbes(line)
+    const wrong = await findMismatches(clusterStateOf(line), probes)
     verdicts += probes.length
     if (wrong.length === 0) agreeing += 1
     else
@@ -95,7 +98,12 @@ async function check(
   if (agreeing < lines.length) process.exitCode = 1
 }
 
-function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesClusterState {
+function clusterStateOf({
+  namespaces,
+  policies,
+  pods,
+  portNames,
+}: CyclonusStep): KubernetesClusterState {
   const ports = Object.entries(portNames).map(([target, name]): ContainerPort => {
     const [protocol = '', number] = target.split('/')
     return { name, protocol, containerPort: Number(number) }
@@ -103,7 +111,7 @@ function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesClu
   const placed = pods.map((pod) => ({
     ...pod,
     ports,
-    ...(places[addresses.indexOf(pod.ip)] as PodPlacement),
+    ...(placements[addresses.indexOf(pod.ip)] as PodPlacement),
   }))
   return { namespaces, policies: policies ?? [], pods: placed }
 }
@@ -111,7 +119,7 @@ function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesClu
 function probesOf({
   pods,
   expected,
-}: Line): (ConnectionAttempt & { readonly isExpected: boolean })[] {
+}: CyclonusStep): (ConnectionAttempt & { readonly isExpected: boolean })[] {
   return Object.entries(expected).flatMap(([target, rows]) => {
     const [protocol, port] = target.toLowerCase().split('/') as [
       ConnectionAttempt['protocol'],

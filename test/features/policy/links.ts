@@ -4,19 +4,19 @@ import type { FeatureEvent } from '../../../src/core/event.ts'
 import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/ports.ts'
 
 export const fakeBridgeLinks = (
-  changed: Partial<ObservedBridgeAndPorts> = {},
+  overrides: Partial<ObservedBridgeAndPorts> = {},
 ): ObservedBridgeAndPorts => ({
   bridge: 'filtered',
   hasNetfilter: true,
   hasIpvs: false,
   ports: [],
   answers: [],
-  ...changed,
+  ...overrides,
 })
 
 export const makeLinksReadEvent = (
-  changed: Partial<ObservedBridgeAndPorts> = {},
+  overrides: Partial<ObservedBridgeAndPorts> = {},
 ): FeatureEvent => ({
   type: 'links-read',
-  links: fakeBridgeLinks(changed),
+  links: fakeBridgeLinks(overrides),
 })

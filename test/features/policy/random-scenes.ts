@@ -8,14 +8,14 @@ import { fc } from '../../seed.ts'
 import type { ConnectionAttempt, KubernetesClusterState, TestPod } from './scene.ts'
 
 export const maxGeneratedPods = 6
-export const podAddressesForIndex = (slot: number): string[] => [
-  `192.168.1.${slot + 1}`,
-  `fd00:1::${slot + 1}`,
+export const podAddressesForIndex = (index: number): string[] => [
+  `192.168.1.${index + 1}`,
+  `fd00:1::${index + 1}`,
 ]
 
-const some = <T>(arbitrary: fc.Arbitrary<T>, maxLength: number) =>
+const arrayUpTo = <T>(arbitrary: fc.Arbitrary<T>, maxLength: number) =>
   fc.array(arbitrary, { maxLength })
-const partial = <T extends object>(model: { [Key in keyof T]: fc.Arbitrary<T[Key]> }) =>
+const partialRecord = <T extends object>(model: { [Key in keyof T]: fc.Arbitrary<T[Key]> }) =>
   fc.record(model, { requiredKeys: [], noNullPrototype: true }) as fc.Arbitrary<Partial<T>>
 
 const key = fc.constantFrom('app', 'app2')
@@ -36,33 +36,36 @@ const requirement = fc.oneof(
 )
 const selector = fc.oneof(
   fc.constant({}),
-  fc.record({ matchExpressions: some(requirement, 2) }),
-  partial({ matchLabels: labels, matchExpressions: some(requirement, 1) }),
+  fc.record({ matchExpressions: arrayUpTo(requirement, 2) }),
+  partialRecord({ matchLabels: labels, matchExpressions: arrayUpTo(requirement, 1) }),
 )
-const block = (cidrs: readonly string[], inner: readonly string[]) =>
+const anyIpBlock = (cidrs: readonly string[], inner: readonly string[]) =>
   fc.record({
     ipBlock: fc.record({
       cidr: fc.constantFrom(...cidrs),
-      except: some(fc.constantFrom(...inner), 2),
+      except: arrayUpTo(fc.constantFrom(...inner), 2),
     }),
   })
 const peer = fc.oneof(
   fc.record({ podSelector: selector }),
   fc.record({ namespaceSelector: selector }),
   fc.record({ podSelector: selector, namespaceSelector: selector }),
-  block(['0.0.0.0/0', '192.168.1.0/29'], ['192.168.1.0/30', '192.168.1.2/31', '192.168.1.5/32']),
-  block(['::/0', 'fd00:1::/125'], ['fd00:1::/126', 'fd00:1::2/127', 'fd00:1::5/128']),
+  anyIpBlock(
+    ['0.0.0.0/0', '192.168.1.0/29'],
+    ['192.168.1.0/30', '192.168.1.2/31', '192.168.1.5/32'],
+  ),
+  anyIpBlock(['::/0', 'fd00:1::/125'], ['fd00:1::/126', 'fd00:1::2/127', 'fd00:1::5/128']),
 )
 const port = fc.oneof(
-  partial({ protocol, port: fc.oneof(portNumber, portName) }),
+  partialRecord({ protocol, port: fc.oneof(portNumber, portName) }),
   fc.record({ protocol, port: fc.constantFrom(1, 80), endPort: fc.constantFrom(80, 90) }),
 )
 const spec = fc
   .tuple(
     selector,
-    partial({
-      ingress: some(partial({ from: some(peer, 2), ports: some(port, 2) }), 2),
-      egress: some(partial({ to: some(peer, 2), ports: some(port, 2) }), 2),
+    partialRecord({
+      ingress: arrayUpTo(partialRecord({ from: arrayUpTo(peer, 2), ports: arrayUpTo(port, 2) }), 2),
+      egress: arrayUpTo(partialRecord({ to: arrayUpTo(peer, 2), ports: arrayUpTo(port, 2) }), 2),
       policyTypes: fc.constantFrom<string[]>(['Ingress'], ['Egress'], ['Ingress', 'Egress']),
     }),
   )
@@ -71,10 +74,10 @@ const spec = fc
 const pod = fc.record({
   namespace,
   labels,
-  ports: some(fc.record({ name: portName, containerPort: portNumber, protocol }), 3),
+  ports: arrayUpTo(fc.record({ name: portName, containerPort: portNumber, protocol }), 3),
 })
 
-const scene: fc.Arbitrary<KubernetesClusterState> = fc
+const anyClusterState: fc.Arbitrary<KubernetesClusterState> = fc
   .record({
     namespaces: fc.record({ x: labels, y: labels }),
     pods: fc.array(fc.option(pod, { freq: 8 }), {
@@ -109,7 +112,7 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
  * The parts of the Kubernetes state that can change from one generated state to the next. 0 and 1 stand for the Pods
  * on node 0 and node 1.
  */
-const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
+const changeableParts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**
  * Generates a sequence of cluster states, with only one change per step. Two changes at once could hide a bug: the
@@ -119,7 +122,7 @@ export const anySequenceOfClusterStates = (
   length: number,
 ): fc.Arbitrary<KubernetesClusterState[]> =>
   fc
-    .array(fc.tuple(scene, fc.constantFrom(...parts)), {
+    .array(fc.tuple(anyClusterState, fc.constantFrom(...changeableParts)), {
       minLength: length,
       maxLength: length,
     })

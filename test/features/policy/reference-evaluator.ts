@@ -12,21 +12,21 @@ import type {
 } from 'kubernetes-types/networking/v1.d.ts'
 import type { ConnectionAttempt, KubernetesClusterState, Labels, TestPod } from './scene.ts'
 
-export const isAllowedBySpec = (scene: KubernetesClusterState, probe: ConnectionAttempt): boolean =>
-  allows(scene, probe, 'Egress') && allows(scene, probe, 'Ingress')
+export const isAllowedBySpec = (state: KubernetesClusterState, probe: ConnectionAttempt): boolean =>
+  allows(state, probe, 'Egress') && allows(state, probe, 'Ingress')
 
 function allows(
-  scene: KubernetesClusterState,
+  state: KubernetesClusterState,
   probe: ConnectionAttempt,
   type: 'Ingress' | 'Egress',
 ): boolean {
   const [own, peer] = type === 'Ingress' ? [probe.to, probe.from] : [probe.from, probe.to]
-  const pod = podAt(scene, own)
-  const selecting = scene.policies.filter(
+  const pod = podAt(state, own)
+  const selecting = state.policies.filter(
     (policy) =>
       pod !== undefined &&
       policy.metadata?.namespace === namespaceOf(pod) &&
-      typesOf(policy).includes(type) &&
+      policyTypesOf(policy).includes(type) &&
       selects(policy.spec?.podSelector, pod.labels),
   )
   const rules = selecting.flatMap(({ spec }) =>
@@ -36,24 +36,25 @@ function allows(
   )
   const isAllowing = ({ peers = [], ports = [] }: (typeof rules)[number]): boolean =>
     (peers.length === 0 ||
-      peers.some((each) => isPeer(scene, each, { peer, home: namespaceOf(pod) }))) &&
-    (ports.length === 0 || ports.some((each) => isPort(each, probe, podAt(scene, probe.to))))
+      peers.some((each) => matchesPeer(state, each, { peer, home: namespaceOf(pod) }))) &&
+    (ports.length === 0 || ports.some((each) => matchesPort(each, probe, podAt(state, probe.to))))
   return selecting.length === 0 || rules.some(isAllowing)
 }
 
-function isPeer(
-  scene: KubernetesClusterState,
+function matchesPeer(
+  state: KubernetesClusterState,
   { ipBlock, podSelector, namespaceSelector }: NetworkPolicyPeer,
   { peer, home }: Record<'peer' | 'home', string>,
 ): boolean {
-  if (ipBlock) return isIn(peer, ipBlock.cidr) && !ipBlock.except?.some((each) => isIn(peer, each))
-  const pod = podAt(scene, peer)
+  if (ipBlock)
+    return isInCidr(peer, ipBlock.cidr) && !ipBlock.except?.some((each) => isInCidr(peer, each))
+  const pod = podAt(state, peer)
   if (!pod || !selects(podSelector, pod.labels)) return false
-  const labels = scene.namespaces[namespaceOf(pod)] ?? {}
+  const labels = state.namespaces[namespaceOf(pod)] ?? {}
   return namespaceSelector ? selects(namespaceSelector, labels) : namespaceOf(pod) === home
 }
 
-function isPort(
+function matchesPort(
   { protocol = 'TCP', port, endPort }: NetworkPolicyPort,
   probe: ConnectionAttempt,
   server?: TestPod,
@@ -86,21 +87,21 @@ function selects(
   )
 }
 
-const containments = new Map<string, boolean>()
+const cidrMatchCache = new Map<string, boolean>()
 
-function isIn(address: string, cidr: string): boolean {
-  const known = containments.get(`${address} ${cidr}`)
+function isInCidr(address: string, cidr: string): boolean {
+  const known = cidrMatchCache.get(`${address} ${cidr}`)
   if (known !== undefined) return known
   const [network = '', length] = cidr.split('/')
   const family = address.includes(':') ? 'ipv6' : 'ipv4'
   if (address.includes(':') !== network.includes(':')) return false
   const list = new BlockList()
   list.addSubnet(network, Number(length), family)
-  containments.set(`${address} ${cidr}`, list.check(address, family))
-  return isIn(address, cidr)
+  cidrMatchCache.set(`${address} ${cidr}`, list.check(address, family))
+  return isInCidr(address, cidr)
 }
 
-const typesOf = ({ spec }: NetworkPolicy): readonly string[] =>
+const policyTypesOf = ({ spec }: NetworkPolicy): readonly string[] =>
   spec?.policyTypes ?? (spec?.egress?.length ? ['Ingress', 'Egress'] : ['Ingress'])
 
 const podAt = ({ pods }: KubernetesClusterState, address: string) =>

@@ -55,28 +55,28 @@ const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
 export class PolicyCompilerFixture {
   readonly source = new PodPolicySource()
   containers: readonly (ContainerIsolation & { readonly pod: TestPod })[] = []
-  readonly #index: 0 | 1
+  readonly #nodeIndex: 0 | 1
   readonly #readPod: (pod: core.Pod) => Pod
-  readonly #known = new Map<KubernetesObjectChange['kind'], ReadonlyMap<string, unknown>>()
-  #local: readonly TestPod[] = []
+  readonly #knownObjects = new Map<KubernetesObjectChange['kind'], ReadonlyMap<string, unknown>>()
+  #localPods: readonly TestPod[] = []
 
-  constructor(index: 0 | 1) {
-    this.#index = index
-    this.#readPod = createPodFieldExtractor(`n${index}`)
+  constructor(nodeIndex: 0 | 1) {
+    this.#nodeIndex = nodeIndex
+    this.#readPod = createPodFieldExtractor(`n${nodeIndex}`)
   }
 
-  show({ namespaces, pods, policies }: KubernetesClusterState): void {
+  applyState({ namespaces, pods, policies }: KubernetesClusterState): void {
     const keyOf = ({ metadata }: NetworkPolicy) => `${metadata?.namespace}/${metadata?.name}`
     const changes = [
-      ...this.#changes(
+      ...this.#diffObjects(
         'pod',
-        pods.map((pod) => [pod.name, this.#readPod(objectOf(pod))]),
+        pods.map((pod) => [pod.name, this.#readPod(toKubernetesPod(pod))]),
       ),
-      ...this.#changes(
+      ...this.#diffObjects(
         'policy',
         policies.map((policy) => [keyOf(policy), convertNetworkPolicy(policy)]),
       ),
-      ...this.#changes(
+      ...this.#diffObjects(
         'namespace',
         Object.entries(namespaces).map(([name, labels]) => [
           name,
@@ -84,21 +84,21 @@ export class PolicyCompilerFixture {
         ]),
       ),
     ]
-    const local = pods.filter(({ node }) => node === this.#index)
-    const isConcerned = this.source.handle({ type: 'objects-changed', changes })
-    if (!isConcerned && isEqual(local, this.#local)) return
-    this.#local = local
+    const localPods = pods.filter(({ node }) => node === this.#nodeIndex)
+    const isAffected = this.source.handle({ type: 'objects-changed', changes })
+    if (!isAffected && isEqual(localPods, this.#localPods)) return
+    this.#localPods = localPods
     this.containers = this.source
-      .classify(local.map(leasesOf))
-      .map((isolation, at) => ({ ...isolation, pod: local[at] as TestPod }))
+      .computePolicies(localPods.map(leasesOf))
+      .map((isolation, at) => ({ ...isolation, pod: localPods[at] as TestPod }))
   }
 
-  layout(portOf: (pod: TestPod) => BridgePort | undefined): PolicyRuleInputs {
+  ruleInputs(portOf: (pod: TestPod) => BridgePort | undefined): PolicyRuleInputs {
     const containers = this.containers.map(({ pod, ...isolation }) => ({
       ...isolation,
       addresses: pod.addresses.map(addressOf),
       port: portOf(pod),
-      isHeld: false,
+      isBlockedAfterReuse: false,
       otherNetworks: { addresses: [], ports: [] },
     }))
     return {
@@ -110,14 +110,14 @@ export class PolicyCompilerFixture {
       containers,
       groups: [...this.source.groups.all()],
       gateways: [],
-      trusted: [],
-      remote: [],
-      reserved: [],
+      trustedPorts: [],
+      remoteSubnets: [],
+      serviceRanges: [],
       hostAddresses: [],
     }
   }
 
-  passes({ from, to, protocol, port: number }: ConnectionAttempt): boolean {
+  allowsConnection({ from, to, protocol, port: number }: ConnectionAttempt): boolean {
     const connection = { server: addressOf(to), port: { protocol, number } }
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
       const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]
@@ -130,22 +130,25 @@ export class PolicyCompilerFixture {
     return allows(from, 'egress', to) && allows(to, 'ingress', from)
   }
 
-  #changes(
+  #diffObjects(
     kind: KubernetesObjectChange['kind'],
     objects: readonly (readonly [string, unknown])[],
   ): KubernetesObjectChange[] {
-    const had = this.#known.get(kind) ?? new Map()
-    const has = new Map(
-      objects.map(([key, facts]) => [key, isEqual(had.get(key), facts) ? had.get(key) : facts]),
+    const previous = this.#knownObjects.get(kind) ?? new Map()
+    const current = new Map(
+      objects.map(([key, facts]) => [
+        key,
+        isEqual(previous.get(key), facts) ? previous.get(key) : facts,
+      ]),
     )
-    this.#known.set(kind, has)
-    return [...new Set([...had.keys(), ...has.keys()])]
-      .filter((key) => had.get(key) !== has.get(key))
-      .map((key) => ({ kind, key, after: has.get(key) }))
+    this.#knownObjects.set(kind, current)
+    return [...new Set([...previous.keys(), ...current.keys()])]
+      .filter((key) => previous.get(key) !== current.get(key))
+      .map((key) => ({ kind, key, after: current.get(key) }))
   }
 }
 
-function objectOf({ name: key, labels, addresses, ports, node }: TestPod): core.Pod {
+function toKubernetesPod({ name: key, labels, addresses, ports, node }: TestPod): core.Pod {
   const [namespace = '', name = ''] = key.split('/')
   return {
     metadata: { namespace, name, labels, uid: key },

@@ -21,9 +21,9 @@ import {
 
 export type PodPlacement = Pick<TestPod, 'addresses' | 'node'>
 
-interface StageHost {
+interface TestbedHost {
   readonly host: LabHost
-  readonly node: PolicyCompilerFixture
+  readonly compiler: PolicyCompilerFixture
   readonly table: ManagedNftTable
 }
 
@@ -31,29 +31,31 @@ const gateways = ['169.254.1.1', 'fd00:2::1']
 
 export class PolicyTestbed {
   /** The number of nft scripts that flushed or replaced a whole table. */
-  wholeWrites = 0
-  readonly #hosts: StageHost[] = []
+  fullRewriteCount = 0
+  readonly #hosts: TestbedHost[] = []
   /** The Pods, by IP address. */
   readonly #pods = new Map<
     string,
-    { caller: ConnectivityTester; port: { name: string; mac: string } }
+    { tester: ConnectivityTester; port: { name: string; mac: string } }
   >()
 
-  static async build(lab: Lab, places: readonly PodPlacement[]): Promise<PolicyTestbed> {
-    const stage = new PolicyTestbed()
-    for (const index of [0, 1] as const) await stage.#addHost(lab, index)
-    for (const [slot, place] of places.entries()) await stage.#addPod(slot, place, places)
-    return stage
+  static async build(lab: Lab, placements: readonly PodPlacement[]): Promise<PolicyTestbed> {
+    const testbed = new PolicyTestbed()
+    for (const index of [0, 1] as const) await testbed.#addHost(lab, index)
+    for (const [slot, place] of placements.entries()) await testbed.#addPod(slot, place, placements)
+    return testbed
   }
 
-  async show(
-    scene: KubernetesClusterState,
-    adjusted = (layout: PolicyRuleInputs): PolicyRuleInputs => layout,
+  async applyState(
+    state: KubernetesClusterState,
+    adjustInputs = (layout: PolicyRuleInputs): PolicyRuleInputs => layout,
   ): Promise<void> {
-    const writes = this.#hosts.map(({ node, table }) => {
-      node.show(scene)
-      const layout = node.layout(({ addresses }) => this.#pods.get(addresses[0] ?? '')?.port)
-      return table.keep(buildPolicyTable(adjusted(layout)))
+    const writes = this.#hosts.map(({ compiler, table }) => {
+      compiler.applyState(state)
+      const layout = compiler.ruleInputs(
+        ({ addresses }) => this.#pods.get(addresses[0] ?? '')?.port,
+      )
+      return table.reconcile(buildPolicyTable(adjustInputs(layout)))
     })
     await Promise.all(writes)
   }
@@ -62,15 +64,15 @@ export class PolicyTestbed {
    * Sends the probes and returns those with an unexpected result. SCTP is skipped, because the test kernels have no
    * SCTP sockets.
    */
-  async wrong(
+  async findMismatches(
     probes: readonly (ConnectionAttempt & { readonly isExpected: boolean })[],
   ): Promise<ConnectionAttempt[]> {
     const sendable = probes.flatMap(({ protocol, ...rest }) =>
       protocol === 'sctp' ? [] : { protocol, ...rest },
     )
-    const bySource = Map.groupBy(sendable, ({ from }) => this.#pods.get(from)?.caller)
-    const results = [...bySource].map(async ([caller, calls]) => {
-      const answers = await caller?.call(calls)
+    const bySource = Map.groupBy(sendable, ({ from }) => this.#pods.get(from)?.tester)
+    const results = [...bySource].map(async ([tester, calls]) => {
+      const answers = await tester?.testConnections(calls)
       return calls.filter(({ isExpected }, at) => answers?.[at] !== isExpected)
     })
     return (await Promise.all(results)).flat()
@@ -86,11 +88,14 @@ export class PolicyTestbed {
       for each in ${gateways.join(' ')}; do ip addr add $each dev pods; done
       ip addr add fd00:3::${index + 1}/64 dev eth0 nodad`,
     )
-    const table = new ManagedNftTable(['inet stage', 'bridge stage'], (words, script = '') => {
-      if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
-      return runProgram(['ip', 'netns', 'exec', host.namespace, ...words], script)
-    })
-    this.#hosts.push({ host, table, node: new PolicyCompilerFixture(index) })
+    const table = new ManagedNftTable(
+      ['inet stage', 'bridge stage'],
+      (commandLine, script = '') => {
+        if (/^(flush|delete) table/m.test(script)) this.fullRewriteCount += 1
+        return runProgram(['ip', 'netns', 'exec', host.namespace, ...commandLine], script)
+      },
+    )
+    this.#hosts.push({ host, table, compiler: new PolicyCompilerFixture(index) })
   }
 
   async #addPod(
@@ -116,13 +121,13 @@ export class PolicyTestbed {
       ...gateways.map((gateway) => `ip route add default via ${gateway} dev eth0 onlink`),
     ]
     await runShellCommand({ namespace }, lines.join('\n'))
-    const caller = await ConnectivityTester.start(namespace, [80, 81])
+    const tester = await ConnectivityTester.start(namespace, [80, 81])
     for (const address of addresses) {
       await own.ip(`route add ${address} dev pods`)
       await other.ip(
         `route add ${address} via ${address.includes(':') ? `fd00:3::${node + 1}` : own.address}`,
       )
-      this.#pods.set(address, { caller, port })
+      this.#pods.set(address, { tester, port })
     }
   }
 }

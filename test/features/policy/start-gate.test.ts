@@ -22,7 +22,7 @@ function startWaiting({ isBusy = false, admittedAt = 0 } = {}) {
     .then((refusal) => replies.push({ at: clock.now(), refusal }))
   const writeRules = (): void => {
     const before = host.featureEffects('recheck-starts').length
-    cluster.pass(100)
+    cluster.advance(100)
     if (host.featureEffects('recheck-starts').length > before) gate.recheck()
   }
   return { clock, conntrack, gate, replies, writeRules }

@@ -18,11 +18,11 @@ export interface ServiceTestContainer {
 export const labelForAutomaticServiceAddress = 'starling.address=auto'
 
 const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
-let count = 0
+let containerCount = 0
 
 /**
  * Starts a container that answers requests with `name`. `service` is a Nomad GROUP.JOB, or just a container name if
- * `isPlain` is set. `labels` are separated by semicolons.
+ * `isStandalone` is set. `labels` are separated by semicolons.
  */
 export async function startServiceContainer(
   host: LabHost,
@@ -30,23 +30,29 @@ export async function startServiceContainer(
     name,
     service,
     labels = '',
-    checkedAt,
-    isPlain,
-  }: { name: string; service: string; labels?: string; checkedAt?: string; isPlain?: true },
+    healthCheckAddress,
+    isStandalone,
+  }: {
+    name: string
+    service: string
+    labels?: string
+    healthCheckAddress?: string
+    isStandalone?: true
+  },
 ): Promise<ServiceTestContainer> {
   const cni = await installCniRuntime(host)
-  count += 1
-  const id = `c${count}`
-  const namespace = `${host.namespace}-cni${count}`
+  containerCount += 1
+  const id = `c${containerCount}`
+  const namespace = `${host.namespace}-cni${containerCount}`
   const [group, job] = service.split('.')
   await addNamespace(namespace)
   await runInNamespace(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
-  const naming = isPlain
+  const naming = isStandalone
     ? `K8S_POD_NAME=${service}`
     : `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
   const args = ['IgnoreUnknown=1', naming, labels].filter(Boolean).join(';')
   const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
-  const peer = await PeerForServiceTests.start(namespace, name, checkedAt)
+  const peer = await PeerForServiceTests.start(namespace, name, healthCheckAddress)
   const result = await cni.add(attachment)
   const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
   // `stop` removes the interface first, so that the container cannot close its connections cleanly.
@@ -66,18 +72,19 @@ export function installCniRuntime(host: LabHost): Promise<CniRuntime> {
 }
 
 /**
- * Waits until every host's nftables rules balance the service over `containers` backends. Resolves with the service's
+ * Waits until every host's nftables rules balance the service over `backendCount` backends. Resolves with the service's
  * addresses.
  */
 export async function waitForBackends(
   hosts: readonly LabHost[],
   service: string,
-  containers: number,
+  backendCount: number,
 ): Promise<readonly string[]> {
   let addresses: readonly string[] = []
-  const isIn = async (host: LabHost): Promise<boolean> => {
+  const hasExpectedRules = async (host: LabHost): Promise<boolean> => {
     addresses =
-      (await host.ask('Services')).services.find(({ name }) => name === service)?.addresses ?? []
+      (await host.callApi('Services')).services.find(({ name }) => name === service)?.addresses ??
+      []
     const rules = await runInNamespace(
       host.namespace,
       'nft',
@@ -86,7 +93,7 @@ export async function waitForBackends(
       'inet',
       'starling-services',
     ).catch(() => '')
-    const chain = containers > 0 ? `pick[46]_${containers}\\b` : 'refuse'
+    const chain = backendCount > 0 ? `pick[46]_${backendCount}\\b` : 'refuse'
     return (
       addresses.length > 0 &&
       addresses.every((address) =>
@@ -95,20 +102,20 @@ export async function waitForBackends(
     )
   }
   for (const host of hosts)
-    await until(`${service} has ${containers} on ${host.name}`, () => isIn(host))
+    await until(`${service} has ${backendCount} on ${host.name}`, () => hasExpectedRules(host))
   return addresses
 }
 
-/** Polls `ask` until it returns `expected`. Use it when there is no event to wait for. */
+/** Polls `query` until it returns `expected`. Use it when there is no event to wait for. */
 export async function pollUntilResultIs(
-  ask: () => Promise<string>,
+  query: () => Promise<string>,
   expected: string,
 ): Promise<void> {
   let last = ''
   await until(
     () => `${expected}, not ${last}`,
     async () => {
-      last = await ask()
+      last = await query()
       return last === expected
     },
   )

@@ -9,53 +9,57 @@ import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import type { CommandForTestPeer, RequestSentByTestPeer } from './peer.ts'
 
-const [name = '', everywhere = '::'] = process.argv.slice(2)
+const [name = '', healthCheckAddress = '::'] = process.argv.slice(2)
 const ignore = (): void => undefined
-const answerTo = (address = ''): string => `${name}<${address.replace('::ffff:', '')}`
-const server = () =>
+const responseFor = (address = ''): string => `${name}<${address.replace('::ffff:', '')}`
+const createTcpServer = () =>
   createServer((socket) =>
     socket.on('error', ignore).on('data', (data) => {
-      const answer = answerTo(socket.remoteAddress)
+      const answer = responseFor(socket.remoteAddress)
       socket.write(`${answer.padEnd(Number(data))}\n`)
     }),
   )
-const checked = server()
-const kept = new Map<string, Channel>()
+const healthCheckServer = createTcpServer()
+const openChannels = new Map<string, Channel>()
 
 interface Channel {
-  ask(bytes: number): Promise<string>
+  request(bytes: number): Promise<string>
   close(): void
 }
 
 const udp = createSocket('udp6', (_, from) =>
-  udp.send(answerTo(from.address), from.port, from.address, ignore),
+  udp.send(responseFor(from.address), from.port, from.address, ignore),
 )
 await Promise.all(
   [
     udp.bind(80),
-    checked.listen(8080, everywhere),
-    ...[80, 81].map((port) => server().listen(port)),
+    healthCheckServer.listen(8080, healthCheckAddress),
+    ...[80, 81].map((port) => createTcpServer().listen(port)),
   ].map((each) => once(each, 'listening')),
 )
 console.log('ready')
-for await (const line of createInterface({ input: process.stdin })) void perform(JSON.parse(line))
+for await (const line of createInterface({ input: process.stdin }))
+  void executeCommand(JSON.parse(line))
 process.exit()
 
-async function perform({ id, call, isListening }: CommandForTestPeer): Promise<void> {
+async function executeCommand({ id, call, isListening }: CommandForTestPeer): Promise<void> {
   const answers = new Set<string>()
-  if (isListening === true) await once(checked.listen(8080, everywhere), 'listening')
-  if (isListening === false) checked.close()
-  for (let left = call?.count ?? 1; call && left > 0; left -= 1) answers.add(await ask(call))
+  if (isListening === true)
+    await once(healthCheckServer.listen(8080, healthCheckAddress), 'listening')
+  if (isListening === false) healthCheckServer.close()
+  for (let left = call?.count ?? 1; call && left > 0; left -= 1)
+    answers.add(await sendRequest(call))
   console.log(id, ...[...answers].sort())
 }
 
-async function ask(call: RequestSentByTestPeer): Promise<string> {
-  const channel = kept.get(call.kept ?? '') ?? (call.isUdp ? udpTo(call) : tcpTo(call))
-  if (call.kept) kept.set(call.kept, channel)
+async function sendRequest(call: RequestSentByTestPeer): Promise<string> {
+  const channel =
+    openChannels.get(call.kept ?? '') ?? (call.isUdp ? openUdpChannel(call) : openTcpChannel(call))
+  if (call.kept) openChannels.set(call.kept, channel)
   const silence = Promise.withResolvers<string>()
   const timer = setTimeout(silence.resolve, call.withinMs ?? 8_000, 'silent')
   const answer = await Promise.race([
-    channel.ask(call.bytes ?? 0).catch(({ code }) => code),
+    channel.request(call.bytes ?? 0).catch(({ code }) => code),
     silence.promise,
   ])
   clearTimeout(timer)
@@ -63,11 +67,11 @@ async function ask(call: RequestSentByTestPeer): Promise<string> {
   return answer
 }
 
-function tcpTo({ to, port = 80 }: RequestSentByTestPeer): Channel {
+function openTcpChannel({ to, port = 80 }: RequestSentByTestPeer): Channel {
   const socket: Socket = connect(port, to).on('error', ignore)
   const lines = createInterface({ input: socket }).on('error', ignore)
   return {
-    async ask(bytes) {
+    async request(bytes) {
       if (socket.errored) throw socket.errored
       socket.write(`${bytes}`)
       return String(await once(lines, 'line')).trim()
@@ -76,11 +80,11 @@ function tcpTo({ to, port = 80 }: RequestSentByTestPeer): Channel {
   }
 }
 
-function udpTo({ to, port = 80 }: RequestSentByTestPeer): Channel {
+function openUdpChannel({ to, port = 80 }: RequestSentByTestPeer): Channel {
   const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)
   const connected = new Promise<void>((resolve) => socket.connect(port, to, resolve))
   return {
-    async ask() {
+    async request() {
       await connected
       socket.send('?')
       return String((await once(socket, 'message'))[0])

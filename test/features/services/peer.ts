@@ -23,26 +23,26 @@ export interface CommandForTestPeer {
   readonly isListening?: boolean
 }
 
-const inside = new URL('./peer-inside.ts', import.meta.url).pathname
+const peerScript = new URL('./peer-inside.ts', import.meta.url).pathname
 
 export class PeerForServiceTests {
-  readonly #waiting = new Map<number, (answers: string) => void>()
+  readonly #resolversById = new Map<number, (answers: string) => void>()
   #program: LineBasedProcess | undefined
 
   /**
    * Starts the test client and server in `namespace`. The server answers health checks on port 8080 of the address
-   * `checkedAt`.
+   * `healthCheckAddress`.
    */
   static async start(
     namespace: string,
     name: string,
-    checkedAt = '::',
+    healthCheckAddress = '::',
   ): Promise<PeerForServiceTests> {
     const peer = new PeerForServiceTests()
-    peer.#program = await LineBasedProcess.startIn(
+    peer.#program = await LineBasedProcess.startInNamespace(
       namespace,
-      [process.execPath, inside, name, checkedAt],
-      ([id, ...answers]) => peer.#waiting.get(Number(id))?.(answers.join(' ')),
+      [process.execPath, peerScript, name, healthCheckAddress],
+      ([id, ...answers]) => peer.#resolversById.get(Number(id))?.(answers.join(' ')),
     )
     return peer
   }
@@ -51,27 +51,30 @@ export class PeerForServiceTests {
    * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER` (the server's name and the source
    * address that it saw), `silent`, or an error such as ECONNREFUSED.
    */
-  call(to: string, more: Omit<RequestSentByTestPeer, 'to'> = {}): Promise<string> {
-    return this.#order({ call: { to, ...more } })
+  call(to: string, options: Omit<RequestSentByTestPeer, 'to'> = {}): Promise<string> {
+    return this.#sendCommand({ call: { to, ...options } })
   }
 
   /** Like `call`, but omits the source addresses from the result. */
-  async reaches(to: string, more: Omit<RequestSentByTestPeer, 'to'> = {}): Promise<string> {
-    return (await this.call(to, more)).replace(/<\S*/g, '')
+  async respondingServers(
+    to: string,
+    options: Omit<RequestSentByTestPeer, 'to'> = {},
+  ): Promise<string> {
+    return (await this.call(to, options)).replace(/<\S*/g, '')
   }
 
   /** Starts or stops listening on the health check port, 8080. */
-  listen(isListening: boolean): Promise<unknown> {
-    return this.#order({ isListening })
+  setHealthPortOpen(isListening: boolean): Promise<unknown> {
+    return this.#sendCommand({ isListening })
   }
 
   async stop(): Promise<void> {
     await this.#program?.stop()
   }
 
-  #order(order: Omit<CommandForTestPeer, 'id'>): Promise<string> {
-    const id = this.#waiting.size
+  #sendCommand(order: Omit<CommandForTestPeer, 'id'>): Promise<string> {
+    const id = this.#resolversById.size
     this.#program?.send(JSON.stringify({ id, ...order }))
-    return new Promise((resolve) => this.#waiting.set(id, resolve))
+    return new Promise((resolve) => this.#resolversById.set(id, resolve))
   }
 }

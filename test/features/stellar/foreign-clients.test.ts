@@ -11,8 +11,8 @@ import { type FakeAgent, failingPeerRpc, startFakeAgent } from '../../cli/fake-a
 let agent: FakeAgent
 let client: grpc.Client
 before(async () => {
-  agent = await startFakeAgent(undefined, undefined, (operator) => [
-    stellarService({ config: {}, operator, remote: failingPeerRpc }),
+  agent = await startFakeAgent(undefined, undefined, (agentControl) => [
+    stellarService({ config: {}, agentControl, peerRpc: failingPeerRpc }),
   ])
   client = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
 })

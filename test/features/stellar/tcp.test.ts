@@ -82,7 +82,7 @@ function certificate(name: string, ca: string): void {
   openssl('x509', '-req', '-in', file(`${name}.csr`), ...signing, ...wanted)
 }
 
-const operator: AgentControl = {
+const agentControl: AgentControl = {
   view: healthyView,
   command: () => Promise.reject(new Error('nothing is commanded')),
   watch: () => () => undefined,
@@ -100,17 +100,17 @@ function serve(
   sockets += 1
   return serveApi({
     socket: file(`${sockets}.sock`),
-    services: [service({ config, operator, remote: failingPeerRpc })],
-    operator,
-    remote: failingPeerRpc,
+    services: [service({ config, agentControl, peerRpc: failingPeerRpc })],
+    agentControl,
+    peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeHostInspector,
-    inabilities: fakeMissingPrivileges,
+    inspector: fakeHostInspector,
+    listMissingPrivileges: fakeMissingPrivileges,
     settings: [],
     features: [],
     offers: {},
     describe: describeBuiltInLogNote,
-    recent: () => [],
+    recentNotes: () => [],
     clock: realClock,
   })
 }

@@ -20,23 +20,23 @@ import type { ChaosCluster } from '../../../simulations/chaos/site.ts'
 import { LabConsole } from '../../../simulations/lab/screen.ts'
 
 const repository = new URL('../../..', import.meta.url).pathname
-const hosts = 3
+const hostCount = 3
 
-interface Change {
+interface SourceEdit {
   readonly file: string
   readonly from: string
   readonly to: string
 }
 
-interface Break {
+interface MutationCase {
   /** The checker that must detect the bug. */
   readonly checker: CheckerName
   readonly fault: FaultName
-  readonly changes?: readonly Change[]
-  readonly sabotage?: (site: ChaosCluster) => Promise<void>
+  readonly changes?: readonly SourceEdit[]
+  readonly sabotage?: (cluster: ChaosCluster) => Promise<void>
 }
 
-const breaks: Readonly<Record<string, Break>> = {
+const mutationCases: Readonly<Record<string, MutationCase>> = {
   'agents end by themselves': {
     checker: 'crash',
     fault: 'freeze-agent',
@@ -54,7 +54,7 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/core/addresses/ipam.ts',
-        from: 'for (const lease of leases) this.#leaseIndex.hold(lease)',
+        from: 'for (const lease of leases) this.#leaseIndex.activate(lease)',
         to: 'void leases',
       },
     ],
@@ -98,8 +98,8 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/core/host/route-writer.ts',
-        from: 'this.#kernel.changed(route, type)',
-        to: "if (type === 'route-removed') return\n    this.#kernel.changed(route, type)",
+        from: 'this.#kernel.handleRouteChange(route, type)',
+        to: "if (type === 'route-removed') return\n    this.#kernel.handleRouteChange(route, type)",
       },
     ],
   },
@@ -114,7 +114,7 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/core/kernel/tables/kill-switch.ts',
-        from: "...dropping('daddr'),",
+        from: "...dropRulesFor('daddr'),",
         to: "'return',",
       },
     ],
@@ -123,68 +123,77 @@ const breaks: Readonly<Record<string, Break>> = {
 }
 
 const screen = new LabConsole()
-const wanted = process.argv.slice(2)
+const selectedNames = process.argv.slice(2)
 const session = await ChaosSession.open(screen)
-let unseen = 0
+let undetectedCount = 0
 try {
-  for (const [name, broken] of Object.entries(breaks)) {
-    if (wanted.length > 0 && !wanted.includes(name)) continue
-    const found = await played(broken).catch((error: Error) => [error.message])
-    const isSeen = found.some((text) => text.startsWith(`${broken.checker}: `))
-    const reported = isSeen
-      ? found.find((text) => text.startsWith(`${broken.checker}: `))
+  for (const [name, mutation] of Object.entries(mutationCases)) {
+    if (selectedNames.length > 0 && !selectedNames.includes(name)) continue
+    const found = await runMutationCase(mutation).catch((error: Error) => [error.message])
+    const isDetected = found.some((text) => text.startsWith(`${mutation.checker}: `))
+    const reported = isDetected
+      ? found.find((text) => text.startsWith(`${mutation.checker}: `))
       : found.slice(0, 3).join('; ')
-    screen[isSeen ? 'good' : 'bad'](`${name}: ${reported || 'nobody saw it'}`)
-    if (!isSeen) unseen += 1
+    screen[isDetected ? 'success' : 'failure'](`${name}: ${reported || 'nobody saw it'}`)
+    if (!isDetected) undetectedCount += 1
   }
 } finally {
   await session.close()
 }
-process.exit(unseen === 0 ? 0 : 1)
+process.exit(undetectedCount === 0 ? 0 : 1)
 
 async function flushRoutes({ hosts: [host] }: ChaosCluster): Promise<void> {
   await sleep(3_000)
   await host?.ip('route flush proto 83')
 }
 
-async function played({ checker, fault, changes, sabotage }: Break): Promise<string[]> {
+async function runMutationCase({
+  checker,
+  fault,
+  changes,
+  sabotage,
+}: MutationCase): Promise<string[]> {
   const lines: ChaosLogLine[] = []
-  const image = changes ? await built(changes) : undefined
+  const image = changes ? await buildMutatedImage(changes) : undefined
   const encryption = checker === 'plaintext' && ({ isEncrypted: true } as const)
-  await session.play({ ...schedule(fault), ...encryption }, (line) => lines.push(line), {
-    ...(image === undefined ? {} : { image }),
-    sabotage,
-  })
+  await session.runSchedule(
+    { ...singleFaultSchedule(fault), ...encryption },
+    (line) => lines.push(line),
+    {
+      ...(image === undefined ? {} : { image }),
+      sabotage,
+    },
+  )
   return evaluateRun(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
 }
 
-async function built(changes: readonly Change[]): Promise<string> {
-  const place = await mkdtemp(join(tmpdir(), 'starling-broken-'))
+async function buildMutatedImage(changes: readonly SourceEdit[]): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'starling-broken-'))
   try {
     for (const name of [
       ...['Dockerfile', 'package.json', 'package-lock.json', 'LICENSE', 'build.ts', 'native'],
       ...['packaging', 'tsconfig.json', 'src', 'deploy'],
     ])
-      await cp(join(repository, name), join(place, name), { recursive: true })
+      await cp(join(repository, name), join(directory, name), { recursive: true })
     for (const { file, from, to } of changes) {
-      const source = await readFile(join(place, file), 'utf8')
+      const source = await readFile(join(directory, file), 'utf8')
       if (source.split(from).length !== 2) throw new Error(`${file} has not once: ${from}`)
       await writeFile(
-        join(place, file),
+        join(directory, file),
         source.replace(from, () => to),
       )
     }
     const tag = 'starling-chaos:broken'
-    await session.build(tag, place)
+    await session.build(tag, directory)
     return tag
   } finally {
-    await rm(place, { recursive: true })
+    await rm(directory, { recursive: true })
   }
 }
 
-function schedule(name: FaultName): ChaosSchedule {
-  const forMs = Math.min(12_000, faultDefinitionOf(name).lastsMs[1])
+function singleFaultSchedule(name: FaultName): ChaosSchedule {
+  const forMs = Math.min(12_000, faultDefinitionOf(name).durationRangeMs[1])
   const fault = { id: 1, name, atMs: 1_000, forMs, hosts: [0], share: 0.5 }
   const rounds = [{ number: 1, forMs: 13_000, faults: [fault] }]
-  return { seed: 0, hosts, durationMs: 13_000, scenario: 'everything', drawn: 1, rounds }
+  return { seed: 0, hosts: hostCount, durationMs: 13_000, scenario: 'everything', drawn: 1, rounds }
 }

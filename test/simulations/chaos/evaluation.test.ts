@@ -88,13 +88,13 @@ describe('echoes', () => {
   })
 
   it('that were under way for long, because another fault delays frames, are excused from their sending on', () => {
-    const played = (name: 'delay' | 'power-off', begunAtMs: number) => ({
+    const played = (name: 'delay' | 'power-off', startedAtMs: number) => ({
       fault: { id: 1, name, atMs: 0, forMs: 0, hosts: [0], share: 0 },
-      begunAtMs,
-      bittenAtMs: begunAtMs,
-      mendingAtMs: 20_000,
-      mendedAtMs: 20_000,
-      healedAtMs: 20_000,
+      startedAtMs,
+      tookEffectAtMs: startedAtMs,
+      repairStartedAtMs: 20_000,
+      repairedAtMs: 20_000,
+      recoverableAtMs: 20_000,
     })
     const begins = (among: readonly ReturnType<typeof played>[]) =>
       periodsOfExcusedPacketLoss(among, { from: 0, to: 1, isFull: false })

@@ -14,7 +14,7 @@ export function makeLogWithOneFault(
   const fault = { id: 1, name, atMs: 0, forMs, hosts, share: 0.5 }
   const rounds = [{ number: 1, forMs, faults: [fault] }]
   const witness = { what: 'bites', count: witnessed }
-  const mendedMs = 10_000 + forMs
+  const repairedAtMs = 10_000 + forMs
   return [
     {
       type: 'run',
@@ -23,6 +23,6 @@ export function makeLogWithOneFault(
     { type: 'free', prefix: '172.31.248.0/22' },
     { type: 'round', number: 1, atMs: 10_000 },
     { type: 'begun', fault: 1, atMs: 10_000, bittenAtMs: 11_000 },
-    { type: 'mended', fault: 1, sinceMs: mendedMs, atMs: mendedMs, witness },
+    { type: 'mended', fault: 1, sinceMs: repairedAtMs, atMs: repairedAtMs, witness },
   ]
 }

@@ -45,15 +45,22 @@ describe('between two containers', () => {
   const echoing = () =>
     Promise.all(
       [here, there].map((namespace, self) =>
-        EchoClient.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, report }),
+        EchoClient.start({
+          self,
+          tcpPeer: 1 - self,
+          namespace,
+          mtu: 1_500,
+          isProbe: false,
+          report,
+        }),
       ),
     )
 
   /** A pending message is neither delivered nor lost until it is reported. */
   async function ended(echoes: readonly EchoClient[]): Promise<void> {
-    echoes[0]?.leave(1)
+    echoes[0]?.removePeer(1)
     await sleep(reportedMs)
-    for (const each of echoes) await each.sum()
+    for (const each of echoes) await each.reportTotals()
     for (const each of echoes) await each.stop()
   }
 
@@ -72,7 +79,7 @@ describe('between two containers', () => {
 
   it('the effects of a cut are reported: lost echoes, and a connection that stopped and continued', async () => {
     const echoes = await echoing()
-    echoes[0]?.towards(1, peer)
+    echoes[0]?.setPeerAddress(1, peer)
     echoes[0]?.connect(own, peer)
     await sleep(1_000)
     await ip(`-n ${there} link set eth0 down`)
@@ -123,7 +130,7 @@ describe('between two containers', () => {
     const echoes = await echoing()
     t.after(() => Promise.all(echoes.map((each) => each.stop())))
     for (const [index, address] of [peer, peer, refusing].entries())
-      echoes[0]?.towards(index + 1, address)
+      echoes[0]?.setPeerAddress(index + 1, address)
     const wanted = [
       `1 source-changed ${translated}`,
       '2 wrong-responder 1',
@@ -136,7 +143,7 @@ describe('between two containers', () => {
     await until(
       () => `${wanted} among ${seen()}`,
       async () => {
-        await echoes[0]?.sum()
+        await echoes[0]?.reportTotals()
         return wanted.every((each) => seen().includes(each))
       },
     )
@@ -151,7 +158,7 @@ describe('between two containers', () => {
     await ip(`-n ${here} link set eth1 up`)
     let passed = ''
     const program = compileCProgram(new URL('../../../simulations/chaos/relay.c', import.meta.url))
-    const relay = await LineBasedProcess.startIn(
+    const relay = await LineBasedProcess.startInNamespace(
       here,
       [program, 'eth0', 'near', '60', '80'],
       ([count = '']) => {
@@ -160,7 +167,7 @@ describe('between two containers', () => {
     )
     const echoes = await echoing()
     const startedMs = monotonicNow()
-    echoes[0]?.towards(1, peer)
+    echoes[0]?.setPeerAddress(1, peer)
     await sleep(2_000)
     await ended(echoes)
     await relay.stop()

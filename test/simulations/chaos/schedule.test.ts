@@ -65,14 +65,17 @@ describe('a schedule', () => {
           all: hit.length === hosts,
           ring: hit.length === hosts,
         }
-        assert.ok(counts[faultDefinitionOf(name).hits], `${name} hits ${hit.length} of ${hosts}`)
+        assert.ok(
+          counts[faultDefinitionOf(name).targetScope],
+          `${name} hits ${hit.length} of ${hosts}`,
+        )
       }
     })
   })
 
   it('does nothing else to a host whose agent or namespace it removes', () => {
     forEachRound(({ faults }) => {
-      const alone = faults.filter(({ name }) => faultDefinitionOf(name).isAlone)
+      const alone = faults.filter(({ name }) => faultDefinitionOf(name).isExclusive)
       const hit = alone.flatMap(({ hosts }) => hosts)
       assert.equal(new Set(hit).size, hit.length)
     })
@@ -81,11 +84,11 @@ describe('a schedule', () => {
   it('removes no namespace in which another fault must still be undone', () => {
     for (const { faults } of randomSchedule({ ...everything, seed: 1, durationMs: 36_000_000 })
       .rounds) {
-      const taken = faults.filter(({ name }) => faultDefinitionOf(name).realm === 'host')
+      const taken = faults.filter(({ name }) => faultDefinitionOf(name).category === 'host')
       const inside = faults.filter(
         ({ name }) =>
-          faultDefinitionOf(name).realm !== 'host' &&
-          ['one', 'pair'].includes(faultDefinitionOf(name).hits),
+          faultDefinitionOf(name).category !== 'host' &&
+          ['one', 'pair'].includes(faultDefinitionOf(name).targetScope),
       )
       const hosts = new Set(taken.flatMap((fault) => fault.hosts))
       assert.ok(inside.every((fault) => fault.hosts.every((host) => !hosts.has(host))))

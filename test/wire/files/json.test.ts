@@ -6,7 +6,7 @@ import { parseJson } from '../../../src/wire/files/json.ts'
 import { fc } from '../../seed.ts'
 
 describe('JSON that a person wrote', () => {
-  for (const [name, text, faultAt] of [
+  for (const [name, text, errorPosition] of [
     ['a comma too many', '{\n  "a": 1,\n}', 'line 3, column 1'],
     ['a comma too few', '{\n  "a": 1\n  "b": 2\n}', 'line 3, column 3'],
     ['a comment', '{\n  // bridge\n  "a": 1\n}', 'line 2, column 3'],
@@ -21,7 +21,8 @@ describe('JSON that a person wrote', () => {
     ['a comma before the first element', '[,1]', 'line 1, column 2'],
     ['nothing', '', 'line 1, column 1'],
   ] as const) {
-    it(`with ${name} is wrong at ${faultAt}`, () => assert.deepEqual(parseJson(text), { faultAt }))
+    it(`with ${name} is wrong at ${errorPosition}`, () =>
+      assert.deepEqual(parseJson(text), { errorPosition }))
   }
 
   it('is wrong where it was cut off or changed, and nowhere before', () => {
@@ -32,15 +33,15 @@ describe('JSON that a person wrote', () => {
       fc.property(broken, ({ text, at, change }) => {
         const result = parseJson(text.slice(0, at) + change)
         if ('value' in result) return
-        const column = Number(/column (\d+)$/.exec(result.faultAt)?.[1])
-        assert.ok(column >= 1 && column <= at + change.length + 1, result.faultAt)
+        const column = Number(/column (\d+)$/.exec(result.errorPosition)?.[1])
+        assert.ok(column >= 1 && column <= at + change.length + 1, result.errorPosition)
       }),
     )
   })
 
   it('may be of any depth and length', () => {
-    assert.deepEqual(parseJson('['.repeat(500_000)), { faultAt: 'line 1, column 500001' })
+    assert.deepEqual(parseJson('['.repeat(500_000)), { errorPosition: 'line 1, column 500001' })
     const long = `"${'x'.repeat(1_000_000)}"`
-    assert.deepEqual(parseJson(`[${long} 1]`), { faultAt: 'line 1, column 1000005' })
+    assert.deepEqual(parseJson(`[${long} 1]`), { errorPosition: 'line 1, column 1000005' })
   })
 })

@@ -34,11 +34,11 @@ export async function applyFilterTableChanges(
  * Reads the `filter` table for IPv4, and for IPv6 if wanted. Returns none if iptables is not installed. On any other
  * error, rejects with a ProgramError.
  */
-export async function readFilterTables(wanted: readonly Family[]): Promise<FilterTable[]> {
+export async function readFilterTables(families: readonly Family[]): Promise<FilterTable[]> {
   const usual = await readFilter(4, 'iptables').catch(ignoreMissingProgram)
   if (!usual) return []
   const ipv4 = hasDockerChains(usual) ? usual : ((await findDockersFilter()) ?? usual)
-  if (!wanted.includes(6)) return [ipv4]
+  if (!families.includes(6)) return [ipv4]
   return [ipv4, await readFilter(6, ipv4.program.replace('iptables', 'ip6tables'))]
 }
 
@@ -48,12 +48,12 @@ export async function readFilterTables(wanted: readonly Family[]): Promise<Filte
  */
 async function findDockersFilter(): Promise<FilterTable | undefined> {
   // Ignore errors, because the agent's service may lack permission to read legacy iptables.
-  const flavours = await readIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
-  return flavours?.found
-    .map(({ family, program, saved }) => ({
+  const variants = await readIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
+  return variants?.found
+    .map(({ family, program, saveOutput }) => ({
       family,
       program,
-      ...parseIptablesTable(saved, 'filter'),
+      ...parseIptablesTable(saveOutput, 'filter'),
     }))
     .find(hasDockerChains)
 }

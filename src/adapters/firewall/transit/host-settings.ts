@@ -5,10 +5,10 @@ import { basename, join } from 'node:path'
 import type { Family } from '../../../core/ip/address.ts'
 import { readFileOrEmpty } from './mark.ts'
 
-const ownSysctls = '50-starling.conf'
+const ownSysctlFileName = '50-starling.conf'
 
 /** The common places besides sysctl.d where an operator enables forwarding at boot. */
-const bootFiles = [
+const bootConfigGlobs = [
   '{etc,run}/systemd/network/{*.network,*.d/*.conf}',
   'etc/systemd/networkd.conf{,.d/*.conf}',
   'etc/systemd/system/{*.wants/*.service,*.d/*.conf}',
@@ -16,7 +16,7 @@ const bootFiles = [
   'etc/rc.local',
 ]
 
-const dockerFiles = [
+const dockerConfigGlobs = [
   'etc/docker/daemon.json',
   'var/snap/docker/current/config/daemon.json',
   'etc/{default,sysconfig}/docker',
@@ -26,14 +26,16 @@ const dockerFiles = [
 /** True if the host's own configuration enables forwarding or sets the FORWARD policy to ACCEPT. */
 export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
   const patterns = [
-    switchingOn(family),
+    enableForwardingPattern(family),
     new RegExp(`^\\s*IP(Forward|v${family}Forwarding)\\s*=\\s*(1|yes|true|on|ipv${family})`, 'm'),
     new RegExp(`^\\s*IPMasquerade\\s*=\\s*(both|${family === 4 ? 'ipv4|yes|true' : 'ipv6'})`, 'm'),
     new RegExp(`ip${family === 4 ? '' : 6}tables.* (-P|--policy) FORWARD ACCEPT`),
   ]
-  const texts = filesOf([...bootFiles, ...filesOfEnabledServices(root)], root).map(withoutComments)
+  const texts = findFiles([...bootConfigGlobs, ...filesOfEnabledServices(root)], root).map(
+    readWithoutComments,
+  )
   return (
-    doSysctlsForward(family, root) ||
+    isForwardingSetBySysctls(family, root) ||
     texts.some((text) => patterns.some((pattern) => pattern.test(text)))
   )
 }
@@ -43,16 +45,20 @@ export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
  * file from version 0.2.0.
  */
 export const isForwardingSetByOurSysctlFile = (family: Family, root = '/'): boolean =>
-  switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
+  enableForwardingPattern(family).test(
+    readWithoutComments(join(root, 'etc/sysctl.d', ownSysctlFileName)),
+  )
 
 /**
  * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
  * alone.
  */
 export function wouldDockerSetDropPolicy(root = '/'): boolean {
-  const refusal =
+  const optOutPattern =
     /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
-  return !filesOf(dockerFiles, root).some((path) => refusal.test(withoutComments(path)))
+  return !findFiles(dockerConfigGlobs, root).some((path) =>
+    optOutPattern.test(readWithoutComments(path)),
+  )
 }
 
 /** A cheap test for Docker, which saves listing the firewall rules on hosts without Docker. */
@@ -81,20 +87,20 @@ export const linksWithGlobalIpv6Address = (): string[] =>
  * Whether the host's sysctl files enable forwarding. Files apply in name order and the last assignment wins. A file in
  * /etc overrides files with the same name elsewhere.
  */
-function doSysctlsForward(family: Family, root: string): boolean {
+function isForwardingSetBySysctls(family: Family, root: string): boolean {
   const paths = ['usr/lib', 'usr/local/lib', 'run', 'etc'].flatMap((folder) =>
-    filesOf([`${folder}/sysctl.d/*.conf`], root),
+    findFiles([`${folder}/sysctl.d/*.conf`], root),
   )
   const byName = new Map(paths.map((path) => [basename(path), path]))
-  byName.delete(ownSysctls)
+  byName.delete(ownSysctlFileName)
   if (!byName.has('99-sysctl.conf')) byName.set('99-sysctl.conf', join(root, 'etc/sysctl.conf'))
   const text = [...byName]
     .sort()
-    .map(([, path]) => withoutComments(path))
+    .map(([, path]) => readWithoutComments(path))
     .join('\n')
   return (
     text
-      .match(new RegExp(`${sysctlOf(family)}\\s*=\\s*\\d`, 'g'))
+      .match(new RegExp(`${forwardingSysctlPattern(family)}\\s*=\\s*\\d`, 'g'))
       ?.at(-1)
       ?.endsWith('1') === true
   )
@@ -102,22 +108,23 @@ function doSysctlsForward(family: Family, root: string): boolean {
 
 function filesOfEnabledServices(root: string): string[] {
   const hasUfw = /^ENABLED=yes/m.test(readFileOrEmpty(join(root, 'etc/ufw/ufw.conf')))
-  const tunnels = filesOf(['etc/systemd/system/*.wants/wg-quick@*.service'], root)
+  const tunnels = findFiles(['etc/systemd/system/*.wants/wg-quick@*.service'], root)
   return [
     ...(hasUfw ? ['etc/ufw/sysctl.conf'] : []),
     ...tunnels.map((unit) => unit.replace(/.*@(.*)\.service$/, 'etc/wireguard/$1.conf')),
   ]
 }
 
-const sysctlOf = (family: Family): string =>
+const forwardingSysctlPattern = (family: Family): string =>
   `ipv${family}[./](ip_forward|conf[./]all[./]forwarding)`
 
-const switchingOn = (family: Family): RegExp =>
+const enableForwardingPattern = (family: Family): RegExp =>
   new RegExp(
-    `${sysctlOf(family)}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${sysctlOf(family)}`,
+    `${forwardingSysctlPattern(family)}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${forwardingSysctlPattern(family)}`,
   )
 
-const filesOf = (globs: readonly string[], root: string): string[] =>
+const findFiles = (globs: readonly string[], root: string): string[] =>
   globSync([...globs], { cwd: root }).map((path) => join(root, path))
 
-const withoutComments = (path: string): string => readFileOrEmpty(path).replace(/^\s*[#;].*/gm, '')
+const readWithoutComments = (path: string): string =>
+  readFileOrEmpty(path).replace(/^\s*[#;].*/gm, '')

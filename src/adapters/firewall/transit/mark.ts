@@ -6,7 +6,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
 
-const marks = [
+const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
   'none',
   /** starling has switched forwarding on, and has not detected Docker since. */
@@ -17,30 +17,30 @@ const marks = [
   'left-alone',
 ] as const
 
-export type ForwardingChangeByAgent = (typeof marks)[number]
+export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
 
 /**
  * The sysctl in which starling records its changes to IP forwarding. This is safe because the kernel ignores the
  * value. The value is 83 (starling's route protocol number), followed by one digit for IPv4 and one for IPv6. Each
- * digit is an index into `marks`.
+ * digit is an index into `forwardingChanges`.
  */
-const tag = '/proc/sys/net/ipv4/conf/lo/tag'
+const markerSysctlPath = '/proc/sys/net/ipv4/conf/lo/tag'
 
 export function readRecordedForwardingChange(family: Family): ForwardingChangeByAgent {
-  const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(tag))
-  return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
+  const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(markerSysctlPath))
+  return forwardingChanges[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
 /**
  * Records how the agent changed IP forwarding for one address family. The marks for IPv4 and IPv6 are stored together
  * in one sysctl. The function is therefore synchronous, so that concurrent updates cannot overwrite each other.
  */
-export function recordForwardingChange(family: Family, mark: ForwardingChangeByAgent): void {
+export function recordForwardingChange(family: Family, change: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>
-    marks.indexOf(each === family ? mark : readRecordedForwardingChange(each))
+    forwardingChanges.indexOf(each === family ? change : readRecordedForwardingChange(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
-    writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)
+    writeFileSync(markerSysctlPath, digits === '00' ? '0' : `83${digits}`)
   } catch {
     // Ignore the error. In a container, /proc/sys is read-only, so the agent cannot have enabled forwarding and has no
     // change to record.

@@ -48,13 +48,13 @@ export const emptyPassThroughChainRules: PassThroughChainRules = { pass: [], fro
 
 export function rulesAcceptingClusterTraffic(
   traffic: ForwardedClusterTraffic,
-  surroundings: PassChainContext,
+  context: PassChainContext,
 ): PassThroughChainRules {
   const { bridge, relay } = traffic
-  const { chain, family, dockerBridges } = surroundings
+  const { chain, family, dockerBridges } = context
   const inFamily = (prefixes: readonly Prefix[]) =>
     prefixes.filter((one) => one.family === family && !embedsIpv4(one))
-  const pools = inFamily(surroundings.pools)
+  const pools = inFamily(context.pools)
   const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
   const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
   // Without a container bridge, the containers can be behind any interface, so match their traffic by subnet.
@@ -73,7 +73,9 @@ export function rulesAcceptingClusterTraffic(
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
     // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
-      ['-d', '-s'].map((end) => `${match(end, pool)}-m conntrack --ctstate RELATED,DNAT -j ACCEPT`),
+      ['-d', '-s'].map(
+        (end) => `${formatAddressMatch(end, pool)}-m conntrack --ctstate RELATED,DNAT -j ACCEPT`,
+      ),
     ),
   ]
   return { pass, from: rulesFor('-s', cluster), to: rulesFor('-d', cluster) }
@@ -86,8 +88,8 @@ export function rulesAcceptingClusterTraffic(
 export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   return pools.flatMap((pool) => [
-    `${match('-s', pool)}-i ${bridge} -j ACCEPT`,
-    `${match('-d', pool)}-o ${bridge} -j ACCEPT`,
+    `${formatAddressMatch('-s', pool)}-i ${bridge} -j ACCEPT`,
+    `${formatAddressMatch('-d', pool)}-o ${bridge} -j ACCEPT`,
   ])
 }
 
@@ -112,8 +114,8 @@ export function linesToUpdatePassThroughChain(
   )
   const jump = `-j ${chain}`
   const forward = filter.rules.get('FORWARD') ?? []
-  const unhook = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
-  const hook = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
+  const jumpDeletions = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
+  const jumpAdditions = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
   // Our jump belongs at the end of FORWARD. Count it as last even if other starling agents' jumps follow it, or two
   // agents would keep competing for the last position.
   const isLast = forward.slice(forward.indexOf(jump)).every((rule) => /-j STARLING\S*$/.test(rule))
@@ -121,7 +123,9 @@ export function linesToUpdatePassThroughChain(
     // This line creates or empties a chain.
     ...outdated.map(({ name }) => `:${name} - [0:0]`),
     ...outdated.flatMap(({ name, rules }) => rules.map((rule) => `-A ${name} ${rule}`)),
-    ...(unhook.length === hook.length && isLast ? [] : [...unhook, ...hook]),
+    ...(jumpDeletions.length === jumpAdditions.length && isLast
+      ? []
+      : [...jumpDeletions, ...jumpAdditions]),
     ...outdated.flatMap(({ name, rules }) => (rules.length === 0 ? `-X ${name}` : [])),
   ]
 }
@@ -134,8 +138,8 @@ const embedsIpv4 = ({ family, first }: Prefix): boolean =>
   family === 6 && first > 0n && first < 1n << 48n
 
 const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
-  prefixes.map((prefix) => `${match(option, prefix)}-j ${target}`)
+  prefixes.map((prefix) => `${formatAddressMatch(option, prefix)}-j ${target}`)
 
 /** Formats an address match. A /0 prefix is omitted, as it is in the output of `iptables-save`. */
-const match = (option: string, { length, text }: Prefix): string =>
+const formatAddressMatch = (option: string, { length, text }: Prefix): string =>
   length === 0 ? '' : `${option} ${text} `

@@ -73,27 +73,30 @@ export class ForwardPolicyInstaller {
    * Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError on
    * failure.
    */
-  async keep(transit: DesiredForwardPolicy): Promise<void> {
-    const owed = families.filter((family) => isPolicyUndecided(family, transit))
-    for (const family of owed) this.#mark(family, 'switched-on')
-    const isLimited = isAnyLimited()
+  async reconcile(forwardPolicy: DesiredForwardPolicy): Promise<void> {
+    const undecidedFamilies = families.filter((family) => isPolicyUndecided(family, forwardPolicy))
+    for (const family of undecidedFamilies) this.#recordChange(family, 'switched-on')
+    const isLimited = didAgentSetAnyDropPolicy()
     if (!isLimited && !this.#options.expectsDocker && !isDockerPossiblyRunning()) return
     const isNeeded =
       isLimited ||
       this.hasChain ||
-      opensAnnounced(transit) ||
-      owed.some((family) => !this.#isReadOnly(family))
-    if (isNeeded) return this.#update(transit, owed)
+      mustAcceptAnnounced(forwardPolicy) ||
+      undecidedFamilies.some((family) => !this.#isReadOnly(family))
+    if (isNeeded) return this.#update(forwardPolicy, undecidedFamilies)
     if (this.#hasChain !== 'unknown') return
     this.#hasChain = false
     // This host needs no forwarding rules from us, so the update only removes those that an earlier run left behind.
     // Ignore errors, because a host without a working iptables has nothing to remove.
-    await this.#update(transit, owed).catch(() => undefined)
+    await this.#update(forwardPolicy, undecidedFamilies).catch(() => undefined)
   }
 
-  async #update(transit: DesiredForwardPolicy, owed: readonly Family[]): Promise<void> {
+  async #update(
+    forwardPolicy: DesiredForwardPolicy,
+    undecidedFamilies: readonly Family[],
+  ): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
-    const { pools, traffic } = transit
+    const { pools, traffic } = forwardPolicy
     const chain = passThroughChainName(name)
     const usesIpv6 =
       readRecordedForwardingChange(6) !== 'none' || pools.some(({ family }) => family === 6)
@@ -105,20 +108,24 @@ export class ForwardPolicyInstaller {
     let hasChain = false
     for (const filter of filters) {
       const { family } = filter
-      const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
+      const isDue = hasDocker && undecidedFamilies.includes(family) && !this.#isReadOnly(family)
       const isLimited =
-        readRecordedForwardingChange(family) === 'limited' || (isDue && shouldLimit(filter))
+        readRecordedForwardingChange(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
-      const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
+      const wasReset =
+        isLimited && !isDue && hasAcceptPolicy(filter) && !hasPassThroughChain(filter)
       // After a firewall reload, wait for Docker to restore its rules before setting the FORWARD policy back to DROP.
       // Without Docker's rules, DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
-      const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
+      const passes = traffic && (isLimited || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
       const own = passes
         ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
         : emptyPassThroughChainRules
-      const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
+      const pass = [
+        ...(isLimited ? rulesForUnrelatedTraffic(filter, dockerBridges) : []),
+        ...own.pass,
+      ]
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
@@ -129,21 +136,21 @@ export class ForwardPolicyInstaller {
         drops ? [...changes, '-P FORWARD DROP'] : changes,
         write,
       )
-      if (isDue) this.#mark(family, isLimited ? 'limited' : 'left-alone')
+      if (isDue) this.#recordChange(family, isLimited ? 'limited' : 'left-alone')
       hasChain ||= pass.length > 0
     }
     this.#hasChain = hasChain
   }
 
-  #mark(...words: Parameters<typeof recordForwardingChange>): void {
-    if (!this.#options.write) recordForwardingChange(...words)
+  #recordChange(...args: Parameters<typeof recordForwardingChange>): void {
+    if (!this.#options.write) recordForwardingChange(...args)
   }
 
   /**
    * True if the agent cannot write sysctls, as in a container.
    *
-   * `keep()` writes a marker sysctl to record our change to IP forwarding. This method takes a missing marker to mean
-   * that the write failed, so call it only after `keep()` has attempted the write.
+   * `reconcile()` writes a marker sysctl to record our change to IP forwarding. This method takes a missing marker to mean
+   * that the write failed, so call it only after `reconcile()` has attempted the write.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readRecordedForwardingChange(family) === 'none'
@@ -190,7 +197,7 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
     // the error, so that `starling down` does not fail needlessly.
-    if (isAnyLimited()) throw thrown
+    if (didAgentSetAnyDropPolicy()) throw thrown
     return []
   })
   for (const filter of filters) {
@@ -225,7 +232,7 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
   recordForwardingChange(6, 'none')
 }
 
-const isAnyLimited = (): boolean =>
+const didAgentSetAnyDropPolicy = (): boolean =>
   families.some((family) => readRecordedForwardingChange(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
@@ -253,7 +260,7 @@ function isPolicyUndecided(
  * True if the `openForward` setting is on and this host announces extra networks to the cluster. Those networks then
  * need accept rules, no matter whether starling or Docker set the DROP policy.
  */
-const opensAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
+const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
@@ -262,19 +269,19 @@ const opensAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
  * - ACCEPT: true if Docker would have set DROP, and the host is not configured as a router.
  * - DROP: true if our chain of accept rules exists, which shows that we set the policy.
  */
-const shouldLimit = (filter: FilterTable): boolean =>
-  isOpen(filter)
+const shouldSetDropPolicy = (filter: FilterTable): boolean =>
+  hasAcceptPolicy(filter)
     ? wouldDockerSetDropPolicy() && !isConfiguredAsRouter(filter.family)
     : hasPassThroughChain(filter)
 
-const isOpen = ({ chains }: FilterTable): boolean =>
+const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
  * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. They accept bridged frames, and the traffic of
  * Docker networks that have no ip6tables rules.
  */
-function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): string[] {
+function rulesForUnrelatedTraffic(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []
   return [
     // Add this rule only if br_netfilter is already loaded, because `-m physdev` would load that module as a side

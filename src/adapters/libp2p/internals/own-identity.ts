@@ -22,11 +22,16 @@ export const selfConnectionErrorMessage = 'this process has reached itself'
  * a WebTransport extension that TCP peers ignore. Receiving one of our own nonces reveals a self-connection. Each nonce
  * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
  */
-export function noiseWithSelfDialDetection(copyMet: (address: Address) => void): EncrypterFactory {
+export function noiseWithSelfDialDetection(
+  onCloneDetected: (address: Address) => void,
+): EncrypterFactory {
   // The nonces that we sent recently. The cache is large enough for the maximum number of concurrent handshakes.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []
-  const shake = async (secure: () => Promise<SecuredConnection<NoiseExtensions>>, self: PeerId) => {
+  const runHandshake = async (
+    secure: () => Promise<SecuredConnection<NoiseExtensions>>,
+    self: PeerId,
+  ) => {
     nonces[0] = randomBytes(16)
     sent.set(nonces[0].join(), true)
     const secured = await secure()
@@ -41,16 +46,17 @@ export function noiseWithSelfDialDetection(copyMet: (address: Address) => void):
     return {
       protocol: inner.protocol,
       async secureInbound(below, options) {
-        const secured = await shake(() => inner.secureInbound(below, options), peerId)
+        const secured = await runHandshake(() => inner.secureInbound(below, options), peerId)
         const { remoteAddr } = toMultiaddrConnection(below)
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')
         // A peer with our own identity is a clone of this node. Report it here, because libp2p will close the
         // connection silently.
-        if (address && secured.remotePeer.equals(peerId)) copyMet(address)
+        if (address && secured.remotePeer.equals(peerId)) onCloneDetected(address)
         return secured
       },
-      secureOutbound: (below, options) => shake(() => inner.secureOutbound(below, options), peerId),
+      secureOutbound: (below, options) =>
+        runHandshake(() => inner.secureOutbound(below, options), peerId),
     }
   }
 }

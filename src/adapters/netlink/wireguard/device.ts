@@ -21,25 +21,25 @@ export class WireguardDevice {
   readonly #editor: LinkEditor
   readonly #name: string
   readonly #privateKey: Uint8Array | undefined
-  readonly #changes = new WireguardPeerPlanner()
-  readonly #userspace: WireguardGoControl
-  #kernel: KernelWireguardControl | undefined
+  readonly #peerPlanner = new WireguardPeerPlanner()
+  readonly #userspaceControl: WireguardGoControl
+  #kernelControl: KernelWireguardControl | undefined
 
   constructor(editor: LinkEditor, privateKey: Uint8Array | undefined) {
     this.#editor = editor
     this.#name = wireguardDeviceNameFor(editor.protocol)
     this.#privateKey = privateKey
-    this.#userspace = new WireguardGoControl(this.#name)
+    this.#userspaceControl = new WireguardGoControl(this.#name)
   }
 
   async configure(wanted: DesiredWireguardState | undefined): Promise<ResourceReconcileResult> {
     const privateKey = this.#privateKey
-    let link = await this.#find()
+    let link = await this.#findLink()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
       return { error: `${this.#name} exists and is not a WireGuard device` }
     // Remove the device if it is no longer wanted, which also stops wireguard-go. Also remove a wireguard-go device
     // whose control socket is gone, because it can never be configured again.
-    if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
+    if (link && (!wanted || (link.kind === 'tun' && !this.#userspaceControl.hasControlSocket))) {
       await this.#editor.write(`cannot remove ${this.#name}`, {
         type: 'remove',
         ifindex: link.ifindex,
@@ -47,9 +47,10 @@ export class WireguardDevice {
       link = undefined
     }
     if (!wanted || !privateKey) return {}
-    const lack = link ? undefined : await this.#create()
-    if (lack) return { error: `${lack}; wireguard-go is not on the PATH`, isProgramMissing: true }
-    link ??= await this.#find()
+    const creationError = link ? undefined : await this.#create()
+    if (creationError)
+      return { error: `${creationError}; wireguard-go is not on the PATH`, isProgramMissing: true }
+    link ??= await this.#findLink()
     if (!link) return { error: `${this.#name} vanished` }
     const control = this.#controlOf(link)
     const found = await control.read()
@@ -58,7 +59,7 @@ export class WireguardDevice {
     const hasKey =
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
-    await control.writePeers(this.#changes.take(wanted.peers, found.peers))
+    await control.writePeers(this.#peerPlanner.planChanges(wanted.peers, found.peers))
     await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
@@ -67,13 +68,13 @@ export class WireguardDevice {
   }
 
   async close(): Promise<void> {
-    await this.#kernel?.close()
+    await this.#kernelControl?.close()
   }
 
   #controlOf({ kind }: LinkDetails): WireguardControl {
-    if (kind === 'tun') return this.#userspace
-    this.#kernel ??= new KernelWireguardControl(this.#name)
-    return this.#kernel
+    if (kind === 'tun') return this.#userspaceControl
+    this.#kernelControl ??= new KernelWireguardControl(this.#name)
+    return this.#kernelControl
   }
 
   /** Creates the device. Returns an error message if neither kernel WireGuard nor wireguard-go is available. */
@@ -83,7 +84,7 @@ export class WireguardDevice {
       await this.#editor.write(`cannot create ${name}`, { type: 'wireguard', name })
     } catch (thrown) {
       if (!(thrown instanceof MissingModuleError)) throw thrown
-      if (!(await this.#userspace.start())) return thrown.message
+      if (!(await this.#userspaceControl.start())) return thrown.message
       // Disable ICMP redirects, as kernel WireGuard does. A host that relays between two peers sends packets out of
       // the device they arrived on, which would trigger useless redirects.
       await Promise.allSettled(
@@ -95,7 +96,7 @@ export class WireguardDevice {
     return undefined
   }
 
-  async #find(): Promise<LinkDetails | undefined> {
+  async #findLink(): Promise<LinkDetails | undefined> {
     return (await this.#editor.links()).find(({ name }) => name === this.#name)
   }
 }

@@ -24,19 +24,19 @@ const timeoutMs = 10_000
 
 export class WireguardGoControl implements WireguardControl {
   readonly #name: string
-  readonly #socket: string
+  readonly #socketPath: string
 
   constructor(name: string) {
     this.#name = name
-    this.#socket = `/var/run/wireguard/${name}.sock`
+    this.#socketPath = `/var/run/wireguard/${name}.sock`
   }
 
   /**
    * Whether wireguard-go's control socket exists. Throws if that cannot be determined, because the caller removes the
    * device when this is false.
    */
-  get hasSocket(): boolean {
-    return statSync(this.#socket, { throwIfNoEntry: false }) !== undefined
+  get hasControlSocket(): boolean {
+    return statSync(this.#socketPath, { throwIfNoEntry: false }) !== undefined
   }
 
   /**
@@ -64,17 +64,17 @@ export class WireguardGoControl implements WireguardControl {
   }
 
   async read(): Promise<WireguardDeviceState> {
-    const answer = await this.#ask(`cannot read ${this.#name}`, ['get=1'])
+    const answer = await this.#sendRequest(`cannot read ${this.#name}`, ['get=1'])
     const [device = '', ...peers] = `\n${answer}`.split(/^(?=public_key=)/m)
     return {
       privateKey: Buffer.from(fieldOf(device, 'private_key'), 'hex'),
       port: Number(fieldOf(device, 'listen_port')),
-      peers: peers.map(peerFrom),
+      peers: peers.map(parsePeer),
     }
   }
 
   async writeSettings({ privateKey, port }: WireguardDeviceSettings): Promise<void> {
-    await this.#ask(`cannot give ${this.#name} UDP port ${port}`, [
+    await this.#sendRequest(`cannot give ${this.#name} UDP port ${port}`, [
       'set=1',
       `private_key=${Buffer.from(privateKey).toString('hex')}`,
       `listen_port=${port}`,
@@ -83,27 +83,27 @@ export class WireguardGoControl implements WireguardControl {
 
   async writePeers(changes: readonly WireguardPeerChange[]): Promise<void> {
     if (changes.length > 0)
-      await this.#ask(`cannot set the peers of ${this.#name}`, [
+      await this.#sendRequest(`cannot set the peers of ${this.#name}`, [
         'set=1',
-        ...changes.flatMap(linesOf),
+        ...changes.flatMap(formatPeerChange),
       ])
   }
 
-  async #ask(failing: string, lines: readonly string[]): Promise<string> {
-    const socket = connect(this.#socket)
+  async #sendRequest(errorPrefix: string, lines: readonly string[]): Promise<string> {
+    const socket = connect(this.#socketPath)
     socket.setTimeout(timeoutMs, () =>
-      socket.destroy(new Error(`${failing}: wireguard-go does not answer`)),
+      socket.destroy(new Error(`${errorPrefix}: wireguard-go does not answer`)),
     )
     const answer = await text(socket.end(`${lines.join('\n')}\n\n`))
     const errno = fieldOf(answer, 'errno')
     if (errno === '0') return answer
     throw new Error(
-      `${failing}: ${errno ? errorName(Math.abs(Number(errno))) : 'wireguard-go has ended'}`,
+      `${errorPrefix}: ${errno ? errorName(Math.abs(Number(errno))) : 'wireguard-go has ended'}`,
     )
   }
 }
 
-function linesOf({
+function formatPeerChange({
   publicKey,
   isRemoved,
   added = [],
@@ -118,7 +118,7 @@ function linesOf({
   return [...lines, ...added.map((prefix) => `allowed_ip=${prefix.text}`)]
 }
 
-function peerFrom(lines: string): WireguardDevicePeer {
+function parsePeer(lines: string): WireguardDevicePeer {
   const [, host = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(fieldOf(lines, 'endpoint')) ?? []
   const address = parseAddress(host)
   return {

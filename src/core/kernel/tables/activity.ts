@@ -28,13 +28,13 @@ export const recentTrafficWindowSeconds = 5
  * The size limit of each nftables set of recently active prefixes. When a set is full, the kernel adds no prefix until
  * an entry expires.
  */
-const prefixesMax = 16_384
+const prefixesPerSetMax = 16_384
 
 export const trafficActivityTable: NftTableDefinition<ConfigForTrafficActivityTable> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
-  contents: contentsOf,
+  contents: buildActivityTable,
 }
 
 const directions = [
@@ -42,7 +42,7 @@ const directions = [
   { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
-function contentsOf({
+function buildActivityTable({
   groups,
   bridge,
   probePort,
@@ -51,7 +51,7 @@ function contentsOf({
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({
         name: `${name}${v}`,
-        type: `type ipv${v}_addr; size ${prefixesMax}; flags dynamic, timeout; timeout ${recentTrafficWindowSeconds}s`,
+        type: `type ipv${v}_addr; size ${prefixesPerSetMax}; flags dynamic, timeout; timeout ${recentTrafficWindowSeconds}s`,
         elements: [],
       })),
     ),
@@ -62,13 +62,17 @@ function contentsOf({
         `${link} "${bridge}" return`,
         `udp ${port} ${probePort} return`,
         ...groups.map(({ within, length }) => {
-          const v = within[0]?.family ?? 4
-          const field = `${nftFamilyKeyword[v]} ${address}`
-          const [mask] = prefix(v, (1n << BigInt(addressBits(v))) - 1n, length).text.split('/')
+          const family = within[0]?.family ?? 4
+          const field = `${nftFamilyKeyword[family]} ${address}`
+          const [mask] = prefix(
+            family,
+            (1n << BigInt(addressBits(family))) - 1n,
+            length,
+          ).text.split('/')
           const texts = within.map(({ text }) => text).join(', ')
           // Write a single prefix without braces, because nftables matches it faster than a set with one element.
           const match = within.length > 1 ? `{ ${texts} }` : texts
-          return `${field} ${match} update @${name}${v} { ${field} & ${mask} }`
+          return `${field} ${match} update @${name}${family} { ${field} & ${mask} }`
         }),
       ],
     })),

@@ -30,15 +30,15 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
-  contents: contentsOf,
+  contents: buildGuardTable,
 }
 
-function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
+function buildGuardTable(wanted: TunnelGuardConfig): NftTableContents {
   // Omit the SNAT rules if the bridge's name has characters that nft cannot express. Clearing `gateways` omits them.
   // This is safe: no other rule uses the name, and the tunnel works without SNAT.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
-  const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
+  const bySender = Map.groupBy(senders, ({ address }) => senderChainName(address))
   const addresses = senders.map(({ address }) => address)
   return {
     sets: [
@@ -50,7 +50,7 @@ function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
           ...new Set(
             addresses
               .filter(({ family }) => family === v)
-              .map((each) => `${each.text} : jump ${chainOf(each)}`),
+              .map((each) => `${each.text} : jump ${senderChainName(each)}`),
           ),
         ],
       })),
@@ -62,17 +62,17 @@ function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
       // 1.0.2 cannot combine an address and raw payload bits in one key.
       ...[...bySender].map(([name, own]) => ({
         name,
-        rules: own.map(({ prefix }) => accepting(prefix)),
+        rules: own.map(({ prefix }) => acceptInnerSourceRule(prefix)),
       })),
     ],
     marker: /^\s*udp dport \d+ drop$/m,
   }
 }
 
-const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
+const senderChainName = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
 function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
-  const atPort = (rules: readonly string[]) => [
+  const rulesForTunnelPort = (rules: readonly string[]) => [
     // Return early for packets to other ports, because every packet of the host traverses these chains. Comparing the
     // port is the cheapest test available.
     `th dport != ${port} return`,
@@ -82,7 +82,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
     {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
-      rules: atPort([
+      rules: rulesForTunnelPort([
         // Drop tunnel packets forged by a container, which after masquerading would appear to come from this host. The
         // rule checks `@hosts` before `@sources`, because a hash set is faster to search than an interval set.
         ...families.map(
@@ -95,12 +95,12 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
     {
       name: 'output',
       base: 'type filter hook output priority -300',
-      rules: isTracked ? [] : atPort(['notrack']),
+      rules: isTracked ? [] : rulesForTunnelPort(['notrack']),
     },
     {
       name: 'input',
       base: 'type filter hook input priority -10',
-      rules: atPort([
+      rules: rulesForTunnelPort([
         ...families.map((v) => `${nftFamilyKeyword[v]} saddr vmap @senders${v}`),
         'drop',
       ]),
@@ -112,13 +112,13 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
  * Raw matches for the inner packet's type and source address, with offsets in bits from the UDP header. The 8-byte UDP
  * header is followed by 8 bytes of VXLAN-GPE, whose fourth byte is the type.
  */
-const innerSource = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,128' } as const
+const innerSourceMatches = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,128' } as const
 
 /**
  * Builds a rule that accepts a tunnel packet if its inner source address is in the prefix. The prefix is written as a
  * range, because nft does not accept prefixes in raw payload matches.
  */
-function accepting({ first, last, family }: Prefix): string {
+function acceptInnerSourceRule({ first, last, family }: Prefix): string {
   const hex = (value: bigint) => `0x${value.toString(16).padStart(addressBits(family) / 4, '0')}`
-  return `${innerSource[family]} ${hex(first)}${first === last ? '' : `-${hex(last)}`} accept`
+  return `${innerSourceMatches[family]} ${hex(first)}${first === last ? '' : `-${hex(last)}`} accept`
 }

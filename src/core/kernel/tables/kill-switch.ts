@@ -39,20 +39,20 @@ export const killSwitchTable: NftTableDefinition<DesiredKillSwitchState> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
-  contents: contentsOf,
+  contents: buildKillSwitchTable,
 }
 
-function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
+function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
   // Bypass connection tracking only if both ends use `untrackedPort`. A different remote port suggests a peer behind
   // NAT, whose packets stay tracked.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
-  const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]
+  const exemptInterfaces = ['lo', device, ...(bridge === '' ? [] : [bridge])]
     .map((link) => `"${link}"`)
     .join(', ')
-  const dropping = (field: 'saddr' | 'daddr') =>
+  const dropRulesFor = (field: 'saddr' | 'daddr') =>
     families.map(
       (v) =>
         `${nftFamilyKeyword[v]} ${field} @covered${v} ${nftFamilyKeyword[v]} ${field} != @spared${v} counter drop`,
@@ -70,8 +70,8 @@ function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),
-          `iifname { ${safe} } return`,
-          ...dropping('saddr'),
+          `iifname { ${exemptInterfaces} } return`,
+          ...dropRulesFor('saddr'),
           ...families.map(
             (v) =>
               `${nftFamilyKeyword[v]} saddr @hosts${v} ${nftFamilyKeyword[v]} daddr @sources${v} counter drop`,
@@ -88,17 +88,22 @@ function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
         // Filter in the forward hook, because in postrouting these rules would also match WireGuard's own encrypted
         // packets.
         base: 'type filter hook forward priority 0',
-        rules: pools.length > 0 ? [`oifname { ${safe} } return`, ...unlistedRules(device)] : [],
+        rules:
+          pools.length > 0
+            ? [`oifname { ${exemptInterfaces} } return`, ...unownedPrefixDropRules(device)]
+            : [],
       },
       {
         name: 'leaving',
         base: 'type filter hook postrouting priority 0',
         rules: [
           ...untracked('iif 0 return'),
-          `oifname { ${safe} } return`,
-          ...dropping('daddr'),
-          ...deliveries.map((delivery) => `iifname "${device}" ${strayRule(delivery)}`),
-          ...(pools.length > 0 ? unclaimedRules(bridge) : []),
+          `oifname { ${exemptInterfaces} } return`,
+          ...dropRulesFor('daddr'),
+          ...deliveries.map(
+            (delivery) => `iifname "${device}" ${wrongInterfaceDropRule(delivery)}`,
+          ),
+          ...(pools.length > 0 ? unclaimedAddressDropRules(bridge) : []),
         ],
       },
       ...buildTunnelSnatChains(killSwitch),
@@ -112,7 +117,10 @@ function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
  * Drops decrypted packets that would leave through the wrong interface. Another program's routing rule, such as a VPN
  * exit node's, may divert them.
  */
-function strayRule({ prefix, links }: DesiredKillSwitchState['deliveries'][number]): string {
+function wrongInterfaceDropRule({
+  prefix,
+  links,
+}: DesiredKillSwitchState['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
   return `${nftFamilyKeyword[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
@@ -122,7 +130,7 @@ function strayRule({ prefix, links }: DesiredKillSwitchState['deliveries'][numbe
  * Peers send such packets briefly whenever a prefix is added or withdrawn. NATed connections are exempt, because they
  * may have any destination.
  */
-const unlistedRules = (device: string): string[] => [
+const unownedPrefixDropRules = (device: string): string[] => [
   'ct status snat,dnat return',
   ...families.map(
     (v) => `iifname "${device}" ${nftFamilyKeyword[v]} daddr != @own${v} counter drop`,
@@ -134,7 +142,7 @@ const unlistedRules = (device: string): string[] => [
  * The pool may overlap the operator's network, so the host's own packets and replies from published ports are let
  * through.
  */
-const unclaimedRules = (bridge: string): string[] => [
+const unclaimedAddressDropRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',
   ...families.flatMap((v) => {
     const to = `${nftFamilyKeyword[v]} daddr @pools${v} ${nftFamilyKeyword[v]} daddr != @aliens${v} ${nftFamilyKeyword[v]} daddr != @hosts${v}`

@@ -18,17 +18,17 @@ export const masqueradeTable: NftTableDefinition<DesiredMasqueradeState> = {
   name: 'masquerade',
   suffix: '',
   part: 'masquerade',
-  contents: contentsOf,
+  contents: buildMasqueradeTable,
 }
 
-function contentsOf(masquerade: DesiredMasqueradeState): NftTableContents {
+function buildMasqueradeTable(masquerade: DesiredMasqueradeState): NftTableContents {
   return {
     sets: buildNftPrefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
     chains: [
       {
         name: 'postrouting',
         base: 'type nat hook postrouting priority srcnat',
-        rules: [probeExemptionRule(masquerade.probePort), ...rulesOf(masquerade)],
+        rules: [probeExemptionRule(masquerade.probePort), ...masqueradeRules(masquerade)],
       },
     ],
     marker: / masquerade$/m,
@@ -49,15 +49,17 @@ const neverMasqueraded = {
   6: 'fe80::/10, ff00::/8',
 } as const
 
-function rulesOf({ bridge }: DesiredMasqueradeState): string[] {
-  const staying = ['lo', ...(bridge === '' ? [] : [bridge])].map((link) => `"${link}"`).join(', ')
+function masqueradeRules({ bridge }: DesiredMasqueradeState): string[] {
+  const localInterfaces = ['lo', ...(bridge === '' ? [] : [bridge])]
+    .map((link) => `"${link}"`)
+    .join(', ')
   return ([4, 6] as const).map((family) => {
-    const word = family === 4 ? 'ip' : 'ip6'
+    const familyKeyword = family === 4 ? 'ip' : 'ip6'
     return [
-      `${word} saddr @sources${family}`,
-      `${word} daddr != @inside${family}`,
-      `${word} daddr != { ${neverMasqueraded[family]} }`,
-      `oifname != { ${staying} }`,
+      `${familyKeyword} saddr @sources${family}`,
+      `${familyKeyword} daddr != @inside${family}`,
+      `${familyKeyword} daddr != { ${neverMasqueraded[family]} }`,
+      `oifname != { ${localInterfaces} }`,
       'masquerade',
     ].join(' ')
   })

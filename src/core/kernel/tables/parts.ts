@@ -56,16 +56,19 @@ export function memoizeInShards<Item extends object, Inputs, Result>(
    * Caches the result of `derive` for each block. A block is a hash bucket of items, and its first item serves as the
    * cache key.
    */
-  const known = new WeakMap<Item, { items: readonly Item[]; inputs: Inputs; result: Result }>()
+  const cacheByFirstItem = new WeakMap<
+    Item,
+    { items: readonly Item[]; inputs: Inputs; result: Result }
+  >()
   return (all, inputs) =>
     [...Map.groupBy(all, blockOf)].map(([block, items]) => {
       const first = items[0] as Item
-      const old = known.get(first)
+      const old = cacheByFirstItem.get(first)
       const isSame =
         old?.items.length === items.length && items.every((item, at) => item === old.items[at])
       if (old && isSame && isEqual(old.inputs, inputs)) return old.result
       const result = derive(items, inputs, block)
-      known.set(first, { items, inputs, result })
+      cacheByFirstItem.set(first, { items, inputs, result })
       return result
     })
 }

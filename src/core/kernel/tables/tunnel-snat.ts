@@ -45,9 +45,9 @@ export const buildTunnelSnatSets = ({
   })),
 ]
 
-export const buildTunnelSnatChains = (translation: TunnelSnatConfig): NftTableChain[] => [
-  probeChain(translation),
-  natChain(translation),
+export const buildTunnelSnatChains = (config: TunnelSnatConfig): NftTableChain[] => [
+  probeExemptionChain(config),
+  natChain(config),
 ]
 
 /**
@@ -55,7 +55,7 @@ export const buildTunnelSnatChains = (translation: TunnelSnatConfig): NftTableCh
  * runs first and applies a no-op SNAT to each probe. The kernel applies only the first matching NAT rule, so later
  * rules are skipped.
  */
-const probeChain = ({ probePort }: TunnelSnatConfig): NftTableChain => ({
+const probeExemptionChain = ({ probePort }: TunnelSnatConfig): NftTableChain => ({
   name: 'probes',
   base: 'type nat hook postrouting priority 90',
   rules: families.map(
@@ -69,7 +69,7 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
     (v) =>
       `oifname != "${device}" ${nftFamilyKeyword[v]} saddr @sources${v} ${nftFamilyKeyword[v]} daddr @hosts${v} masquerade`,
   )
-  const foreign = gateways.flatMap(({ family, text }) => {
+  const externalSourceRules = gateways.flatMap(({ family, text }) => {
     const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${nftFamilyKeyword[family]} saddr != @inside${family}`
     const snat = `snat ${nftFamilyKeyword[family]} to`
     return [
@@ -84,6 +84,6 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
     // Run after other programs' NAT rules, because only the first matching NAT rule applies. If ours ran first,
     // kube-proxy's rule would be skipped and could not clear its packet mark.
     base: 'type nat hook postrouting priority 110',
-    rules: [...toHosts, ...foreign],
+    rules: [...toHosts, ...externalSourceRules],
   }
 }

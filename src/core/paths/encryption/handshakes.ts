@@ -14,14 +14,14 @@ import { isEvidenceOfTwoWayTraffic } from './wireguard-peers.ts'
  * How long to wait for a new peer's first answer. This allows for two retries, since WireGuard repeats a handshake
  * every 5 s.
  */
-const firstAnswerMs = 12_000
+const firstAnswerTimeoutMs = 12_000
 /**
  * How long a working peer may stay silent. An idle peer may send nothing but a handshake every 205 s: the session lasts
  * 180 s, and the next keepalive follows within 25 s.
  */
-const answerMs = 240_000
+const silenceTimeoutMs = 240_000
 
-interface Seen {
+interface PeerHandshakeState {
   readonly bytes: number
   readonly state: 'new' | 'answers' | 'silent'
   /**
@@ -33,7 +33,7 @@ interface Seen {
 export class WireguardHandshakeMonitor {
   readonly #context: AgentContext
   readonly #paths: PathTable
-  #seen = new Map<string, Seen>()
+  #peerStates = new Map<string, PeerHandshakeState>()
 
   constructor(context: AgentContext, paths: PathTable) {
     this.#context = context
@@ -42,16 +42,18 @@ export class WireguardHandshakeMonitor {
 
   /** True once every new WireGuard peer has either answered its first handshake or timed out. */
   get isSettled(): boolean {
-    return [...this.#seen.values()].every(({ state }) => state !== 'new')
+    return [...this.#peerStates.values()].every(({ state }) => state !== 'new')
   }
 
   /**
    * How long to wait before rereading WireGuard's counters, to see whether new or unresponsive peers have answered.
    * Undefined if all peers answer.
    */
-  get readInMs(): Millis | undefined {
+  get nextCounterReadInMs(): Millis | undefined {
     if (!this.isSettled) return 1_000
-    return [...this.#seen.values()].some(({ state }) => state === 'silent') ? 5_000 : undefined
+    return [...this.#peerStates.values()].some(({ state }) => state === 'silent')
+      ? 5_000
+      : undefined
   }
 
   /**
@@ -62,17 +64,17 @@ export class WireguardHandshakeMonitor {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
   }
 
-  counted(counters: readonly WireguardPeerRxBytes[]): void {
+  handleByteCounters(counters: readonly WireguardPeerRxBytes[]): void {
     const { now } = this.#context
     const received = new Map(counters.map(({ publicKey, bytes }) => [publicKey, bytes]))
-    const before = this.#seen
-    this.#seen = new Map()
+    const before = this.#peerStates
+    this.#peerStates = new Map()
     for (const path of [...this.#paths.encrypted]) {
       const key = path.record.wireguard?.publicKey ?? ''
       const bytes = this.isMonitored(path) ? received.get(key) : undefined
       const was = before.get(key)
-      const is = bytes === undefined ? undefined : next(was, bytes, now)
-      if (is) this.#seen.set(key, is)
+      const is = bytes === undefined ? undefined : nextHandshakeState(was, bytes, now)
+      if (is) this.#peerStates.set(key, is)
       const isSilent = is?.state === 'silent'
       const hasFailed = isSilent && is.at !== was?.at
       if (!hasFailed && path.lacksHandshake === isSilent) continue
@@ -84,12 +86,16 @@ export class WireguardHandshakeMonitor {
   }
 }
 
-function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
+function nextHandshakeState(
+  was: PeerHandshakeState | undefined,
+  bytes: number,
+  now: Millis,
+): PeerHandshakeState {
   // Compute the bytes received since the last reading. If the counter has decreased, the WireGuard peer was recreated
   // and counting restarted at 0.
   const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
   if (isEvidenceOfTwoWayTraffic(arrived)) return { bytes, state: 'answers', at: now }
   if (!was) return { bytes, state: 'new', at: now }
-  const timeoutMs = was.state === 'answers' ? answerMs : firstAnswerMs
+  const timeoutMs = was.state === 'answers' ? silenceTimeoutMs : firstAnswerTimeoutMs
   return now < was.at + timeoutMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }
 }

@@ -27,12 +27,12 @@ export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): voi
     setting: 'encrypt',
     value: 'required',
     isReadyHere: hasDevice,
-    canFollow: ({ origin, wireguard }) =>
+    isCompatibleWith: ({ origin, wireguard }) =>
       wireguard !== undefined &&
-      (isNodeDown(liveness.of(origin)) || !finder.paths.to(origin).some(isDoubtful)),
+      (isNodeDown(liveness.stateOf(origin)) || !finder.paths.toNode(origin).some(isDoubtful)),
     takeEffect() {
       own.wireguard = { ...own.wireguard, isRequired: true }
-      finder.offerChanged()
+      finder.handleOwnUnderlayChange()
     },
   })
   if (staged.isWaiting('encrypt')) own.wireguard = { ...own.wireguard, isRequired: false }

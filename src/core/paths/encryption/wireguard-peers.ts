@@ -27,7 +27,7 @@ export interface WireguardPeerChange {
   readonly keepaliveSeconds?: number
 }
 
-interface History {
+interface PeerHistory {
   readonly desired: WireguardPeer
   /**
    * The peer's received-byte counter at the last failure of the path to that peer. Comparing it with the current
@@ -42,45 +42,45 @@ interface History {
  * The key of a dummy peer that is used to remove allowed IPs from a real peer. The prefixes are moved to the dummy,
  * which is then deleted. Replacing the real peer's whole list would lose packets.
  */
-const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
+const dummyPeerKey = 'starling+throwaway+peer+000000000000000000A='
 
-const requestBytes = 148
-const requestsMax = 8
+const handshakeInitiationBytes = 148
+const handshakeInitiationsMax = 8
 
 export class WireguardPeerPlanner {
-  #history = new Map<string, History>()
+  #history = new Map<string, PeerHistory>()
 
   /**
    * Returns the changes that turn the peers `found` on the device into the `desired` peers. They must be applied in
    * order.
    */
-  take(
+  planChanges(
     desired: readonly WireguardPeer[],
     found: readonly WireguardDevicePeer[],
   ): WireguardPeerChange[] {
-    const strangers = new Map(found.map((peer) => [peer.publicKey, peer]))
+    const unwantedPeers = new Map(found.map((peer) => [peer.publicKey, peer]))
     const wanted = new Set(desired.flatMap(({ allowed }) => allowed.map(({ text }) => text)))
     const before = this.#history
     this.#history = new Map()
     const changes: WireguardPeerChange[] = []
     const surplus: Prefix[] = []
     for (const peer of desired) {
-      const actual = strangers.get(peer.publicKey)
+      const actual = unwantedPeers.get(peer.publicKey)
       const past = actual && before.get(peer.publicKey)
       const history = { receivedBytes: 0, renewals: 0, ...past, desired: peer }
-      strangers.delete(peer.publicKey)
+      unwantedPeers.delete(peer.publicKey)
       this.#history.set(peer.publicKey, history)
       surplus.push(...(actual?.allowed.filter(({ text }) => !wanted.has(text)) ?? []))
       changes.push(
         ...(actual
-          ? updates(actual, past?.desired ?? peer, history)
-          : [creation(peer, peer.endpoints[0])]),
+          ? planPeerUpdate(actual, past?.desired ?? peer, history)
+          : [planPeerCreation(peer, peer.endpoints[0])]),
       )
     }
     // Remove peers last, so that a prefix that moves between peers stays routable throughout.
     if (surplus.length > 0)
-      changes.push({ publicKey: throwawayKey, added: surplus }, removal(throwawayKey))
-    return [...changes, ...[...strangers.keys()].map(removal)]
+      changes.push({ publicKey: dummyPeerKey, added: surplus }, planPeerRemoval(dummyPeerKey))
+    return [...changes, ...[...unwantedPeers.keys()].map(planPeerRemoval)]
   }
 }
 
@@ -94,10 +94,10 @@ export function bytesReceivedFromKeepalivePeers(
   )
 }
 
-function updates(
+function planPeerUpdate(
   actual: WireguardDevicePeer,
   before: WireguardPeer,
-  history: History,
+  history: PeerHistory,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
   // If the WireGuard peer has gained an endpoint, try that endpoint first the next time we remove and re-add the peer.
@@ -107,7 +107,7 @@ function updates(
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
     if (!isEvidenceOfTwoWayTraffic(actual.receivedBytes - history.receivedBytes))
-      return renewal(actual, history)
+      return planPeerRecreation(actual, history)
     history.receivedBytes = actual.receivedBytes
     history.renewals = 0
   }
@@ -125,24 +125,28 @@ function updates(
  * our replies are not reaching the peer, for example because of a stale NAT mapping.
  */
 export const isEvidenceOfTwoWayTraffic = (bytes: number): boolean =>
-  bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
+  bytes % handshakeInitiationBytes !== 0 ||
+  bytes > handshakeInitiationsMax * handshakeInitiationBytes
 
 /**
  * Deletes and recreates a WireGuard peer to force an immediate handshake. Each call tries the next of the peer's
  * endpoints. Without this, WireGuard would keep using a dead session for 15 s, and would reject handshakes from a host
  * whose clock was set back.
  */
-function renewal(actual: WireguardDevicePeer, history: History): WireguardPeerChange[] {
+function planPeerRecreation(
+  actual: WireguardDevicePeer,
+  history: PeerHistory,
+): WireguardPeerChange[] {
   const { desired, renewals } = history
   history.receivedBytes = 0
   history.renewals += 1
   const endpoint = desired.endpoints[renewals % desired.endpoints.length] ?? actual.endpoint
-  return [removal(desired.publicKey), creation(desired, endpoint)]
+  return [planPeerRemoval(desired.publicKey), planPeerCreation(desired, endpoint)]
 }
 
-const creation = (
+const planPeerCreation = (
   { publicKey, allowed, keepaliveSeconds }: WireguardPeer,
   endpoint: PeerEndpoint | undefined,
 ): WireguardPeerChange => ({ publicKey, added: allowed, endpoint, keepaliveSeconds })
 
-const removal = (publicKey: string): WireguardPeerChange => ({ publicKey, isRemoved: true })
+const planPeerRemoval = (publicKey: string): WireguardPeerChange => ({ publicKey, isRemoved: true })

@@ -16,7 +16,7 @@ export interface NftTraceContext extends LastWrittenNftTables {
   readonly leavesCluster: boolean
 }
 
-interface Passage {
+interface RoutedPacket {
   readonly from: Address
   readonly to: Address
   readonly back: RouteLookup
@@ -28,7 +28,7 @@ interface Passage {
  * source addresses each host may use.
  */
 export function tracePacketThroughTunnelGuard(
-  { from, back }: Passage,
+  { from, back }: RoutedPacket,
   { guard }: NftTraceContext,
 ): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
@@ -50,11 +50,11 @@ export function tracePacketThroughTunnelGuard(
 }
 
 /** Evaluates the NAT and plaintext-blocking rules for a packet that leaves this host. */
-export function traceOutboundNat(passage: Passage, tables: NftTraceContext): TraceStep[] {
-  const { from, to, ahead } = passage
+export function traceOutboundNat(packet: RoutedPacket, tables: NftTraceContext): TraceStep[] {
+  const { from, to, ahead } = packet
   const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
-  if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
-  if (killSwitch && ahead.type !== 'own' && isKilled(passage, killSwitch)) {
+  if (ahead.type === 'tunnel') return traceTunnelEntry(packet, tables)
+  if (killSwitch && ahead.type !== 'own' && isDroppedByKillSwitch(packet, killSwitch)) {
     return [
       makeTraceStep(
         'guard',
@@ -70,12 +70,17 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
   ]
   if (
     [guard, killSwitch].some(
-      (table) => table && isIn(table.sources, from) && includesAddress(table.hosts, to),
+      (table) =>
+        table && anyPrefixContains(table.sources, from) && includesAddress(table.hosts, to),
     )
   ) {
     return masqueraded(`${to.text} is a host behind the tunnel`)
   }
-  if (masquerade && isIn(masquerade.sources, from) && !isIn(masquerade.inside, to)) {
+  if (
+    masquerade &&
+    anyPrefixContains(masquerade.sources, from) &&
+    !anyPrefixContains(masquerade.inside, to)
+  ) {
     return masqueraded('--masquerade is set')
   }
   if (masquerade || !leavesCluster) return []
@@ -89,22 +94,27 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
   ]
 }
 
-function isKilled(
-  { from, to }: Passage,
+function isDroppedByKillSwitch(
+  { from, to }: RoutedPacket,
   { covered, spared, sources, pools, aliens, hosts }: DesiredKillSwitchState,
 ): boolean {
-  if (isIn(covered, to)) return !isIn(spared, to)
-  return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !includesAddress(hosts, to)
+  if (anyPrefixContains(covered, to)) return !anyPrefixContains(spared, to)
+  return (
+    anyPrefixContains(sources, from) &&
+    anyPrefixContains(pools, to) &&
+    !anyPrefixContains(aliens, to) &&
+    !includesAddress(hosts, to)
+  )
 }
 
-function enteringSteps(
-  { from, ahead }: Passage,
+function traceTunnelEntry(
+  { from, ahead }: RoutedPacket,
   { isReply, ...tables }: NftTraceContext,
 ): TraceStep[] {
   // Pick the firewall table that protects this route's tunnel: `guard` for VXLAN, `killSwitch` for WireGuard. Only
   // VXLAN routes have a next hop.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
-  if (!guard || isIn(guard.inside, from)) return []
+  if (!guard || anyPrefixContains(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)
   if (gateway && !isReply) {
     return [
@@ -125,5 +135,5 @@ function enteringSteps(
   ]
 }
 
-const isIn = (prefixes: readonly Prefix[], address: Address): boolean =>
+const anyPrefixContains = (prefixes: readonly Prefix[], address: Address): boolean =>
   prefixes.some((prefix) => containsAddress(prefix, address))

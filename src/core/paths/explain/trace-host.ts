@@ -17,7 +17,7 @@ export interface PacketTraceContext {
   readonly from: Address
   readonly to: Address
   /** Whether the packet's source (`from`) and destination (`to`) are on this host. Both may be. */
-  readonly ends: { readonly from: boolean; readonly to: boolean }
+  readonly isOnThisHost: { readonly from: boolean; readonly to: boolean }
   /** If the destination `to` is in one of this host's subnets, that subnet. Otherwise empty. */
   readonly subnet: string
   /** True if the destination address (`to`) belongs to another node, and the agent has a route to it. */
@@ -70,13 +70,16 @@ export type ContainerProbeResult =
  * steps cannot be evaluated.
  */
 export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
-  const { ends, back, ahead, from, to, tables } = facts
-  if (!ends.from && !ends.to) {
+  const { isOnThisHost, back, ahead, from, to, tables } = facts
+  if (!isOnThisHost.from && !isOnThisHost.to) {
     const message = `neither ${from.text} nor ${to.text} belongs to this host`
     return [makeTraceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
-  const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
-  if (tables && !ends.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
+  const steps: TraceStep[] = [
+    isOnThisHost.to ? subnetStep(facts) : sourceStep(facts),
+    routeStep(facts),
+  ]
+  if (tables && !isOnThisHost.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Run the forwarding checks only if the packet enters on one interface (`back`) and leaves on another (`ahead`).
   // Traffic within one bridge is not forwarded, and neither is traffic to or from the host itself.
@@ -85,11 +88,11 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
     steps.push(makeTraceStep('input', 'unknown', message))
   } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
-  if (tables && !ends.to) steps.push(...traceOutboundNat(facts, tables))
+  if (tables && !isOnThisHost.to) steps.push(...traceOutboundNat(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
   if (ahead.type !== 'own') steps.push(neighbourStep(facts))
   if (facts.reply) steps.push(replyStep(facts.to, facts.reply))
-  if (facts.isPathSilent && !ends.to) {
+  if (facts.isPathSilent && !isOnThisHost.to) {
     steps.push(
       makeTraceStep(
         'path',
@@ -128,7 +131,7 @@ function subnetStep({ to, subnet, ahead, lease }: PacketTraceContext): TraceStep
 }
 
 function routeStep(facts: PacketTraceContext): TraceStep {
-  const { ends, to, ahead, routing, isRouted, subnet } = facts
+  const { isOnThisHost, to, ahead, routing, isRouted, subnet } = facts
   if (ahead.type === 'none') {
     const why = routing.reason === '' ? `the kernel says ${ahead.error}` : routing.reason
     return makeTraceStep(
@@ -139,12 +142,12 @@ function routeStep(facts: PacketTraceContext): TraceStep {
     )
   }
   if (ahead.isDown) {
-    const fix = ends.to
+    const fix = isOnThisHost.to
       ? 'attach a container, or set the link up: ip link, bridge link'
       : 'plug the cable in, or set the link up: ip link'
     return makeTraceStep('route', 'wrong', `${ahead.route}: its link is down`, fix)
   }
-  if (ends.to && subnet !== '' && ahead.type === 'gateway') {
+  if (isOnThisHost.to && subnet !== '' && ahead.type === 'gateway') {
     const message = `packets for its own subnet leave this host: ${ahead.route}`
     return makeTraceStep(
       'route',
@@ -153,7 +156,8 @@ function routeStep(facts: PacketTraceContext): TraceStep {
       'starling resync gives the bridge its address again; starling routes shows what else is in the way',
     )
   }
-  if (ends.to || ahead.isOwned || !isRouted) return makeTraceStep('route', 'ok', ahead.route)
+  if (isOnThisHost.to || ahead.isOwned || !isRouted)
+    return makeTraceStep('route', 'ok', ahead.route)
   const why = routing.reason === '' ? '' : ` (${routing.reason})`
   return makeTraceStep(
     'route',
@@ -244,7 +248,7 @@ function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
   )
 }
 
-function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): TraceStep {
+function neighbourStep({ to, ahead, neighbour, isOnThisHost }: PacketTraceContext): TraceStep {
   const who = (ahead.nextHop ?? to).text
   if (ahead.type === 'tunnel') {
     return makeTraceStep(
@@ -265,7 +269,7 @@ function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): Trac
         'neighbour',
         'wrong',
         `nobody answers for ${who} on ${ahead.interface}`,
-        ends.to
+        isOnThisHost.to
           ? 'check that its container runs, and has this address on the bridge'
           : `check that ${who} is up, and on the same LAN as ${ahead.interface}`,
       )

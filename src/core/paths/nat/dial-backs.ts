@@ -19,7 +19,7 @@ export interface DialBackProberDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly own: OwnRecord
-  isOnNetwork(address: Address): boolean
+  isOnConnectedNetwork(address: Address): boolean
 }
 
 /**
@@ -30,50 +30,50 @@ export interface DialBackProberDeps {
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
 /** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
-const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
+const backoffAfterFailure: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
  * A peer may accept our test connections while its record still says that it is behind NAT. It may have missed the
  * test's result, so we repeat the test with this backoff. Other reachable peers are tested every `maxMs`.
  */
-const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
+const backoffAfterSuccess: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /**
  * Minimum interval between repeated test dials. All peers share this limit, so that more peers do not mean more dials.
  */
-const spacingMs = 2_000
+const redialIntervalMsMin = 2_000
 
 /**
  * The results of our test dials to one peer since it last connected. These dials check whether the peer accepts
  * inbound connections.
  */
-interface Dials {
+interface DialBackResults {
   /** When the last dial finished. Infinity while a dial is in progress. */
-  answeredAt: Millis
+  finishedAt: Millis
   /** The number of consecutive failed dials. */
-  misses: number
-  passes: number
+  consecutiveFailures: number
+  successes: number
 }
 
 export class DialBackProber {
   readonly #context: AgentContext
   readonly #deps: DialBackProberDeps
   readonly #timer: Timer
-  readonly #dials = new Map<NodeId, Dials>()
+  readonly #dials = new Map<NodeId, DialBackResults>()
   #mayRepeatAt: Millis = 0
 
   constructor(context: AgentContext, deps: DialBackProberDeps) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('dial-back', () => this.#repeat())
+    this.#timer = context.createTimer('dial-back', () => this.#redialDuePeers())
   }
 
   /**
    * Starts dialling the peer to test whether it accepts incoming connections. Does so only if NAT or a firewall may be
    * in the way. Called when the peer connects, and when its record changes.
    */
-  met(peer: NodeId): void {
+  dialBackIfNeeded(peer: NodeId): void {
     const record = this.#deps.records.record(peer)
-    if (!record || this.#dials.has(peer) || !this.#isUncertain(record)) return
-    const dials = { answeredAt: 0, misses: 0, passes: 0 }
+    if (!record || this.#dials.has(peer) || !this.#mayBeUnreachable(record)) return
+    const dials = { finishedAt: 0, consecutiveFailures: 0, successes: 0 }
     this.#dials.set(peer, dials)
     this.#dial(record, dials)
   }
@@ -82,39 +82,43 @@ export class DialBackProber {
     this.#dials.delete(peer)
   }
 
-  answered({ peer, addresses, answer }: Extract<AgentEvent, { type: 'dialled-back' }>): void {
+  handleDialResult({
+    peer,
+    addresses,
+    answer,
+  }: Extract<AgentEvent, { type: 'dialled-back' }>): void {
     const dials = this.#dials.get(peer)
     const from = this.#deps.peers.ipOf(peer)
     if (!dials || !from) return
     const isReached = answer.type === 'connected'
-    dials.misses = isReached ? 0 : dials.misses + 1
-    if (isReached) dials.passes += 1
-    dials.answeredAt = this.#context.now
-    this.#timer.dueBy(this.#next(peer, dials).at)
+    dials.consecutiveFailures = isReached ? 0 : dials.consecutiveFailures + 1
+    if (isReached) dials.successes += 1
+    dials.finishedAt = this.#context.now
+    this.#timer.dueBy(this.#nextDialTime(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
     // Ignore a single failed dial to a peer that we have reached before. One failure is not enough to conclude that
     // the peer is behind NAT.
-    if (dials.passes > 0 && dials.misses === 1) return
-    const outside = isReached ? undefined : outsideOf(from)
+    if (dials.successes > 0 && dials.consecutiveFailures === 1) return
+    const outside = isReached ? undefined : externalAddressOf(from)
     this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
   }
 
   /** Redials the peers whose next reachability test is due, starting with the most overdue. */
-  #repeat(): void {
+  #redialDuePeers(): void {
     const { now } = this.#context
     const queue = [...this.#dials].map(([peer, dials]) => ({
       peer,
       dials,
-      ...this.#next(peer, dials),
+      ...this.#nextDialTime(peer, dials),
     }))
-    for (const { peer, dials, at, isHasty } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
+    for (const { peer, dials, at, isQuickRetry } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
       const record = this.#deps.records.record(peer)
-      const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
+      const dueAt = isQuickRetry ? at : Math.max(at, this.#mayRepeatAt)
       if (dueAt > now) this.#timer.dueBy(dueAt)
-      else if (!record || (dials.misses === 0 && !this.#isUncertain(record)))
+      else if (!record || (dials.consecutiveFailures === 0 && !this.#mayBeUnreachable(record)))
         this.#dials.delete(peer)
       else {
-        if (!isHasty) this.#mayRepeatAt = now + spacingMs
+        if (!isQuickRetry) this.#mayRepeatAt = now + redialIntervalMsMin
         this.#dial(record, dials)
       }
     }
@@ -122,21 +126,27 @@ export class DialBackProber {
 
   /**
    * Returns when we should next dial the peer to test whether it accepts inbound connections. The first few failed
-   * dials are retried quickly, bypassing the rate limit (`isHasty`). Quick retries stop once the peer's record says
+   * dials are retried quickly, bypassing the rate limit (`isQuickRetry`). Quick retries stop once the peer's record says
    * that it is behind NAT.
    */
-  #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
+  #nextDialTime(
+    peer: NodeId,
+    { finishedAt, consecutiveFailures, successes }: DialBackResults,
+  ): { at: Millis; isQuickRetry: boolean } {
     const isHidden = !!this.#deps.records.record(peer)?.nat
-    const isHasty = misses > 0 && misses < quickRetriesMax && !isHidden
-    const passedMs = isHidden ? backoffMs(passedBackoff, passes) : passedBackoff.maxMs
-    const failedMs = isHasty
+    const isQuickRetry =
+      consecutiveFailures > 0 && consecutiveFailures < quickRetriesMax && !isHidden
+    const passedMs = isHidden
+      ? backoffMs(backoffAfterSuccess, successes)
+      : backoffAfterSuccess.maxMs
+    const failedMs = isQuickRetry
       ? quickRetryMs
-      : backoffMs(failedBackoff, Math.max(1, misses - quickRetriesMax + 1))
-    return { at: answeredAt + (misses === 0 ? passedMs : failedMs), isHasty }
+      : backoffMs(backoffAfterFailure, Math.max(1, consecutiveFailures - quickRetriesMax + 1))
+    return { at: finishedAt + (consecutiveFailures === 0 ? passedMs : failedMs), isQuickRetry }
   }
 
-  #dial(record: NodeRecord, dials: Dials): void {
-    dials.answeredAt = Number.POSITIVE_INFINITY
+  #dial(record: NodeRecord, dials: DialBackResults): void {
+    dials.finishedAt = Number.POSITIVE_INFINITY
     this.#context.emit({
       type: 'dial-back',
       peer: record.origin,
@@ -144,13 +154,13 @@ export class DialBackProber {
     })
   }
 
-  #isUncertain(record: NodeRecord): boolean {
-    const { peers, own, isOnNetwork } = this.#deps
+  #mayBeUnreachable(record: NodeRecord): boolean {
+    const { peers, own, isOnConnectedNetwork } = this.#deps
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
     // A peer with a public IPv6 address outside our LAN may be unreachable even without NAT, because home routers
     // block inbound connections. Dial the peer back to find out.
-    const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
+    const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnConnectedNetwork(from)
     return (
       mayCrossFirewall ||
       !includesAddress(tunnelEndpointsOf(record), from) ||
@@ -159,5 +169,5 @@ export class DialBackProber {
   }
 }
 
-const outsideOf = (from: Address): Address =>
+const externalAddressOf = (from: Address): Address =>
   from.family === 4 ? from : address(6, (from.value >> 64n) << 64n)

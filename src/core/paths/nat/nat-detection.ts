@@ -20,19 +20,19 @@ import { type ExternalAddress, type NatDetectorDeps, NatSiteIdAllocator } from '
  * How long this host must appear reachable before it concludes that it is not behind NAT. The wait gives peers that
  * cannot reach it time to say so.
  */
-const openAfterMs = 60_000
+const confirmReachableMs = 60_000
 /**
  * How long a new node waits for a peer to test whether it can be dialled. After that, it infers from other nodes'
  * records whether it is behind NAT.
  */
-const verdictMs = 3_000
+const dialBackTimeoutMs = 3_000
 /**
  * How long to wait after a record changes before inferring the NAT status again. Inferring it reads all records, so a
  * burst of changes should trigger it only once.
  */
-const burstMs = 100
+const inferenceDelayMs = 100
 /** How often a host checks whether it is still behind NAT. */
-const reviewMs = 20_000
+const natRecheckIntervalMs = 20_000
 
 export class NatDetector {
   readonly dialBacks: DialBackProber
@@ -44,107 +44,115 @@ export class NatDetector {
    * What each peer found when it tried to dial this node. If the dial failed, the value is our external address as the
    * peer sees it. If the dial succeeded, the value is undefined.
    */
-  readonly #sightings = new Map<NodeId, Address | undefined>()
-  #openSince: Millis | undefined
-  #presumesAt = Number.POSITIVE_INFINITY
+  readonly #dialBackReports = new Map<NodeId, Address | undefined>()
+  #reachableSince: Millis | undefined
+  #mayInferAt = Number.POSITIVE_INFINITY
 
   constructor(context: AgentContext, deps: NatDetectorDeps) {
     this.dialBacks = new DialBackProber(context, deps)
     this.site = new NatSiteIdAllocator(context, deps)
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('nat', () => this.#review())
+    this.#timer = context.createTimer('nat', () => this.#updateNatStatus())
   }
 
   /** Called when a node connects, and when its record changes. */
-  met(peer: NodeId): void {
+  handlePeerUpdate(peer: NodeId): void {
     const { records, peers, own, liveness } = this.#deps
     const { now } = this.#context
-    if (peers.ipOf(peer)) this.#presumesAt = Math.min(this.#presumesAt, now + verdictMs)
-    if (own.nat) this.#timer.dueIn(reviewMs)
-    else if (liveness.sites.openCount < records.members.length)
-      this.#timer.dueBy(Math.max(now + burstMs, this.#presumesAt))
+    if (peers.ipOf(peer)) this.#mayInferAt = Math.min(this.#mayInferAt, now + dialBackTimeoutMs)
+    if (own.nat) this.#timer.dueIn(natRecheckIntervalMs)
+    else if (liveness.sites.publicNodeCount < records.members.length)
+      this.#timer.dueBy(Math.max(now + inferenceDelayMs, this.#mayInferAt))
     const there = records.record(peer)
-    if (own.nat && there?.nat && peers.has(peer)) this.#review()
-    if (there) this.site.met(there)
-    this.dialBacks.met(peer)
+    if (own.nat && there?.nat && peers.has(peer)) this.#updateNatStatus()
+    if (there) this.site.resolveSiteNumberClash(there)
+    this.dialBacks.dialBackIfNeeded(peer)
   }
 
   /**
    * Retests whether a node can be dialled if its addresses or its incarnation number have changed. A node raises its
    * incarnation after being reported as down, so a new incarnation hints that others could not dial it.
    */
-  changed({ node, before, after }: RecordChange): void {
+  handleRecordChange({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
       .map(recordUnlessTombstone)
       .map((one) => `${one?.version.incarnation} ${one?.addresses}`)
     if (was !== is) this.dialBacks.forget(node)
-    this.met(node)
+    this.handlePeerUpdate(node)
   }
 
-  handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
-    const { peers, own, isOnNetwork } = this.#deps
+  handleDialBackReport(
+    peer: NodeId,
+    { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>,
+  ): void {
+    const { peers, own, isOnConnectedNetwork } = this.#deps
     const at = peers.ipOf(peer)
     // The peer has tried to dial us, and sets `outside` if it concluded that we are behind NAT. Ignore its report in
     // these cases:
     // - It dialled an outdated address of ours.
     // - It says that we are behind NAT, but it is on our own LAN.
-    if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
+    if (!at || dialled !== own.addresses[0] || (outside && isOnConnectedNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
-    const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)
-    this.#sightings.set(peer, outside)
-    if (isNews) this.#review()
+    const isNews =
+      !this.#dialBackReports.has(peer) || !isEqual(this.#dialBackReports.get(peer), outside)
+    this.#dialBackReports.set(peer, outside)
+    if (isNews) this.#updateNatStatus()
   }
 
-  disconnected(peer: NodeId): void {
+  handlePeerDisconnected(peer: NodeId): void {
     this.dialBacks.forget(peer)
-    if (this.#sightings.delete(peer)) this.#review()
+    if (this.#dialBackReports.delete(peer)) this.#updateNatStatus()
   }
 
-  #review(): void {
+  #updateNatStatus(): void {
     const before = this.#deps.own.nat
-    const view = this.#takeOutside()
+    const view = this.#determineExternalAddress()
     const isMoved = view?.outside.text !== before?.outside.text
     if (isMoved) this.#context.note({ code: 'nat-changed', outside: view?.outside.text ?? '' })
-    if (view) this.#timer.dueIn(reviewMs)
-    this.site.place(view, (peer) => !!this.#sightings.get(peer))
+    if (view) this.#timer.dueIn(natRecheckIntervalMs)
+    this.site.updateNatLocation(view, (peer) => !!this.#dialBackReports.get(peer))
   }
 
-  #takeOutside(): ExternalAddress | undefined {
+  #determineExternalAddress(): ExternalAddress | undefined {
     const { now, config } = this.#context
     if (config.publicAddresses?.length) return undefined
     const { own, liveness } = this.#deps
-    const isOpen = (node: NodeId) => !liveness.sites.isHidden(node)
+    const isOpen = (node: NodeId) => !liveness.sites.isBehindNat(node)
     const before = own.nat && !this.#isOwn(own.nat.outside) ? own.nat : undefined
-    const seen = [...this.#sightings.values()].flatMap((one) =>
+    const seen = [...this.#dialBackReports.values()].flatMap((one) =>
       one && !this.#isOwn(one) ? one : [],
     )
     const outside = before && includesAddress(seen, before.outside) ? before.outside : seen[0]
-    if (outside || !before || !([...this.#sightings.keys()].some(isOpen) || this.#isOnlySite)) {
-      this.#openSince = undefined
-      return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
+    if (
+      outside ||
+      !before ||
+      !([...this.#dialBackReports.keys()].some(isOpen) || this.#areAllBehindSameNat)
+    ) {
+      this.#reachableSince = undefined
+      return outside ? { outside, isSeen: true } : (before ?? this.#inferredExternalAddress())
     }
-    // Wait for `openAfterMs` before concluding that this host is not behind NAT. Restart the wait while any node that
+    // Wait for `confirmReachableMs` before concluding that this host is not behind NAT. Restart the wait while any node that
     // normally accepts inbound connections is down. When that node returns, it might report that it cannot dial us.
-    if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
-      this.#openSince = now
-    if (now >= this.#openSince + openAfterMs) return this.#presumed()
-    this.#timer.dueBy(this.#openSince + openAfterMs)
+    if (this.#reachableSince === undefined || [...liveness.outages.keys()].some(isOpen))
+      this.#reachableSince = now
+    if (now >= this.#reachableSince + confirmReachableMs) return this.#inferredExternalAddress()
+    this.#timer.dueBy(this.#reachableSince + confirmReachableMs)
     return before
   }
 
   /** True if all cluster members are behind the same NAT as this host. */
-  get #isOnlySite(): boolean {
+  get #areAllBehindSameNat(): boolean {
     const { records, own } = this.#deps
     const isHere = (node: NodeId) => records.record(node)?.nat?.site === own.nat?.site
     return this.#context.isInSync && records.members.every(isHere)
   }
 
-  #presumed(): ExternalAddress | undefined {
+  #inferredExternalAddress(): ExternalAddress | undefined {
     const { own, records } = this.#deps
     const others = records.records().filter(({ origin }) => origin !== this.#context.config.self)
     const outside = inferExternalAddress(own.underlay, others)
-    return outside && this.#context.now >= this.#presumesAt ? { outside } : undefined
+    return outside && this.#context.now >= this.#mayInferAt ? { outside } : undefined
   }
 
   #isOwn(address: Address): boolean {

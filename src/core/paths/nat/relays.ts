@@ -25,14 +25,14 @@ export interface RelaySelectorDeps {
   readonly records: RecordMap
   readonly liveness: LivenessTracker
   /** Called when this host has changed its list of the relay nodes that it is willing to use. */
-  changed(): void
+  onRelaysChanged(): void
 }
 
 /**
  * How long to wait after a change before choosing relays again. Choosing reads all records, so a burst of changes
  * should trigger it only once.
  */
-const reviewMs = 100
+const reselectDelayMs = 100
 
 export class RelaySelector {
   readonly #context: AgentContext
@@ -42,19 +42,19 @@ export class RelaySelector {
   constructor(context: AgentContext, deps: RelaySelectorDeps) {
     this.#context = context
     this.#deps = deps
-    this.#timer = context.timer('relays', () => this.review())
+    this.#timer = context.createTimer('relays', () => this.updateSelection())
   }
 
-  reviewSoon(): void {
+  scheduleSelection(): void {
     if (
       this.#context.config.encryption &&
       (this.#isNeeded || this.#deps.own.wireguard.relays.length > 0)
     )
-      this.#timer.dueIn(reviewMs)
+      this.#timer.dueIn(reselectDelayMs)
   }
 
-  review(): void {
-    const { own, records, changed } = this.#deps
+  updateSelection(): void {
+    const { own, records, onRelaysChanged } = this.#deps
     if (!this.#context.config.encryption || !this.#context.isReady) return
     const relays = this.#isNeeded ? this.#choose(own.wireguard.relays) : []
     if (isEqual(relays, own.wireguard.relays)) return
@@ -63,12 +63,12 @@ export class RelaySelector {
       code: 'relays-changed',
       names: relays.map((node) => records.nameOf(node)),
     })
-    changed()
+    onRelaysChanged()
   }
 
   get #isNeeded(): boolean {
     const { own, paths } = this.#deps
-    return !!own.nat || paths.indirect.size > 0
+    return !!own.nat || paths.crossFamilyPaths.size > 0
   }
 
   /**
@@ -79,27 +79,33 @@ export class RelaySelector {
     const { records, paths, liveness } = this.#deps
     const offered = records.members.filter((node) => {
       const { wireguard, nat } = records.record(node) ?? {}
-      return wireguard?.isRelay && !nat && paths.to(node).some(isUnrelayed)
+      return wireguard?.isRelay && !nat && paths.toNode(node).some(isUnrelayed)
     })
-    const sound = offered.filter((node) => {
-      if (paths.to(node).every(({ isSilent }) => isSilent)) return false
-      return !isNodeDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
+    const working = offered.filter((node) => {
+      if (paths.toNode(node).every(({ isSilent }) => isSilent)) return false
+      return (
+        !isNodeDown(liveness.stateOf(node)) ||
+        (before.includes(node) && this.#forwardsWithoutAgent(node))
+      )
     })
     // If no relay is known to work, choose among all nodes that offer to relay.
-    const able = sound.length > 0 ? sound : offered
+    const eligible = working.length > 0 ? working : offered
     // If any relay has both IPv4 and IPv6, make sure to choose one. An IPv4-only host needs it to reach IPv6-only
     // hosts, and vice versa.
-    const joining = able.find((node) => {
+    const dualStackRelay = eligible.find((node) => {
       const record = records.record(node)
       return record && ipFamiliesOf(record).size > 1
     })
-    const others = able.filter((node) => node !== joining)
-    const taken = [...(joining ? [joining] : []), ...others].slice(0, recordLimits.relays)
-    const best = able.filter((node) => taken.includes(node))
+    const others = eligible.filter((node) => node !== dualStackRelay)
+    const taken = [...(dualStackRelay ? [dualStackRelay] : []), ...others].slice(
+      0,
+      recordLimits.relays,
+    )
+    const best = eligible.filter((node) => taken.includes(node))
     return [...new Set([...before.filter((node) => best.includes(node)), ...best])]
   }
 
-  #outlivesAgent(relay: NodeId): boolean {
+  #forwardsWithoutAgent(relay: NodeId): boolean {
     const { records, paths } = this.#deps
     const hasFailed = [...paths.encrypted].some(
       ({ current, isSilent }) => isSilent && current?.kind === 'relay' && current.relay === relay,
@@ -109,5 +115,5 @@ export class RelaySelector {
 }
 
 /** True if the remote host is reached without a relay. Also true if we have not yet chosen how to reach the host. */
-const isUnrelayed = ({ refusal, lack, current }: Path): boolean =>
-  !refusal && !lack && current?.kind !== 'relay'
+const isUnrelayed = ({ encryptionRefusal, noTunnelReason, current }: Path): boolean =>
+  !encryptionRefusal && !noTunnelReason && current?.kind !== 'relay'

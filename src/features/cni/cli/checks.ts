@@ -23,7 +23,9 @@ export interface CniFacts extends DoctorFacts {
 export async function gatherFeatureFacts({
   setup,
 }: DoctorFacts): Promise<Omit<CniFacts, keyof DoctorFacts>> {
-  const [cniConfDir = '', binDir] = ['cniConfDir', 'cniBinDir'].map((key) => setup.written.get(key))
+  const [cniConfDir = '', binDir] = ['cniConfDir', 'cniBinDir'].map((key) =>
+    setup.valuesByKey.get(key),
+  )
   const cni = await inspectCniInstallation({
     confDir: cniConfDir || '/etc/cni/net.d',
     binDir: binDir || undefined,
@@ -37,46 +39,54 @@ export const checks: readonly DoctorCheck<CniFacts>[] = [
   {
     code: 'cni-network',
     group: 'containers',
-    wrong:
+    failureDescription:
       'Another network comes first, and most runtimes use only the first; a file is not JSON; or the network that the agent should write is missing.',
     fix: 'Rename the file of the other network; correct the file; or `starling cni install`.',
     evaluate: (facts) =>
-      evaluateFactIfKnown(facts.cni, 'CNI networks', ({ files, ours, unread }) => [
-        ...unread.map(({ path, why }) =>
-          warningFinding(
-            `CNI runtimes cannot read ${path}: ${why}`,
-            'correct it, rename it or remove it',
+      evaluateFactIfKnown(
+        facts.cni,
+        'CNI networks',
+        ({ files, starlingFiles, unreadableFiles }) => [
+          ...unreadableFiles.map(({ path, why }) =>
+            warningFinding(
+              `CNI runtimes cannot read ${path}: ${why}`,
+              'correct it, rename it or remove it',
+            ),
           ),
-        ),
-        checkNetworks(facts, files, ours),
-      ]),
+          checkNetworks(facts, files, starlingFiles),
+        ],
+      ),
   },
   {
     code: 'cni-plugins',
     group: 'containers',
-    wrong:
+    failureDescription:
       'There is a network of starling, but its plugins are missing, have no CNI version in common, or belong to another version of starling.',
     fix: 'Install containernetworking-plugins, then `starling cni install`.',
     evaluate: ({ cni, cniConfDir }) =>
-      evaluateFactIfKnown(cni, 'CNI plugins', ({ ours, versions, lack, plugin }) => {
-        if (ours.length === 0 && cniConfDir === '') return []
-        if (lack !== undefined)
-          return failureFinding(lack, 'apt-get install containernetworking-plugins')
-        if (plugin === 'absent')
-          return failureFinding('the plugin starling-ipam is missing', install)
-        const newest = `CNI ${versions.at(-1) ?? '?'}`
-        if (plugin === 'other') {
-          return warningFinding(
-            `starling-ipam is not the plugin of this starling (${newest})`,
-            install,
-          )
-        }
-        return okFinding(`all plugins know ${newest}`)
-      }),
+      evaluateFactIfKnown(
+        cni,
+        'CNI plugins',
+        ({ starlingFiles, versions, noVersionsReason, plugin }) => {
+          if (starlingFiles.length === 0 && cniConfDir === '') return []
+          if (noVersionsReason !== undefined)
+            return failureFinding(noVersionsReason, 'apt-get install containernetworking-plugins')
+          if (plugin === 'absent')
+            return failureFinding('the plugin starling-ipam is missing', installCommand)
+          const newest = `CNI ${versions.at(-1) ?? '?'}`
+          if (plugin === 'other') {
+            return warningFinding(
+              `starling-ipam is not the plugin of this starling (${newest})`,
+              installCommand,
+            )
+          }
+          return okFinding(`all plugins know ${newest}`)
+        },
+      ),
   },
 ]
 
-const install = 'starling cni install'
+const installCommand = 'starling cni install'
 
 function checkNetworks(
   { cniConfDir, agent }: CniFacts,

@@ -11,14 +11,14 @@ export function addCommands({ program, run }: CommandRegistrationContext): void 
     .command('cni')
     .description('Connect containers of CNI runtimes to the cluster.')
     .helpGroup('Containers:')
-  const places = (command: Command): Command =>
+  const withDirectoryOptions = (command: Command): Command =>
     command
       .option(
         '--bin-dir <directory>',
         'directory of the plugins (default: where the bridge plugin is)',
       )
       .option('--conf-dir <directory>', 'directory of the networks', '/etc/cni/net.d')
-  places(
+  withDirectoryOptions(
     withSocketAndJsonOptions(
       cni.command('install'),
       'Install the plugin, and the networks that use it.',
@@ -27,7 +27,7 @@ export function addCommands({ program, run }: CommandRegistrationContext): void 
     .option('--network <name...>', 'names of the networks', ['starling'])
     .option('--plugin-only', 'install only the plugin; needs --bin-dir, but no agent')
     .action(run(() => import('./install.ts'), 'install'))
-  places(
+  withDirectoryOptions(
     withSocketAndJsonOptions(
       cni.command('uninstall'),
       'Remove the plugin and the networks that use it.',

@@ -43,7 +43,7 @@ export async function install(options: InstallOptions): Promise<number> {
     const { binDir } = options
     if (binDir === undefined)
       return reportFailure(options, 'usage', '--plugin-only needs --bin-dir')
-    return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
+    return printInstallResult(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
   }
   return withAgentClient(options, async (agent) => {
     const status = await fetchStatus(agent)
@@ -61,7 +61,7 @@ export async function install(options: InstallOptions): Promise<number> {
       networks,
       cniSocket,
     })
-    return report(options, installed)
+    return printInstallResult(options, installed)
   })
 }
 
@@ -81,7 +81,7 @@ export function printRemovedFiles(
   return printResult(options, json, lines.join('\n') || 'nothing to remove')
 }
 
-async function report(
+async function printInstallResult(
   { json }: InstallOptions,
   installed: Pick<CniInstallResult, 'binary'> & Partial<CniInstallResult>,
 ): Promise<number> {
@@ -114,5 +114,5 @@ async function report(
     if (cniVersion) console.log(`CNI ${cniVersion}: the highest version that all plugins know`)
   }
   for (const warning of all) console.error(`starling: ${toPrintable(warning)}`)
-  return exitCode.fine
+  return exitCode.success
 }

@@ -21,12 +21,12 @@ import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 
 export const runtime: ContainerRuntime<CniSettings> = {
   name: 'CNI',
-  find,
-  refresh,
+  planSetup,
+  planUpdate,
   findLeftovers,
 }
 
-async function find({
+async function planSetup({
   cniConfDir,
 }: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetupPlan | false> {
   if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isProgramInstalled))
@@ -34,25 +34,25 @@ async function find({
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
-  if (found.lack !== undefined) return { skipped: found.lack }
+  if (found.noVersionsReason !== undefined) return { skipped: found.noVersionsReason }
   // Do not install if another CNI network exists. Runtimes use the configuration file whose name sorts first, so
   // adding ours could make them put new containers on our network instead.
-  if (found.ours.length === 0 && first)
+  if (found.starlingFiles.length === 0 && first)
     return {
       skipped: `${first} is another network; to add starling's, run starling cni install`,
     }
-  if (found.ours.length === 0) return { command: ['cni', 'install'] }
+  if (found.starlingFiles.length === 0) return { command: ['cni', 'install'] }
   // Our CNI network file exists, so do not run `cni install` again. It would overwrite the operator's edits to the
   // file.
   const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
-  return { skipped: `${found.ours[0]} exists${advice}` }
+  return { skipped: `${found.starlingFiles[0]} exists${advice}` }
 }
 
 /**
  * Returns a plan to reinstall the CNI plugin and its network file if they are out of date. The update matters because
  * an old plugin does not pass labels to the agent, and an old network file may lack the DNS settings.
  */
-async function refresh(
+async function planUpdate(
   config: InstalledAgent<CniSettings>['config'],
 ): Promise<RuntimeSetupPlan | false> {
   // There is nothing to do if `cniConfDir` is set, because the agent then keeps the CNI plugin and its network file up
@@ -62,16 +62,16 @@ async function refresh(
   if (typeof found === 'string' || !found.directory) return false
   if (
     !doCniFilesBelongToThisAgent(
-      { config, isUsual: false },
+      { config, isMainAgent: false },
       await socketsOfInstalledPlugins(found.directory),
     )
   )
     return false
-  const [network] = found.ours
+  const [network] = found.starlingFiles
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.ours.map((path) => readNetworkNameIfFileUnmodified(path, config.bridge)),
+      found.starlingFiles.map((path) => readNetworkNameIfFileUnmodified(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }
@@ -90,7 +90,7 @@ async function refresh(
 async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeLeftovers> {
   const { cniConfDir: confDir = '/etc/cni/net.d', cniBinDir: binDir } = agent.config
   return {
-    async remove(steps) {
+    async removeAfterAgentExit(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
       if (doCniFilesBelongToThisAgent(agent, await socketsOfInstalledPlugins(binDir)))
@@ -111,9 +111,9 @@ export const uninstallAdvice = (command: string): string =>
  * (`isUsual`).
  */
 export const doCniFilesBelongToThisAgent = (
-  { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
+  { config, isMainAgent }: Pick<InstalledAgent, 'config' | 'isMainAgent'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>
   sockets.length === 0
-    ? isUsual
+    ? isMainAgent
     : sockets.every((each) => each === cniSocketPathUnlessDefault(config.socket))

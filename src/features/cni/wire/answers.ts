@@ -18,53 +18,61 @@ import { type CniDns, type CniNetworkConfig, isVersionAtLeast, type RouteSpec } 
 export function formatCniAddResult(
   leases: readonly Lease[],
   conf: CniNetworkConfig,
-  ours?: CniDns,
+  agentDns?: CniDns,
 ): string {
   const { version } = conf
-  const dns = merged(conf.dns, ours)
+  const dns = mergeDnsSettings(conf.dns, agentDns)
   const routes = conf.routes ?? defaultRoutes(leases)
   const shape = isVersionAtLeast(version, '0.3.0')
-    ? { ips: leases.map((lease) => ipOf(lease, !isVersionAtLeast(version, '1.0.0'))), routes }
+    ? {
+        ips: leases.map((lease) => formatIpConfig(lease, !isVersionAtLeast(version, '1.0.0'))),
+        routes,
+      }
     : Object.fromEntries(
-        leases.map((lease) => [`ip${lease.address.family}`, oldIpOf(lease, routes)]),
+        leases.map((lease) => [`ip${lease.address.family}`, formatLegacyIpConfig(lease, routes)]),
       )
   return `${JSON.stringify({ cniVersion: version, ...shape, dns })}\n`
 }
 
 /** Adds the agent's DNS settings to the result of the earlier plugins in the CNI chain, and formats it. */
-export const formatCniResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
-  `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
+export const formatCniResultWithDns = (result: JsonObject, agentDns: CniDns | undefined): string =>
+  `${JSON.stringify({ ...result, dns: mergeDnsSettings(asObject(result.dns) ?? {}, agentDns) })}\n`
 
 /**
- * Merges the CNI network's DNS settings (`written`) over the agent's (`ours`). If the network sets nameservers, the
+ * Merges the CNI network's DNS settings (`networkDns`) over the agent's (`agentDns`). If the network sets nameservers, the
  * agent's settings are ignored entirely.
  */
-const merged = (written: CniDns | JsonObject, ours: CniDns | undefined): object =>
-  written.nameservers ? written : { ...ours, ...written }
+const mergeDnsSettings = (networkDns: CniDns | JsonObject, agentDns: CniDns | undefined): object =>
+  networkDns.nameservers ? networkDns : { ...agentDns, ...networkDns }
 
-const anywhere: Readonly<Record<Family, string>> = { 4: '0.0.0.0/0', 6: '::/0' }
+const defaultRoutePrefixes: Readonly<Record<Family, string>> = { 4: '0.0.0.0/0', 6: '::/0' }
 
 function defaultRoutes(leases: readonly Lease[]): readonly RouteSpec[] {
   const gateways = new Map(leases.map(({ subnet }) => [subnet.family, gatewayOf(subnet).text]))
-  return [...gateways].map(([family, gw]) => ({ dst: anywhere[family], gw }))
+  return [...gateways].map(([family, gw]) => ({ dst: defaultRoutePrefixes[family], gw }))
 }
 
-function ipOf(lease: Lease, withFamily: boolean) {
+function formatIpConfig(lease: Lease, withFamily: boolean) {
   const family = withFamily ? { version: `${lease.address.family}` } : {}
-  return { ...family, address: textOf(lease), gateway: gatewayOf(lease.subnet).text }
+  return {
+    ...family,
+    address: addressWithPrefixLength(lease),
+    gateway: gatewayOf(lease.subnet).text,
+  }
 }
 
 /** Formats a lease for CNI 0.1.0 and 0.2.0, whose results hold one address per IP family, together with its routes. */
-function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
+function formatLegacyIpConfig(lease: Lease, routes: readonly RouteSpec[]) {
   const isV6 = lease.address.family === 6
   return {
-    ip: textOf(lease),
+    ip: addressWithPrefixLength(lease),
     gateway: gatewayOf(lease.subnet).text,
     routes: routes.filter(({ dst }) => dst.includes(':') === isV6),
   }
 }
 
-const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
+const addressWithPrefixLength = ({ address, subnet }: Lease): string =>
+  `${address.text}/${subnet.length}`
 
 /** The addresses in `prevResult`, or undefined if the runtime sent none. */
 export type AddressesInPrevResult = readonly Address[] | undefined
@@ -148,11 +156,11 @@ export type AttachmentsStillInUse = ReadonlySet<string> | undefined
  * The JSON keys under which a GC call lists the attachments to keep. The second is an older name that libcni also
  * writes.
  */
-const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
+const validAttachmentJsonKeys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
 export function parseValidAttachments(json: JsonObject): AttachmentsStillInUse | CniFailure {
-  const present = keys.filter((key) => key in json)
+  const present = validAttachmentJsonKeys.filter((key) => key in json)
   if (present.length === 0) return undefined
   const valid = new Set<string>()
   for (const key of present) {
@@ -163,7 +171,7 @@ export function parseValidAttachments(json: JsonObject): AttachmentsStillInUse |
       if (typeof containerID !== 'string' || typeof ifname !== 'string') {
         return new CniFailure('config', `${key}: each has a containerID and an ifname`)
       }
-      valid.add(keyOf(containerID, ifname))
+      valid.add(gcAttachmentKey(containerID, ifname))
     }
   }
   return valid
@@ -184,9 +192,9 @@ export function leasesToGarbageCollect(
     (lease) =>
       lease.attachment.door === 'cni' &&
       lease.attachment.network === network &&
-      !valid.has(keyOf(lease.attachment.id, lease.attachment.ifname)) &&
+      !valid.has(gcAttachmentKey(lease.attachment.id, lease.attachment.ifname)) &&
       !isLeaseNewerThanCniCall(lease, call, now),
   )
 }
 
-const keyOf = (id: string, ifname: string): string => `${id}\0${ifname}`
+const gcAttachmentKey = (id: string, ifname: string): string => `${id}\0${ifname}`

@@ -25,10 +25,10 @@ export function isLeaseNewerThanCniCall(
 ): boolean {
   if (call.bootId !== now.bootId) return true
   const calledAtMs = now.wallMs - (now.uptimeMs - call.uptimeMs)
-  return lease.sinceMs > calledAtMs + clockStepMs
+  return lease.sinceMs > calledAtMs + clockGranularityMs
 }
 
-const clockStepMs = 20
+const clockGranularityMs = 20
 
 /**
  * True if `a` and `b` are known to be different network namespaces. Compares their inodes and boot ids, not their

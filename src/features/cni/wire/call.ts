@@ -6,7 +6,7 @@
 import { decodeText } from '../../../wire/files/text.ts'
 
 export interface RawCniCall {
-  readonly entries: ReadonlyMap<string, string>
+  readonly environment: ReadonlyMap<string, string>
   readonly config: string
 }
 
@@ -18,18 +18,18 @@ export const cniCallBytesMax = 1_310_720
  * undefined if the format is wrong.
  */
 export function parseCall(body: Uint8Array): RawCniCall | undefined {
-  const entries = new Map<string, string>()
+  const environment = new Map<string, string>()
   const decoder = new TextDecoder()
   for (let from = 0; ; ) {
     const end = body.indexOf(0, from)
     if (end < 0) return undefined
-    if (end === from) return { entries, config: decodeText(body.subarray(end + 1)) }
+    if (end === from) return { environment, config: decodeText(body.subarray(end + 1)) }
     const entry = decoder.decode(body.subarray(from, end))
     const equals = entry.indexOf('=')
     if (equals <= 0) return undefined
     const key = entry.slice(0, equals)
     // If a variable appears more than once, keep its first value, as getenv() does.
-    if (!entries.has(key)) entries.set(key, entry.slice(equals + 1))
+    if (!environment.has(key)) environment.set(key, entry.slice(equals + 1))
     from = end + 1
   }
 }

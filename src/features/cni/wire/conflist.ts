@@ -29,8 +29,10 @@ export interface CniNetwork {
 /** Returns a network's file name. The prefix makes it sort early, because most runtimes use only the first file. */
 export const conflistFileName = (name: string): string => `10-${name}.conflist`
 
-export function commonCniVersions(known: readonly (readonly string[])[]): readonly CniVersion[] {
-  return cniVersions.filter((version) => known.every((each) => each.includes(version)))
+export function commonCniVersions(
+  versionsByPlugin: readonly (readonly string[])[],
+): readonly CniVersion[] {
+  return cniVersions.filter((version) => versionsByPlugin.every((each) => each.includes(version)))
 }
 
 export function formatConflist(network: CniNetwork): string {
@@ -51,12 +53,12 @@ export function formatConflist(network: CniNetwork): string {
   const plugins = [
     bridgePlugin,
     ...(network.dns ? [{ type: ipamPluginName, addsDns: true }] : []),
-    ...further.map((plugin) => configurations[plugin]),
+    ...further.map((plugin) => optionalPluginConfigs[plugin]),
   ]
   // Disable CNI's CHECK call if an installed plugin is known to fail it. A runtime may stop a container after a failed
   // CHECK.
   const flags = network.failsAtCheck ? { disableCheck: true } : {}
-  const conflist = { ...versionsOf(network.versions), name, ...flags, plugins }
+  const conflist = { ...conflistVersionFields(network.versions), name, ...flags, plugins }
   return `${JSON.stringify(conflist, undefined, 2)}\n`
 }
 
@@ -65,9 +67,9 @@ export function formatConflist(network: CniNetwork): string {
  */
 export function whyConflistIsUnreadable(file: Uint8Array): string | undefined {
   const parsed = parseJson(decodeText(file))
-  if ('faultAt' in parsed) return `it is not JSON: ${parsed.faultAt}`
+  if ('errorPosition' in parsed) return `it is not JSON: ${parsed.errorPosition}`
   const strict = parseJson(new TextDecoder('utf-8', { ignoreBOM: true }).decode(file))
-  return 'faultAt' in strict ? `it is not plain UTF-8: ${strict.faultAt}` : undefined
+  return 'errorPosition' in strict ? `it is not plain UTF-8: ${strict.errorPosition}` : undefined
 }
 
 /** Returns the network's name if `text` is a conflist that uses starling's IPAM plugin, or else undefined. */
@@ -80,7 +82,7 @@ export function networkNameIfConflistIsOurs(text: string): string | undefined {
     : undefined
 }
 
-const configurations: Readonly<Record<OptionalPlugin, object>> = {
+const optionalPluginConfigs: Readonly<Record<OptionalPlugin, object>> = {
   portmap: { type: 'portmap', snat: true, capabilities: { portMappings: true } },
   bandwidth: { type: 'bandwidth', capabilities: { bandwidth: true } },
 }
@@ -89,7 +91,7 @@ const configurations: Readonly<Record<OptionalPlugin, object>> = {
  * Returns the conflist's version fields. Runtimes that support CNI 1.1.0 pick the highest entry of `cniVersions`. Older
  * runtimes reject a `cniVersion` that they do not know, so it stays below 1.1.0 if possible.
  */
-function versionsOf(common: readonly CniVersion[]): object {
+function conflistVersionFields(common: readonly CniVersion[]): object {
   const plain = common.filter((version) => !isVersionAtLeast(version, '1.1.0')).at(-1)
   const newest = common.at(-1)
   if (plain === undefined || plain === newest) return { cniVersion: newest }
@@ -100,12 +102,12 @@ function versionsOf(common: readonly CniVersion[]): object {
 }
 
 /**
- * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `about` is the plugin's version banner.
+ * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `versionBanner` is the plugin's version banner.
  * Debian's build prints no version, and counts as affected.
  */
-export function bandwidthPluginCrashesOnCheck(about: string): boolean {
+export function bandwidthPluginCrashesOnCheck(versionBanner: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (
-    /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(about) ?? []
+    /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(versionBanner) ?? []
   ).map(Number)
   return major * 1e6 + minor * 1e3 + patch < 1_009_001
 }

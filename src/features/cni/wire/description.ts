@@ -29,22 +29,22 @@ export interface ContainerDescription {
  * network and container options.
  */
 export function parseContainerDescription(
-  given: CniArguments,
+  cniArgs: CniArguments,
   json: JsonObject,
   id: string,
 ): ContainerDescription {
-  const ofPodman = objectOrEmpty(objectOrEmpty(json.args).starling)
+  const podmanArgs = objectOrEmpty(objectOrEmpty(json.args).starling)
   const options = Object.entries({
-    ...objectOrEmpty(ofPodman.labels),
-    ...objectOrEmpty(ofPodman.options),
+    ...objectOrEmpty(podmanArgs.labels),
+    ...objectOrEmpty(podmanArgs.options),
   })
-  const labels = pickStarlingLabels([...given, ...options])
-  const isPodman = typeof ofPodman.name === 'string'
-  const job = isPodman ? undefined : jobIn(given)
+  const labels = pickStarlingLabels([...cniArgs, ...options])
+  const isPodman = typeof podmanArgs.name === 'string'
+  const job = isPodman ? undefined : parseNomadJob(cniArgs)
   const workload = createWorkload({
-    ...(job ?? containerIn(given, ofPodman, id)),
+    ...(job ?? parseContainerWorkload(cniArgs, podmanArgs, id)),
     labels,
-    podUid: given.get('K8S_POD_UID'),
+    podUid: cniArgs.get('K8S_POD_UID'),
   })
   return { workload, naming: (job ? nomadJobDnsNames : containerDnsNames)(workload), isPodman }
 }
@@ -56,18 +56,22 @@ export function parseContainerDescription(
  * Nomad does not pass a job id that contains a semicolon. In that case the allocation id is used, so that the
  * container is still isolated.
  */
-function jobIn(given: CniArguments): Workload | undefined {
-  const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')
-  const namespace = given.get('NOMAD_NAMESPACE') ?? 'default'
+function parseNomadJob(cniArgs: CniArguments): Workload | undefined {
+  const job = cniArgs.get('NOMAD_JOB_ID') || cniArgs.get('NOMAD_ALLOC_ID')
+  const namespace = cniArgs.get('NOMAD_NAMESPACE') ?? 'default'
   return job
-    ? nomadWorkload({ namespace, job, group: given.get('NOMAD_GROUP_NAME') ?? '' })
+    ? nomadWorkload({ namespace, job, group: cniArgs.get('NOMAD_GROUP_NAME') ?? '' })
     : undefined
 }
 
-function containerIn(given: CniArguments, ofPodman: JsonObject, id: string): Workload {
-  const { name } = ofPodman
+function parseContainerWorkload(
+  cniArgs: CniArguments,
+  podmanArgs: JsonObject,
+  id: string,
+): Workload {
+  const { name } = podmanArgs
   if (typeof name === 'string') {
-    const aliases = asStrings(ofPodman.aliases) ?? []
+    const aliases = asStrings(podmanArgs.aliases) ?? []
     const place = parseComposeName(name, aliases)
     return createWorkload({
       name,
@@ -78,7 +82,7 @@ function containerIn(given: CniArguments, ofPodman: JsonObject, id: string): Wor
   }
   // podman's CNI backend passes the container's name as K8S_POD_NAME. Real Pods get no name here, because Kubernetes
   // has its own DNS.
-  const pod = given.get('K8S_POD_NAME') ?? ''
-  const isPodman = (given.get('K8S_POD_NAMESPACE') ?? pod) === pod && !given.has('K8S_POD_UID')
-  return { name: given.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '') }
+  const pod = cniArgs.get('K8S_POD_NAME') ?? ''
+  const isPodman = (cniArgs.get('K8S_POD_NAMESPACE') ?? pod) === pod && !cniArgs.has('K8S_POD_UID')
+  return { name: cniArgs.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '') }
 }

@@ -5,7 +5,7 @@
 
 import type { LeaseRefusalReason } from '../../../core/addresses/lease.ts'
 
-const codes = {
+const cniErrorCodes = {
   version: 1,
   unsupportedField: 2,
   environment: 4,
@@ -21,10 +21,10 @@ const codes = {
 } as const
 
 export class CniFailure {
-  readonly kind: keyof typeof codes
+  readonly kind: keyof typeof cniErrorCodes
   readonly message: string
 
-  constructor(kind: keyof typeof codes, message: string) {
+  constructor(kind: keyof typeof cniErrorCodes, message: string) {
     this.kind = kind
     this.message = message
   }
@@ -32,7 +32,7 @@ export class CniFailure {
 
 /** Formats a CNI error result. `version` is the network configuration's `cniVersion`. */
 export function formatCniFailure({ kind, message }: CniFailure, version: string): string {
-  return `${JSON.stringify({ cniVersion: version, code: codes[kind], msg: message })}\n`
+  return `${JSON.stringify({ cniVersion: version, code: cniErrorCodes[kind], msg: message })}\n`
 }
 
 /**

@@ -29,25 +29,25 @@ export interface CniDns {
 }
 
 /** The numeric route fields added in CNI 1.1.0. They are passed through to the plugin that creates the route. */
-const routeNumbers = ['mtu', 'advmss', 'priority', 'table', 'scope'] as const
+const numericRouteFields = ['mtu', 'advmss', 'priority', 'table', 'scope'] as const
 
 export interface RouteSpec
-  extends Readonly<Partial<Record<(typeof routeNumbers)[number], number>>> {
+  extends Readonly<Partial<Record<(typeof numericRouteFields)[number], number>>> {
   readonly dst: string
   readonly gw?: string
 }
 
 /** Returns the CNI version in which to respond, even if the rest of the configuration is invalid. */
 export function cniVersionForResponse(config: string): CniVersion {
-  const json = jsonIn(config)
-  const version = json instanceof CniFailure ? undefined : versionOf(json)
+  const json = parseConfigJson(config)
+  const version = json instanceof CniFailure ? undefined : parseCniVersion(json)
   return isCniVersion(version) ? version : '1.0.0'
 }
 
 export function parseCniNetworkConfig(config: string): CniNetworkConfig | CniFailure {
-  const json = jsonIn(config)
+  const json = parseConfigJson(config)
   if (json instanceof CniFailure) return json
-  const version = versionOf(json)
+  const version = parseCniVersion(json)
   if (version instanceof CniFailure) return version
   const network = json.name ?? ''
   if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
@@ -58,11 +58,11 @@ export function parseCniNetworkConfig(config: string): CniNetworkConfig | CniFai
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
   if (!ipam) return new CniFailure('config', 'ipam in the configuration is not an object')
-  const unsupported = unsupportedIn(ipam)
+  const unsupported = checkUnsupportedSettings(ipam)
   if (unsupported) return unsupported
-  const dns = dnsOf(json.dns)
+  const dns = parseDnsSettings(json.dns)
   if (dns instanceof CniFailure) return dns
-  const routes = routesOf(ipam.routes)
+  const routes = parseRoutes(ipam.routes)
   if (routes instanceof CniFailure) return routes
   return { version, network, dns, routes, json }
 }
@@ -73,16 +73,19 @@ export const descriptionOfValidCniName =
 export const isCniName = (text: string): boolean =>
   text.length <= 256 && /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/.test(text)
 
-function jsonIn(config: string): JsonObject | CniFailure {
+function parseConfigJson(config: string): JsonObject | CniFailure {
   const parsed = parseJson(config)
-  if ('faultAt' in parsed) {
-    return new CniFailure('decoding', `the configuration on stdin is not JSON: ${parsed.faultAt}`)
+  if ('errorPosition' in parsed) {
+    return new CniFailure(
+      'decoding',
+      `the configuration on stdin is not JSON: ${parsed.errorPosition}`,
+    )
   }
   const json = asObject(parsed.value)
   return json ?? new CniFailure('decoding', 'the configuration on stdin is not a JSON object')
 }
 
-function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
+function parseCniVersion({ cniVersion }: JsonObject): CniVersion | CniFailure {
   // Treat a missing version as 0.1.0, because the earliest CNI configurations had no version field.
   if (cniVersion === undefined || cniVersion === '') return '0.1.0'
   if (isCniVersion(cniVersion)) return cniVersion
@@ -96,24 +99,24 @@ function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
  * Settings that belong to the host-local IPAM plugin. starling rejects them rather than ignoring them, because users
  * may copy them from a host-local config and expect them to work.
  */
-const foreign = [
+const hostLocalSettings = [
   ...['resolvConf', 'subnet', 'ranges', 'rangeStart', 'rangeEnd', 'gateway', 'dataDir'],
 ] as const
 
-const instead = new Map<string, string>([
+const adviceBySetting = new Map<string, string>([
   ['resolvConf', 'set dns at the top level of the configuration'],
   ['dataDir', 'the agent keeps the leases'],
 ])
 
-function unsupportedIn(ipam: JsonObject): CniFailure | undefined {
-  const key = foreign.find((each) => ipam[each] !== undefined)
+function checkUnsupportedSettings(ipam: JsonObject): CniFailure | undefined {
+  const key = hostLocalSettings.find((each) => ipam[each] !== undefined)
   if (!key) return undefined
-  const fix = instead.get(key) ?? "addresses are those of this host's subnet"
+  const fix = adviceBySetting.get(key) ?? "addresses are those of this host's subnet"
   const message = `ipam.${key} ${quoteAndTruncate(ipam[key])} is not supported by starling-ipam: ${fix}`
   return new CniFailure('unsupportedField', message)
 }
 
-function dnsOf(value: unknown): CniDns | CniFailure {
+function parseDnsSettings(value: unknown): CniDns | CniFailure {
   if (value === undefined || value === null) return {}
   const json = asObject(value)
   const wrong = (field: string) =>
@@ -131,13 +134,15 @@ function dnsOf(value: unknown): CniDns | CniFailure {
   return { ...Object.fromEntries(lists), ...(domain === undefined ? {} : { domain }) }
 }
 
-function routesOf(value: unknown): readonly RouteSpec[] | undefined | CniFailure {
+function parseRoutes(value: unknown): readonly RouteSpec[] | undefined | CniFailure {
   if (value === undefined || value === null) return undefined
   if (!Array.isArray(value)) return new CniFailure('config', 'ipam.routes is not a list')
   const routes: RouteSpec[] = []
   for (const each of value) {
     const { dst, gw, ...others } = asObject(each) ?? {}
-    const other = Object.keys(others).find((key) => !routeNumbers.some((known) => known === key))
+    const other = Object.keys(others).find(
+      (key) => !numericRouteFields.some((known) => known === key),
+    )
     if (other !== undefined) {
       return new CniFailure(
         'unsupportedField',
@@ -166,5 +171,5 @@ export type CniVersion = (typeof cniVersions)[number]
 export const isCniVersion = (text: unknown): text is CniVersion =>
   cniVersions.some((version) => version === text)
 
-export const isVersionAtLeast = (version: CniVersion, least: CniVersion): boolean =>
-  cniVersions.indexOf(version) >= cniVersions.indexOf(least)
+export const isVersionAtLeast = (version: CniVersion, minimum: CniVersion): boolean =>
+  cniVersions.indexOf(version) >= cniVersions.indexOf(minimum)

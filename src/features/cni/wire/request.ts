@@ -53,13 +53,13 @@ export interface CniDelRequest {
   readonly type: 'del'
   readonly attachment: ContainerAttachment
   /** The container's addresses according to the runtime. Empty if its namespace is gone. */
-  readonly previous: readonly Address[]
+  readonly prevResultAddresses: readonly Address[]
 }
 
 export interface CniCheckRequest {
   readonly type: 'check'
   readonly attachment: ContainerAttachment
-  readonly previous: AddressesInPrevResult
+  readonly prevResultAddresses: AddressesInPrevResult
 }
 
 export interface CniGcRequest {
@@ -77,15 +77,15 @@ export type CniRequest =
   | { readonly type: 'status' }
 
 export function parseRequest(call: RawCniCall): CniRequest | CniFailure {
-  const command = call.entries.get('CNI_COMMAND') ?? ''
-  const parsed = parse(command, call)
+  const command = call.environment.get('CNI_COMMAND') ?? ''
+  const parsed = parseCommand(command, call)
   return command === 'DEL' && parsed instanceof CniFailure ? rewordNotFoundErrors(parsed) : parsed
 }
 
-export function timestampOfCall({ entries }: RawCniCall): UptimeTimestamp {
-  const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
+export function timestampOfCall({ environment }: RawCniCall): UptimeTimestamp {
+  const uptimeMs = Number(environment.get('STARLING_UPTIME_MS'))
   return {
-    bootId: entries.get('STARLING_BOOT_ID') ?? '',
+    bootId: environment.get('STARLING_BOOT_ID') ?? '',
     // Treat a missing or invalid timestamp as 0, which makes the call look very old. That is the safe choice, because
     // a call may not release a lease that is newer than the call itself.
     uptimeMs: Number.isSafeInteger(uptimeMs) ? uptimeMs : 0,
@@ -93,40 +93,42 @@ export function timestampOfCall({ entries }: RawCniCall): UptimeTimestamp {
 }
 
 /** The version of the protocol between the plugin and the agent. */
-const protocol = '1'
+const pluginProtocolVersion = '1'
 
-function parse(command: string, call: RawCniCall): CniRequest | CniFailure {
-  if (call.entries.get('STARLING_PROTOCOL') !== protocol) {
+function parseCommand(command: string, call: RawCniCall): CniRequest | CniFailure {
+  if (call.environment.get('STARLING_PROTOCOL') !== pluginProtocolVersion) {
     const message = 'the plugin starling-ipam has a different version from the agent'
     return new CniFailure('environment', `${message}: starling cni install replaces it`)
   }
-  const needed = variables.get(command)
+  const needed = requiredVariables.get(command)
   if (!needed) {
     return new CniFailure('environment', `unknown CNI_COMMAND ${quoteAndTruncate(command)}`)
   }
-  const missing = needed.filter((name) => !call.entries.get(name))
+  const missing = needed.filter((name) => !call.environment.get(name))
   if (missing.length > 0) {
     return new CniFailure('environment', `${command} needs ${missing.join(', ')}`)
   }
   const conf = parseCniNetworkConfig(call.config)
   if (conf instanceof CniFailure) return conf
-  const least =
+  const minimumVersion =
     command === 'CHECK' ? '0.4.0' : ['GC', 'STATUS'].includes(command) ? '1.1.0' : '0.1.0'
-  if (!isVersionAtLeast(conf.version, least)) {
+  if (!isVersionAtLeast(conf.version, minimumVersion)) {
     return new CniFailure('version', `config version ${conf.version} does not allow ${command}`)
   }
   if (command === 'STATUS') return { type: 'status' }
   if (conf.network === '') return new CniFailure('config', 'the configuration has no name')
-  if (command === 'GC') return gc(conf)
-  const attachment = attachmentOf(call, conf)
+  if (command === 'GC') return parseGcRequest(conf)
+  const attachment = parseAttachment(call, conf)
   if (attachment instanceof CniFailure) return attachment
   switch (command) {
     case 'ADD':
-      return conf.json.addsDns === true ? dns(conf, attachment) : add(call, conf, attachment)
+      return conf.json.addsDns === true
+        ? parseDnsRequest(conf, attachment)
+        : parseAddRequest(call, conf, attachment)
     case 'CHECK':
-      return check(conf, attachment)
+      return parseCheckRequest(conf, attachment)
     default:
-      return { type: 'del', attachment, previous: addressesOf(call, conf) }
+      return { type: 'del', attachment, prevResultAddresses: parseDelAddresses(call, conf) }
   }
 }
 
@@ -134,13 +136,16 @@ function parse(command: string, call: RawCniCall): CniRequest | CniFailure {
  * Returns the addresses in a DEL's `prevResult`. Returns none if the container's network namespace is gone, because
  * the addresses may belong to another container by now. Invalid data is ignored, so that it cannot make a DEL fail.
  */
-function addressesOf({ entries }: RawCniCall, { json }: CniNetworkConfig): readonly Address[] {
-  if (!entries.get('STARLING_NETNS')) return []
+function parseDelAddresses(
+  { environment }: RawCniCall,
+  { json }: CniNetworkConfig,
+): readonly Address[] {
+  if (!environment.get('STARLING_NETNS')) return []
   const previous = parsePrevResultAddresses(json)
   return previous instanceof CniFailure ? [] : (previous ?? [])
 }
 
-const variables: ReadonlyMap<string, readonly string[]> = new Map([
+const requiredVariables: ReadonlyMap<string, readonly string[]> = new Map([
   ['ADD', ['CNI_CONTAINERID', 'CNI_NETNS', 'CNI_IFNAME', 'CNI_PATH']],
   ['CHECK', ['CNI_CONTAINERID', 'CNI_NETNS', 'CNI_IFNAME', 'CNI_PATH']],
   ['DEL', ['CNI_CONTAINERID', 'CNI_IFNAME', 'CNI_PATH']],
@@ -148,19 +153,19 @@ const variables: ReadonlyMap<string, readonly string[]> = new Map([
   ['STATUS', ['CNI_PATH']],
 ])
 
-function attachmentOf(
-  { entries }: RawCniCall,
+function parseAttachment(
+  { environment }: RawCniCall,
   { network }: CniNetworkConfig,
 ): ContainerAttachment | CniFailure {
-  const id = entries.get('CNI_CONTAINERID') ?? ''
-  const ifname = entries.get('CNI_IFNAME') ?? ''
+  const id = environment.get('CNI_CONTAINERID') ?? ''
+  const ifname = environment.get('CNI_IFNAME') ?? ''
   if (!isCniName(id)) {
     return new CniFailure(
       'environment',
       `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${descriptionOfValidCniName}`,
     )
   }
-  if (!isInterface(ifname)) {
+  if (!isValidInterfaceName(ifname)) {
     const message = `CNI_IFNAME ${quoteAndTruncate(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
     return new CniFailure('environment', message)
   }
@@ -168,19 +173,19 @@ function attachmentOf(
 }
 
 /** True if the kernel would accept `text` as an interface name. The kernel's limit is 15 bytes, not 15 characters. */
-const isInterface = (text: string): boolean =>
+const isValidInterfaceName = (text: string): boolean =>
   /^[^\s/:\0]{1,15}$/u.test(text) &&
   new TextEncoder().encode(text).length <= 15 &&
   text !== '.' &&
   text !== '..'
 
-function add(
+function parseAddRequest(
   call: RawCniCall,
   conf: CniNetworkConfig,
   attachment: ContainerAttachment,
 ): CniAddRequest | CniFailure {
-  const given: CniArguments = parseCniArguments(call.entries.get('CNI_ARGS') ?? '')
-  const requested = requestedAddresses(conf.json, given)
+  const cniArgs: CniArguments = parseCniArguments(call.environment.get('CNI_ARGS') ?? '')
+  const requested = requestedAddresses(conf.json, cniArgs)
   if (requested instanceof CniFailure) return requested
   const families = requested.map(({ address }) => address.family)
   if (!isVersionAtLeast(conf.version, '0.3.0') && new Set(families).size < families.length) {
@@ -191,19 +196,20 @@ function add(
     type: 'add',
     conf,
     attachment,
-    name: stableContainerName(given, attachment.ifname),
-    ...parseContainerDescription(given, conf.json, attachment.id),
-    mac: /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.entries.get('STARLING_MAC') ?? '')?.[0] ?? '',
+    name: stableContainerName(cniArgs, attachment.ifname),
+    ...parseContainerDescription(cniArgs, conf.json, attachment.id),
+    mac:
+      /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.environment.get('STARLING_MAC') ?? '')?.[0] ?? '',
     requested,
     witness: {
-      bootId: call.entries.get('STARLING_BOOT_ID') ?? '',
-      path: call.entries.get('CNI_NETNS') ?? '',
-      inode: call.entries.get('STARLING_NETNS') ?? '',
+      bootId: call.environment.get('STARLING_BOOT_ID') ?? '',
+      path: call.environment.get('CNI_NETNS') ?? '',
+      inode: call.environment.get('STARLING_NETNS') ?? '',
     },
   }
 }
 
-function dns(
+function parseDnsRequest(
   { json }: CniNetworkConfig,
   attachment: ContainerAttachment,
 ): CniRequestForDnsSettings | CniFailure {
@@ -212,15 +218,17 @@ function dns(
   return new CniFailure('config', 'addsDns needs prevResult: put this plugin after bridge')
 }
 
-function check(
+function parseCheckRequest(
   conf: CniNetworkConfig,
   attachment: ContainerAttachment,
 ): CniCheckRequest | CniFailure {
-  const previous = parsePrevResultAddresses(conf.json)
-  return previous instanceof CniFailure ? previous : { type: 'check', attachment, previous }
+  const prevResultAddresses = parsePrevResultAddresses(conf.json)
+  return prevResultAddresses instanceof CniFailure
+    ? prevResultAddresses
+    : { type: 'check', attachment, prevResultAddresses }
 }
 
-function gc(conf: CniNetworkConfig): CniGcRequest | CniFailure {
+function parseGcRequest(conf: CniNetworkConfig): CniGcRequest | CniFailure {
   const valid = parseValidAttachments(conf.json)
   return valid instanceof CniFailure ? valid : { type: 'gc', network: conf.network, valid }
 }

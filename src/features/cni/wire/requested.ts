@@ -19,22 +19,25 @@ export interface AddressRequest {
 }
 
 /** The Pod annotation that requests addresses, as a comma-separated list. */
-const annotation = 'starling/ips'
-const annotations = 'io.kubernetes.cri.pod-annotations'
+const addressAnnotation = 'starling/ips'
+const podAnnotationsKey = 'io.kubernetes.cri.pod-annotations'
 
-const requestedMax = 16
+const requestedAddressesMax = 16
 
 export function requestedAddresses(
   json: JsonObject,
-  given: CniArguments,
+  cniArgs: CniArguments,
 ): readonly AddressRequest[] | CniFailure {
   const runtime = asObject(json.runtimeConfig)
   const args = asObject(asObject(json.args)?.cni)
   const sources: readonly (readonly [string, unknown])[] = [
     ['runtimeConfig.ips', runtime?.ips],
     ['args.cni.ips', args?.ips],
-    ['CNI_ARGS IP', given.get('IP')],
-    [`the annotation ${annotation}`, asObject(runtime?.[annotations])?.[annotation]],
+    ['CNI_ARGS IP', cniArgs.get('IP')],
+    [
+      `the annotation ${addressAnnotation}`,
+      asObject(runtime?.[podAnnotationsKey])?.[addressAnnotation],
+    ],
   ]
   const found = new Map<string, AddressRequest>()
   for (const [source, value] of sources) {
@@ -43,18 +46,18 @@ export function requestedAddresses(
         source.startsWith('CNI_ARGS') ? 'environment' : 'config',
         `${source}: ${quoteAndTruncate(what)} is not an address`,
       )
-    const texts = textsIn(value)
+    const texts = parseStringList(value)
     if (!texts) return wrong(value)
     for (const text of texts) {
-      const requested = parseRequested(text)
+      const requested = parseAddressRequest(text)
       if (!requested) return wrong(text)
       found.set(requested.address.text, { ...found.get(requested.address.text), ...requested })
     }
   }
-  if (found.size > requestedMax) {
+  if (found.size > requestedAddressesMax) {
     return new CniFailure(
       'config',
-      `${found.size} addresses are asked for, and ${requestedMax} is the limit`,
+      `${found.size} addresses are asked for, and ${requestedAddressesMax} is the limit`,
     )
   }
   return [...found.values()]
@@ -81,13 +84,13 @@ export function checkPrefixLengths(
   return undefined
 }
 
-function textsIn(value: unknown): readonly string[] | undefined {
+function parseStringList(value: unknown): readonly string[] | undefined {
   if (value === undefined || value === null) return []
   const texts = typeof value === 'string' ? value.split(',') : asStrings(value)
   return texts?.map((text) => text.trim()).filter((text) => text !== '')
 }
 
-function parseRequested(text: string): AddressRequest | undefined {
+function parseAddressRequest(text: string): AddressRequest | undefined {
   if (!text.includes('/')) {
     const address = parseAddress(text)
     return address && { address, length: undefined }
@@ -113,13 +116,13 @@ export function parseCniArguments(text: string): CniArguments {
  * is the Pod name in Kubernetes and podman, the task group in Nomad, or else an empty string. Interfaces other than
  * eth0 get a suffix, so that a container's interfaces cannot swap addresses.
  */
-export function stableContainerName(given: CniArguments, ifname: string): string {
+export function stableContainerName(cniArgs: CniArguments, ifname: string): string {
   const parts =
     [
       ['K8S_POD_NAMESPACE', 'K8S_POD_NAME'],
       ['NOMAD_NAMESPACE', 'NOMAD_JOB_ID', 'NOMAD_GROUP_NAME'],
-    ].find((keys) => given.get(keys.at(-1) ?? '')) ?? []
-  const name = parts.flatMap((key) => given.get(key) || []).join('/')
+    ].find((keys) => cniArgs.get(keys.at(-1) ?? '')) ?? []
+  const name = parts.flatMap((key) => cniArgs.get(key) || []).join('/')
   if (name === '' || name.length > nameLengthMax) return ''
   return ifname === 'eth0' ? name : `${name}/${ifname}`
 }

@@ -32,7 +32,7 @@ export const gatherFeatureFacts = async (): Promise<Omit<DockerCheckFacts, keyof
 const firewallChecks = assignChecksToFirewallGroup([
   {
     code: 'docker-raw',
-    wrong:
+    failureDescription:
       'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     evaluate: (facts) =>
@@ -44,7 +44,7 @@ const firewallChecks = assignChecksToFirewallGroup([
   },
   {
     code: 'docker-filter',
-    wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
+    failureDescription: 'Docker 28 and later drops packets to ports that it does not publish.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     evaluate: (facts) =>
       checkDropRules(facts, 'to ports that it does not publish', 'filter', ({ chain, rule }) => {
@@ -55,7 +55,7 @@ const firewallChecks = assignChecksToFirewallGroup([
   },
   {
     code: 'docker-nft',
-    wrong: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
+    failureDescription: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     evaluate: checkNftChains,
   },
@@ -66,7 +66,7 @@ export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
   {
     code: 'docker-rootless',
     group: 'containers',
-    wrong:
+    failureDescription:
       "The only Docker that runs is rootless, so its containers are outside the host's network.",
     fix: 'Use a Docker that runs as root.',
     evaluate: ({ rootlessDocker }) =>
@@ -87,9 +87,9 @@ function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): OneOrMo
   return evaluateFactIfKnown(forwarding, "Docker's tables of nftables", (bases) => {
     const dropping = bases
       .filter(({ table }) => table === 'docker-bridges')
-      .flatMap(({ family, others }) => {
+      .flatMap(({ family, tableChains }) => {
         const drops = (chain: string, part = '') =>
-          others
+          tableChains
             .get(chain)
             ?.rules.some(({ action, text }) => action.type === 'drop' && text.includes(part))
             ? `${family} ${chain}`
@@ -103,31 +103,34 @@ function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): OneOrMo
       return okFinding("Docker's nftables rules drop nothing for the bridge")
     return failureFinding(
       `Docker drops packets to containers: ${formatShortList([...new Set(dropping)])}`,
-      anewFix,
+      recreateNetworkAdvice,
     )
   })
 }
 
-const anewFix =
+const recreateNetworkAdvice =
   'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
 
 const subnetsOf = ({ agent }: DoctorFacts): Prefix[] =>
   (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-/** Fails the check if the iptables table `table` has a DROP rule for which `concerns` returns true. */
+/** Fails the check if the iptables table `table` has a DROP rule for which `isRelevant` returns true. */
 function checkDropRules(
   { iptables }: DoctorFacts,
   what: string,
   table: string,
-  concerns: (found: Record<'chain' | 'rule', string>) => boolean,
+  isRelevant: (found: Record<'chain' | 'rule', string>) => boolean,
 ): OneOrMoreFindings {
   return evaluateFactIfKnown(iptables, "Docker's rules", (all) => {
     const found = all
-      .flatMap(({ saved }) => [...parseIptablesTable(saved, table).rules])
+      .flatMap(({ saveOutput }) => [...parseIptablesTable(saveOutput, table).rules])
       .flatMap(([chain, rules]) => rules.map((rule) => ({ chain, rule: rule.trim() })))
-      .filter((each) => each.rule.endsWith('-j DROP') && concerns(each))
+      .filter((each) => each.rule.endsWith('-j DROP') && isRelevant(each))
     if (found.length === 0) return okFinding(`Docker drops no packets ${what}`)
     const rules = formatCountedNoun(found.length, 'rule')
-    return failureFinding(`Docker drops packets ${what} (${rules}: ${found[0]?.rule})`, anewFix)
+    return failureFinding(
+      `Docker drops packets ${what} (${rules}: ${found[0]?.rule})`,
+      recreateNetworkAdvice,
+    )
   })
 }

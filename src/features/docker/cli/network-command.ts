@@ -25,27 +25,32 @@ export interface DockerOptions extends CommonOptions {
 }
 
 export const createDockerNetwork = (name: string, options: DockerOptions): Promise<number> =>
-  withContainerNetworkParameters(name, options, (place) => onBridge(place, options))
+  withContainerNetworkParameters(name, options, (parameters) =>
+    createOrPrintNetwork(parameters, options),
+  )
 
-async function onBridge(
-  place: ContainerNetworkParameters,
+async function createOrPrintNetwork(
+  parameters: ContainerNetworkParameters,
   options: DockerOptions,
 ): Promise<number> {
   const engine = createDockerClient(options.dockerHost)
-  const version = await (options.print ? versionOrRecent(engine) : engine.version())
-  if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
+  const version = await (options.print ? dockerVersionOrDefault(engine) : engine.version())
+  if (
+    !parameters.subnets.some((subnet) => !subnet.includes(':')) &&
+    !supportsIpv6OnlyNetworks(version)
+  ) {
     const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
     return reportFailure(options, 'no-ipv4', message)
   }
-  const wanted = desiredDockerNetwork({ ...place, version })
+  const wanted = desiredDockerNetwork({ ...parameters, version })
   if (options.print)
     return printOutcomeOfCreatingNetwork(
       options,
-      place,
+      parameters,
       formatCommandToCreateNetwork(wanted),
       'printed',
     )
-  return make(engine, wanted, place, options)
+  return createNetworkIfMissing(engine, wanted, parameters, options)
 }
 
 /**
@@ -54,7 +59,7 @@ async function onBridge(
  * That guess adds the `gateway_mode` options to the network. Versions before 27 ignore them, but Docker 27 does not
  * accept their value, so a warning tells its users to leave them out.
  */
-async function versionOrRecent(engine: DockerEngine): Promise<string> {
+async function dockerVersionOrDefault(engine: DockerEngine): Promise<string> {
   try {
     return await engine.version()
   } catch (thrown) {
@@ -66,10 +71,10 @@ async function versionOrRecent(engine: DockerEngine): Promise<string> {
   }
 }
 
-async function make(
+async function createNetworkIfMissing(
   engine: DockerEngine,
   wanted: DockerNetwork,
-  place: ContainerNetworkParameters,
+  parameters: ContainerNetworkParameters,
   options: DockerOptions,
 ): Promise<number> {
   const { name } = wanted
@@ -82,39 +87,43 @@ async function make(
   const networks = await engine.networks()
   const existing = networks.find((each) => each.name === name)
   if (existing) {
-    assertNetworkHasWantedSettings('docker', place, pairActualAndWantedProperties(existing, wanted))
+    assertNetworkHasWantedSettings(
+      'docker',
+      parameters,
+      pairActualAndWantedProperties(existing, wanted),
+    )
     return printOutcomeOfCreatingNetwork(
       options,
-      place,
+      parameters,
       formatCommandToCreateNetwork(wanted),
       'existed',
     )
   }
-  const user = networks.find((each) => sharesPlace(each, wanted))?.name
-  if (user !== undefined) {
-    const message = `network ${user} already has this host's bridge or subnet, and Docker allows only one: use it (docker run --network ${user}), or docker network rm ${user}`
+  const conflictingNetwork = networks.find((each) => sharesBridgeOrSubnet(each, wanted))?.name
+  if (conflictingNetwork !== undefined) {
+    const message = `network ${conflictingNetwork} already has this host's bridge or subnet, and Docker allows only one: use it (docker run --network ${conflictingNetwork}), or docker network rm ${conflictingNetwork}`
     return reportFailure(options, 'bridge-in-use', message)
   }
   try {
-    await engine.create(wanted)
+    await engine.createNetwork(wanted)
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError) || thrown.code !== 'docker-refused') throw thrown
     return reportFailure(
       options,
       thrown.code,
-      `Docker refuses network ${name}: ${refusal(thrown.message)}`,
+      `Docker refuses network ${name}: ${addAdviceToDockerError(thrown.message)}`,
     )
   }
   return printOutcomeOfCreatingNetwork(
     options,
-    place,
+    parameters,
     formatCommandToCreateNetwork(wanted),
     'created',
   )
 }
 
 /** Adds advice to the Docker error messages that we recognize. */
-function refusal(message: string): string {
+function addAdviceToDockerError(message: string): string {
   // Tell the operator to enable IP forwarding. Docker's nftables backend does not enable it, and an agent that runs in
   // a container cannot.
   const [off, family] = /IPv([46]) (?:global )?forwarding is disabled/.exec(message) ?? []
@@ -127,23 +136,23 @@ function refusal(message: string): string {
   return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriverName}.sock`
 }
 
-const option = (name: string): string => `com.docker.network.bridge.${name}`
-const bridgeName = option('name')
+const bridgeOptionKey = (name: string): string => `com.docker.network.bridge.${name}`
+const bridgeNameOption = bridgeOptionKey('name')
 const mtuOption = 'com.docker.network.driver.mtu'
 /** Docker's default MTU. */
-const dockerMtu = 1_500
+const dockerDefaultMtu = 1_500
 
 /** Returns the Docker network that this host needs. `version` is dockerd's version. */
 export function desiredDockerNetwork(
   facts: ContainerNetworkParameters & { readonly version: string },
 ): DockerNetwork {
-  const { name, bridge, subnets, version, mtu = dockerMtu } = facts
+  const { name, bridge, subnets, version, mtu = dockerDefaultMtu } = facts
   const families = ([4, 6] as const).filter((family) =>
     subnets.some((subnet) => subnet.includes(':') === (family === 6)),
   )
   // The families that need the gateway mode `nat-unprotected`. Without it, Docker 28 and later drops packets routed to
   // containers, except to published ports. Docker 27 does not know this mode.
-  const modes = majorOf(version) >= 28 ? families : []
+  const modes = majorVersionOf(version) >= 28 ? families : []
   return {
     name,
     driver: 'bridge',
@@ -153,18 +162,20 @@ export function desiredDockerNetwork(
     options: new Map([
       // Use the agent's bridge. Otherwise Docker would create a second bridge with the same subnet, and half of the
       // containers would be unreachable.
-      [bridgeName, bridge],
+      [bridgeNameOption, bridge],
       // Turn off Docker's masquerading, because other hosts must see the containers' own addresses.
-      [option('enable_ip_masquerade'), 'false'],
-      ...modes.map((family) => [option(`gateway_mode_ipv${family}`), 'nat-unprotected'] as const),
+      [bridgeOptionKey('enable_ip_masquerade'), 'false'],
+      ...modes.map(
+        (family) => [bridgeOptionKey(`gateway_mode_ipv${family}`), 'nat-unprotected'] as const,
+      ),
       // Set the containers' MTU. If it were larger than the uplink's, TCP connections would stall.
-      ...(mtu === dockerMtu ? [] : [[mtuOption, `${mtu}`] as const]),
+      ...(mtu === dockerDefaultMtu ? [] : [[mtuOption, `${mtu}`] as const]),
     ]),
   }
 }
 
 /** From version 28, Docker supports networks without IPv4. */
-const canLackIPv4 = (version: string): boolean => majorOf(version) >= 28
+const supportsIpv6OnlyNetworks = (version: string): boolean => majorVersionOf(version) >= 28
 
 export function formatCommandToCreateNetwork(network: DockerNetwork): string {
   const { name, driver, subnets, families, options } = network
@@ -180,31 +191,32 @@ export function formatCommandToCreateNetwork(network: DockerNetwork): string {
   ].join(' ')
 }
 
-const sharesPlace = (one: DockerNetwork, other: DockerNetwork): boolean =>
-  one.options.get(bridgeName) === other.options.get(bridgeName) ||
+const sharesBridgeOrSubnet = (one: DockerNetwork, other: DockerNetwork): boolean =>
+  one.options.get(bridgeNameOption) === other.options.get(bridgeNameOption) ||
   one.subnets.some((subnet) => other.subnets.includes(subnet))
 
 /** Pairs each property of an existing network with its required value. Additional options are ignored. */
 export function pairActualAndWantedProperties(
-  is: DockerNetwork,
+  actual: DockerNetwork,
   wanted: DockerNetwork,
 ): ActualAndWantedProperty[] {
   const familiesOf = ({ families }: DockerNetwork) =>
-    listText(families.map((family) => `IPv${family}`))
+    formatSortedList(families.map((family) => `IPv${family}`))
   return [
-    ['driver', is.driver, wanted.driver],
-    ['IPAM driver', is.ipamDriver, wanted.ipamDriver],
-    ['subnet', listText(is.subnets), listText(wanted.subnets)],
-    ['address family', familiesOf(is), familiesOf(wanted)],
+    ['driver', actual.driver, wanted.driver],
+    ['IPAM driver', actual.ipamDriver, wanted.ipamDriver],
+    ['subnet', formatSortedList(actual.subnets), formatSortedList(wanted.subnets)],
+    ['address family', familiesOf(actual), familiesOf(wanted)],
     ...[...wanted.options]
       // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
-      .filter(([key]) => key !== mtuOption || mtuIn(is) > mtuIn(wanted))
-      .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
+      .filter(([key]) => key !== mtuOption || mtuIn(actual) > mtuIn(wanted))
+      .map(([key, value]) => [`option ${key}`, actual.options.get(key), value] as const),
   ]
 }
 
-const mtuIn = ({ options }: DockerNetwork): number => Number(options.get(mtuOption) ?? dockerMtu)
+const mtuIn = ({ options }: DockerNetwork): number =>
+  Number(options.get(mtuOption) ?? dockerDefaultMtu)
 
-const listText = (texts: readonly string[]): string => [...texts].sort().join(' and ')
+const formatSortedList = (texts: readonly string[]): string => [...texts].sort().join(' and ')
 
-const majorOf = (version: string): number => Number.parseInt(version, 10) || 0
+const majorVersionOf = (version: string): number => Number.parseInt(version, 10) || 0

@@ -27,23 +27,23 @@ import { ipamDriverName } from './network-command.ts'
 
 export const runtime: ContainerRuntime<DockerSettings> = {
   name: 'Docker',
-  find,
-  advice,
-  reword,
+  planSetup,
+  manualInstructions,
+  annotateProblem,
   findLeftovers,
 }
 
 type Config = InstalledAgent<DockerSettings>['config']
 
-async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false> {
+async function planSetup({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Detect rootless Docker by searching for its socket. DOCKER_HOST normally points there, but sudo removes that
   // variable.
-  const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
+  const rootlessRefusal = (await findRootlessDockerSocket()) !== undefined && refusal
   // Do not query Docker's socket if only podman is installed. Podman can answer on that socket, but does not support
   // IPAM drivers.
-  if (isProgramInstalled('podman') && !isProgramInstalled('dockerd')) return ofUser
+  if (isProgramInstalled('podman') && !isProgramInstalled('dockerd')) return rootlessRefusal
   try {
     const engine = createDockerClient(host)
     if (await engine.isRootless()) return refusal
@@ -55,12 +55,12 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false>
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError)) throw thrown
     const skipped = 'dockerd does not answer; start it, and run starling up again'
-    return ofUser || (isProgramInstalled('dockerd') && { skipped })
+    return rootlessRefusal || (isProgramInstalled('dockerd') && { skipped })
   }
 }
 
 /** Tells the operator to pass `--dns`, because an IPAM driver cannot configure a resolver in Docker. */
-function advice(status: StatusResponse): string[] {
+function manualInstructions(status: StatusResponse): string[] {
   const [address] = dnsServersFromStatus(status) ?? []
   if (!address) return []
   return [
@@ -73,12 +73,12 @@ function advice(status: StatusResponse): string[] {
  * Rewrites a problem report to refer to a Docker network by name rather than by id. Keeps the id if Docker does not
  * respond within a second.
  */
-async function reword(problem: ProblemInfo): Promise<ProblemInfo> {
+async function annotateProblem(problem: ProblemInfo): Promise<ProblemInfo> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
   const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'
   const name = await createDockerClient(host, 1_000)
-    .nameOf(id)
+    .networkNameOf(id)
     .catch(() => id)
   const message = `${problem.message} (Docker network ${name})`
   return { ...problem, message, mend: problem.mend.replace(id, name) }
@@ -86,16 +86,17 @@ async function reword(problem: ProblemInfo): Promise<ProblemInfo> {
 
 async function findLeftovers({
   config,
-  isUsual,
+  isMainAgent,
   status,
 }: InstalledAgent<DockerSettings>): Promise<RuntimeLeftovers> {
   const socket = config.dockerSocket ?? '/run/docker.sock'
   const engine = createDockerClient(process.env.DOCKER_HOST || `unix://${socket}`)
-  const networks = isUsual || config.dockerPlugin ? await ownNetworks(engine, config) : []
-  const attached = await Promise.all(networks.map(engine.attached))
+  const networks =
+    isMainAgent || config.dockerPlugin ? await listStarlingNetworks(engine, config) : []
+  const attached = await Promise.all(networks.map(engine.attachedContainers))
   const keys = await findDaemonWideDnsSettings(status?.claims.map(({ gateway }) => gateway) ?? [])
   return {
-    users: attached.flat().map(({ name }) => name),
+    attachedContainers: attached.flat().map(({ name }) => name),
     obstacle:
       keys !== undefined &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
@@ -103,18 +104,22 @@ async function findLeftovers({
     // wait 15 s for each address.
     async removeBeforeLeave(steps) {
       for (const name of networks) {
-        const stopped = await Promise.all((await engine.stopped(name)).map(engine.container))
-        await steps.perform('Docker', ['remove', `network ${name}`], () => engine.remove(name))
+        const stopped = await Promise.all(
+          (await engine.stoppedContainerIds(name)).map(engine.inspectContainer),
+        )
+        await steps.perform('Docker', ['remove', `network ${name}`], () =>
+          engine.removeNetwork(name),
+        )
         const names = formatShortList(stopped.map((each) => each.name))
         if (names)
           steps.print('warning', `stopped containers cannot start without that network: ${names}`)
       }
-      if (!steps.isDry) await rm(networkNameFile(config.stateDir), { force: true })
+      if (!steps.isDryRun) await rm(networkNameFile(config.stateDir), { force: true })
     },
   }
 }
 
-async function ownNetworks(
+async function listStarlingNetworks(
   engine: DockerEngine,
   { dockerPlugin, stateDir }: Config,
 ): Promise<string[]> {

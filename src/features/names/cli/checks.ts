@@ -3,10 +3,10 @@
 import type { DoctorSettings, ModuleRequirement } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'
 
-const need: ModuleRequirement = {
+const dnsRedirectModules: ModuleRequirement = {
   modules: [...natModules, 'nft_nat', 'nft_masq', 'nft_ct'],
-  loss: 'containers resolve no names',
+  consequence: 'containers resolve no names',
 }
 
-export const requiredModules = ({ written }: DoctorSettings): ModuleRequirement[] =>
-  written.get('dns') === 'true' ? [need] : []
+export const requiredModules = ({ valuesByKey }: DoctorSettings): ModuleRequirement[] =>
+  valuesByKey.get('dns') === 'true' ? [dnsRedirectModules] : []

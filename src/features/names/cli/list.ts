@@ -7,8 +7,8 @@ import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../.
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { NameInfo } from '../proto/starling.ts'
 
-export const listNames = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Names', {}, ({ names: all }) =>
+export const listNames = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Names', {}, ({ names: all }) =>
     formatTableOrPlaceholder(formatTable(all, nameColumns), 'no container has a name'),
   )
 
@@ -22,13 +22,13 @@ export async function findContainer({
   agent,
   status: { dns },
   name: written,
-  miss,
+  previousMiss,
 }: NameLookupRequest): Promise<NameLookupResult | undefined> {
   const unknown = (message: string): NameLookupResult => ({ code: 'unknown-node', message })
   if (written.includes('/')) return undefined
   if (!dns)
     return (
-      miss ??
+      previousMiss ??
       unknown(
         `no node is named ${written}, and containers have names only with --dns: starling peers lists the nodes`,
       )

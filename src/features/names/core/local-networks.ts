@@ -16,12 +16,12 @@ export type NetworkOfDnsClients = Pick<InboundFlowToCheck, 'bridge' | 'from'>
  * Matches the names of bridges that container runtimes create. A container's DNS queries follow its default route, so
  * they may arrive on any of these bridges.
  */
-const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
+const runtimeBridgePattern = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
 
 /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
 export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
-  host.has(client) ||
-  networksContainingClients(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
+  host.hasAddress(client) ||
+  networksContainingClients(host, [client]).some(({ bridge }) => runtimeBridgePattern.test(bridge))
 
 /**
  * Returns this host's directly connected networks that contain at least one of the DNS client addresses in `clients`.
@@ -30,9 +30,9 @@ export function networksContainingClients(
   host: InterfacesView,
   clients: readonly Address[],
 ): NetworkOfDnsClients[] {
-  return host.routableAddresses().flatMap((held) => {
-    const link = host.link(held.ifindex)
-    const from = networkOf(held)
+  return host.routableAddresses().flatMap((hostAddress) => {
+    const link = host.link(hostAddress.ifindex)
+    const from = networkOf(hostAddress)
     const isUsed = link?.up && clients.some((client) => containsAddress(from, client))
     return isUsed ? { bridge: link.name, from } : []
   })

@@ -22,8 +22,8 @@ export interface ContainerWithDnsNames {
  * Limits on the addresses and names read from one line, and on the domain suffixes indexed per name. They keep a
  * malicious node from publishing a list that is expensive to process.
  */
-const wordsMax = 16
-const suffixesMax = 4
+const maxEntriesPerLine = 16
+const maxSuffixesPerName = 4
 
 /**
  * Formats one container's lines in this node's published list of DNS names. Each line has comma-separated addresses,
@@ -43,7 +43,7 @@ export const formatNameListLines = memoized((leases: readonly Lease[]): string[]
 export function extractNamesAndSuffixes(page: string): string[] {
   const words: string[] = []
   for (const line of page.split('\n')) {
-    for (const name of line.split(' ', wordsMax + 1).slice(1)) {
+    for (const name of line.split(' ', maxEntriesPerLine + 1).slice(1)) {
       if (name.length <= maxDnsNameLength) words.push(name, ...suffixesOf(name))
     }
   }
@@ -57,7 +57,7 @@ export const indexKeyForSubdomains = (parent: string): string =>
 /** Returns a name's suffixes, shortest first, each with its leading dot. */
 function suffixesOf(name: string): string[] {
   const suffixes: string[] = []
-  for (let at = name.length - 1; at >= 0 && suffixes.length < suffixesMax; at -= 1)
+  for (let at = name.length - 1; at >= 0 && suffixes.length < maxSuffixesPerName; at -= 1)
     if (name[at] === '.') suffixes.push(name.slice(at))
   return suffixes
 }
@@ -68,8 +68,8 @@ function suffixesOf(name: string): string[] {
 export function linesContainingWord(list: string, word: string): string[] {
   const lines: string[] = []
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
-    const isStart = word.startsWith('.') || isBorder(list[at - 1])
-    if (!isStart || !isBorder(list[at + word.length])) continue
+    const isStart = word.startsWith('.') || isSeparator(list[at - 1])
+    if (!isStart || !isSeparator(list[at + word.length])) continue
     const start = list.lastIndexOf('\n', at) + 1
     const end = list.indexOf('\n', at)
     at = end < 0 ? list.length : end
@@ -78,7 +78,7 @@ export function linesContainingWord(list: string, word: string): string[] {
   return lines
 }
 
-const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
+const isSeparator = (character = ' '): boolean => ' ,\n'.includes(character)
 
 /**
  * Parses one line of a node's published name list: a container's addresses, followed by its DNS names. Ignores
@@ -87,7 +87,7 @@ const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
   addresses: addressesInLine(line),
   names: line
-    .split(' ', wordsMax + 1)
+    .split(' ', maxEntriesPerLine + 1)
     .slice(1)
     .filter(isDnsName),
 })
@@ -95,10 +95,10 @@ export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
 // The next two functions run on every DNS lookup. They avoid `split`, which would take most of the lookup's time.
 
 export function addressesInLine(line: string): Address[] {
-  const end = endOf(line, ' ', 0)
+  const end = indexOfOrEnd(line, ' ', 0)
   const addresses: Address[] = []
-  for (let at = 0, count = 0; at < end && count < wordsMax; count += 1) {
-    const until = Math.min(end, endOf(line, ',', at))
+  for (let at = 0, count = 0; at < end && count < maxEntriesPerLine; count += 1) {
+    const until = Math.min(end, indexOfOrEnd(line, ',', at))
     const address = parseAddressFast(line.slice(at, until))
     if (address) addresses.push(address)
     at = until + 1
@@ -107,16 +107,16 @@ export function addressesInLine(line: string): Address[] {
 }
 
 export function lineContainsDnsName(line: string, name: string): boolean {
-  let at = endOf(line, ' ', 0) + 1
-  for (let count = 0; at < line.length && count < wordsMax; count += 1) {
-    const until = endOf(line, ' ', at)
+  let at = indexOfOrEnd(line, ' ', 0) + 1
+  for (let count = 0; at < line.length && count < maxEntriesPerLine; count += 1) {
+    const until = indexOfOrEnd(line, ' ', at)
     if (until - at === name.length && line.indexOf(name, at) === at) return true
     at = until + 1
   }
   return false
 }
 
-function endOf(line: string, separator: string, from: number): number {
+function indexOfOrEnd(line: string, separator: string, from: number): number {
   const at = line.indexOf(separator, from)
   return at < 0 ? line.length : at
 }

@@ -28,7 +28,7 @@ import {
 import { DnsRedirector } from './redirect.ts'
 
 /** The maximum number of containers that one DNS lookup examines. */
-const containersMax = 128
+const maxContainersPerLookup = 128
 /**
  * Used to vary where each DNS lookup starts. The published name lists are split into pages, and a name may be on
  * several of them. Lookup number `n` starts at page `(n * goldenRatio) % 1 * pageCount`, which spreads lookups evenly
@@ -47,16 +47,16 @@ class Names implements FeaturePart, ContainerNamesView {
   readonly #list: PublishedContainerList
   readonly #index = new ListPageSearchIndex(extractNamesAndSuffixes)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
-  readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
+  readonly #subnetHolders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
-  #listed: readonly ContainerLeases[] | undefined
+  #publishedContainers: readonly ContainerLeases[] | undefined
 
   constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
     this.#redirect = new DnsRedirector(context, base.kernel)
-    this.#list = base.lists.own(dnsNameListDefinition)
-    base.lists.follow(dnsNameListDefinition, ({ node, after }) => {
+    this.#list = base.lists.openOwnList(dnsNameListDefinition)
+    base.lists.subscribe(dnsNameListDefinition, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
@@ -78,21 +78,21 @@ class Names implements FeaturePart, ContainerNamesView {
     this.#redirect.handle(event)
   }
 
-  changed(): void {
-    this.touched()
+  handleRecordChange(): void {
+    this.handleTopologyChange()
   }
 
-  touched(): void {
+  handleTopologyChange(): void {
     this.#revision += 1
-    for (const holders of Object.values(this.#holders)) holders.clear()
+    for (const holders of Object.values(this.#subnetHolders)) holders.clear()
   }
 
   flush(): void {
     const { ipam } = this.#base
-    if (ipam.containers !== this.#listed) this.#listOwnNames()
-    this.#listed = ipam.containers
-    const containers = this.#list.leftOut
-    this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
+    if (ipam.containers !== this.#publishedContainers) this.#publishOwnNames()
+    this.#publishedContainers = ipam.containers
+    const containers = this.#list.omittedCount
+    this.#context.reportProblems('names', containers > 0 && { code: 'names-left-out', containers })
   }
 
   isLocalClient(address: Address): boolean {
@@ -102,19 +102,19 @@ class Names implements FeaturePart, ContainerNamesView {
   resolve(query: NameQuery, turn: number): Address[] {
     for (const name of candidateNames(query)) {
       const ofService = query.services?.answerFor(name, turn)?.addresses ?? []
-      const found = ofService.length > 0 ? [...ofService] : this.#find(name, turn)
+      const found = ofService.length > 0 ? [...ofService] : this.#findAddresses(name, turn)
       if (found) return found
     }
     return []
   }
 
-  hasBelow(query: NameQuery): boolean {
+  hasSubdomains(query: NameQuery): boolean {
     for (const name of candidateNames(query)) {
-      for (const place of this.#index.placesOf(indexKeyForSubdomains(name))) {
-        const page = this.#index.at(place)
-        if (!page || this.#isGone(page.node)) continue
+      for (const place of this.#index.pagesContaining(indexKeyForSubdomains(name))) {
+        const page = this.#index.pageById(place)
+        if (!page || this.#isHostGone(page.node)) continue
         for (const line of linesContainingWord(page.text, `.${name}`))
-          if (this.#routedTo(page.node, addressesInLine(line)).length > 0) return true
+          if (this.#filterRoutedTo(page.node, addressesInLine(line)).length > 0) return true
       }
     }
     return false
@@ -122,7 +122,7 @@ class Names implements FeaturePart, ContainerNamesView {
 
   nameOf(address: Address): string | undefined {
     const node = this.ownerOf(address)
-    if (node === undefined || this.#isGone(node)) return undefined
+    if (node === undefined || this.#isHostGone(node)) return undefined
     const { pages } = this.#index.listOf(node)
     for (const line of pages.flatMap((page) => linesContainingWord(page, address.text))) {
       const { addresses, names } = parseNameListLine(line)
@@ -133,14 +133,16 @@ class Names implements FeaturePart, ContainerNamesView {
 
   ownerOf(address: Address): NodeId | undefined {
     const pool = this.#context.config.pools.find(({ prefix }) => containsAddress(prefix, address))
-    return pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
+    return (
+      pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isHostGone)
+    )
   }
 
   *all(): Generator<ContainerNamesAndAddresses> {
     for (const node of [...this.#index.nodes]) {
-      if (this.#isGone(node)) continue
+      if (this.#isHostGone(node)) continue
       for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameListLine)) {
-        const addresses = this.#routedTo(node, container.addresses)
+        const addresses = this.#filterRoutedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
     }
@@ -152,22 +154,22 @@ class Names implements FeaturePart, ContainerNamesView {
    * If the name exists but its container's host is down, returns an empty list. Returning undefined would make the
    * caller try a less qualified name, which could match an unrelated container.
    */
-  #find(name: string, turn: number): Address[] | undefined {
-    const places = this.#index.placesOf(name)
+  #findAddresses(name: string, turn: number): Address[] | undefined {
+    const places = this.#index.pagesContaining(name)
     const found: Address[] = []
     let isKnown = false
     let containers = 0
     const first = Math.floor(((turn * goldenRatio) % 1) * places.length)
     for (let at = 0; at < places.length; at += 1) {
-      const page = this.#index.at(places[(at + first) % places.length] ?? 0)
-      if (!page || (isKnown && this.#isGone(page.node))) continue
+      const page = this.#index.pageById(places[(at + first) % places.length] ?? 0)
+      if (!page || (isKnown && this.#isHostGone(page.node))) continue
       for (const line of linesContainingWord(page.text, name)) {
         const isNamed = lineContainsDnsName(line, name)
         isKnown ||= isNamed
-        if (this.#isGone(page.node)) break
-        if (isNamed) found.push(...this.#routedTo(page.node, addressesInLine(line)))
+        if (this.#isHostGone(page.node)) break
+        if (isNamed) found.push(...this.#filterRoutedTo(page.node, addressesInLine(line)))
         containers += 1
-        if (containers === containersMax) return found
+        if (containers === maxContainersPerLookup) return found
       }
     }
     return isKnown ? found : undefined
@@ -175,10 +177,10 @@ class Names implements FeaturePart, ContainerNamesView {
 
   #holderOf(pool: Pool, { family, value }: Address): NodeId | undefined {
     const index = subnetIndex(pool, value)
-    const known = this.#holders[family].get(index)
+    const known = this.#subnetHolders[family].get(index)
     if (known) return known
     const holder = this.#base.cluster.holder(subnetAt(pool, index))?.origin
-    if (holder) this.#holders[family].set(index, holder)
+    if (holder) this.#subnetHolders[family].set(index, holder)
     return holder
   }
 
@@ -186,14 +188,14 @@ class Names implements FeaturePart, ContainerNamesView {
    * Keeps only the addresses that are routed to `node`, so that a node cannot publish names for another node's
    * addresses.
    */
-  #routedTo(node: NodeId, addresses: readonly Address[]): Address[] {
+  #filterRoutedTo(node: NodeId, addresses: readonly Address[]): Address[] {
     return addresses.filter((address) => this.ownerOf(address) === node)
   }
 
   /** Whether a node's host is gone. A stopped agent does not count, because its containers keep running. */
-  readonly #isGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.of(node))
+  readonly #isHostGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.stateOf(node))
 
-  #listOwnNames(): void {
+  #publishOwnNames(): void {
     // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
     const { added } = this.#list.set(
       fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatNameListLines),
@@ -201,7 +203,7 @@ class Names implements FeaturePart, ContainerNamesView {
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
     this.#index.update(this.#context.config.self, this.#list.current)
-    this.touched()
+    this.handleTopologyChange()
   }
 }
 

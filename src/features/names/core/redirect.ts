@@ -55,19 +55,19 @@ export class DnsRedirector {
       const gateways = kernel.subnets.map(gatewayOf)
       return gateways.length > 0 ? { gateways, bridge, fallbacks: this.#fallbacks } : 'undecided'
     })
-    kernel.keepTable({
+    kernel.maintainTable({
       ...resource,
-      applied: (_, outcome) => {
+      handleOutcome: (_, outcome) => {
         const { error, isAbsent = false, isProgramMissing = false } = outcome
         if (error === undefined || isAbsent || isProgramMissing)
           this.isMissing = error !== undefined
-        resource.applied?.(undefined, outcome)
+        resource.handleOutcome?.(undefined, outcome)
       },
     })
     kernel.surveyInboundTraffic({
-      flows: () => this.#queries(),
+      flows: () => this.#inboundDnsFlows(),
       reportBlockage: (blockage) =>
-        context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
+        context.reportProblems('dns', blockage && { code: 'dns-dropped', ...blockage }),
     })
   }
 
@@ -80,7 +80,7 @@ export class DnsRedirector {
     this.#kernel.wake()
   }
 
-  #queries(): InboundFlowToCheck[] {
+  #inboundDnsFlows(): InboundFlowToCheck[] {
     const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...others]

@@ -21,22 +21,22 @@ export const dnsListenPort = 7853
  * How long after the agent's last heartbeat the kernel switches DNS queries to the fallback resolver. This outlasts an
  * agent restart, so that clients retry during a restart instead of getting NXDOMAIN from the fallback.
  */
-const aliveSeconds = 12
+const heartbeatTimeoutSeconds = 12
 /**
  * The conntrack zone for DNS queries that go to the fallback resolver while the agent is down. In a separate zone, an
  * existing flow gets a new conntrack entry, so the NAT rules run again. As a result, even a client that reuses one
  * socket, such as nginx, switches to the fallback.
  */
-const zone = 8353
+const fallbackZone = 8353
 /**
  * The bit offset of the original packet's destination port within an ICMP error, counted from the start of the ICMP
  * header.
  */
-const quotedPort = { 4: 240, 6: 400 } as const
+const icmpErrorPortOffset = { 4: 240, 6: 400 } as const
 const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 
 /** Matches a DNS query. The port is tested first, because that is cheapest and rules out nearly every packet. */
-const query = 'th dport 53 meta l4proto { tcp, udp }'
+const dnsQueryMatch = 'th dport 53 meta l4proto { tcp, udp }'
 const fromContainer = 'meta iifkind "bridge"'
 
 /**
@@ -59,12 +59,12 @@ export const dnsRedirectTable: NftTableDefinition<DnsRedirectConfig> = {
   name: 'dnsRedirect',
   suffix: '-dns',
   part: 'dns',
-  contents: contentsOf,
+  contents: buildRedirectTable,
 }
 
-function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
+function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
   const { gateways } = redirect
-  const served = families.filter((v) => gateways.some(({ family }) => family === v))
+  const servedFamilies = families.filter((v) => gateways.some(({ family }) => family === v))
   const addressSets = (name: string, addresses: readonly Address[]) =>
     families.map((v) => ({
       name: `${name}${v}`,
@@ -74,14 +74,17 @@ function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
   return {
     sets: [
       ...addressSets('gateways', gateways),
-      ...addressSets('nameservers', [...served.map((v) => clusterNameserver[v]), ...gateways]),
+      ...addressSets('nameservers', [
+        ...servedFamilies.map((v) => clusterNameserver[v]),
+        ...gateways,
+      ]),
       {
         name: 'alive',
-        type: `type nf_proto; flags dynamic, timeout; timeout ${aliveSeconds}s`,
-        elements: served.map((v) => `ipv${v}`),
+        type: `type nf_proto; flags dynamic, timeout; timeout ${heartbeatTimeoutSeconds}s`,
+        elements: servedFamilies.map((v) => `ipv${v}`),
       },
     ],
-    chains: [...switchChains, ...natChains(redirect), ...portChains, outputChain],
+    chains: [...failoverChains, ...natChains(redirect), ...portRewriteChains, outputChain],
     marker: /udp dport set \d+$/m,
     bridge: redirect.bridge,
   }
@@ -92,18 +95,18 @@ function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
  * If the heartbeat stops, these chains put DNS queries in a separate conntrack zone, whose traffic is redirected to
  * the fallback resolver.
  */
-const switchChains: readonly NftTableChain[] = [
+const failoverChains: readonly NftTableChain[] = [
   {
     name: 'switch',
     rules: families.map(
       (v) =>
-        `meta nfproto != @alive ${nftFamilyKeyword[v]} daddr @nameservers${v} ct original zone set ${zone}`,
+        `meta nfproto != @alive ${nftFamilyKeyword[v]} daddr @nameservers${v} ct original zone set ${fallbackZone}`,
     ),
   },
   {
     name: 'prerouting',
     base: 'type filter hook prerouting priority raw',
-    rules: [`${query} ${fromContainer} jump switch`],
+    rules: [`${dnsQueryMatch} ${fromContainer} jump switch`],
   },
 ]
 
@@ -119,30 +122,31 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
     const to = `${nftFamilyKeyword[v]} daddr`
     const dnat = `dnat ${nftFamilyKeyword[v]} to`
     return [
-      fallback && `ct original zone ${zone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
+      fallback &&
+        `ct original zone ${fallbackZone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
       gateway && `${to} ${clusterNameserver[v].text} ${dnat} ${gateway.text}`,
       `${to} @gateways${v} ${dnat} ${to}`,
     ].filter((rule) => rule !== undefined)
   })
-  const entry = (name: string, place: string, match: string): NftTableChain => ({
+  const baseChain = (name: string, hook: string, match: string): NftTableChain => ({
     name,
-    base: `type nat hook ${place}`,
-    rules: [`${query} ${match} jump destination`],
+    base: `type nat hook ${hook}`,
+    rules: [`${dnsQueryMatch} ${match} jump destination`],
   })
   return [
     { name: 'destination', rules: destinations },
     // Match queries from our own bridge first (-111 runs before -110). If a host runs several agents, this gives each
     // agent the queries of its own containers.
-    entry('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
-    entry('other-bridges', 'prerouting priority -110', fromContainer),
-    entry('host', 'output priority -110', ''),
+    baseChain('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
+    baseChain('other-bridges', 'prerouting priority -110', fromContainer),
+    baseChain('host', 'output priority -110', ''),
     {
       name: 'source',
       base: 'type nat hook postrouting priority 110',
       // Masquerade, because the fallback resolver may have no route to the containers.
       rules: families.map(
         (v) =>
-          `ct original zone ${zone} oif != "lo" ct original ${nftFamilyKeyword[v]} daddr @nameservers${v} masquerade`,
+          `ct original zone ${fallbackZone} oif != "lo" ct original ${nftFamilyKeyword[v]} daddr @nameservers${v} masquerade`,
       ),
     },
   ]
@@ -152,13 +156,13 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
  * Rewrites destination port 53 to the agent's port, and the source port of replies back to 53. Unlike NAT, this is
  * invisible to conntrack and to the operator's firewall rules, which see only port 53.
  */
-const portChains: readonly NftTableChain[] = [
+const portRewriteChains: readonly NftTableChain[] = [
   {
     name: 'to-agent',
     base: 'type filter hook input priority 300',
     rules: [
       'th dport != 53 return',
-      ...eachProtocol(
+      ...rulesPerProtocolAndFamily(
         (protocol, v) =>
           `${protocol} dport 53 ${nftFamilyKeyword[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
       ),
@@ -176,9 +180,9 @@ const portChains: readonly NftTableChain[] = [
       // Drop "connection refused" resets, so that clients retry while the agent restarts. The rule matches sequence
       // number 0, because a reset has that number only when it answers a SYN.
       ...families.map((v) =>
-        silencing(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
+        dropPortClosedRule(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
       ),
-      ...eachProtocol(
+      ...rulesPerProtocolAndFamily(
         (protocol, v) =>
           `${protocol} sport ${dnsListenPort} ${nftFamilyKeyword[v]} saddr @gateways${v} ${protocol} sport set 53`,
       ),
@@ -191,11 +195,11 @@ const outputChain: NftTableChain = {
   name: 'output',
   base: 'type filter hook output priority -301',
   rules: [
-    `${query} jump switch`,
+    `${dnsQueryMatch} jump switch`,
     `th sport ${dnsListenPort} jump agent-port`,
     ...families.map((v) =>
-      silencing(
-        `@th,${quotedPort[v]},16 ${dnsListenPort} ${icmp[v]} type destination-unreachable`,
+      dropPortClosedRule(
+        `@th,${icmpErrorPortOffset[v]},16 ${dnsListenPort} ${icmp[v]} type destination-unreachable`,
         v,
       ),
     ),
@@ -206,10 +210,12 @@ const outputChain: NftTableChain = {
  * Returns a rule that drops the kernel's "port closed" replies from our DNS addresses. While the agent restarts, those
  * replies would make clients fail immediately instead of retrying.
  */
-function silencing(refusal: string, v: 4 | 6): string {
+function dropPortClosedRule(refusal: string, v: 4 | 6): string {
   return `${refusal} ${nftFamilyKeyword[v]} saddr @gateways${v} drop`
 }
 
-function eachProtocol(rule: (protocol: 'udp' | 'tcp', family: 4 | 6) => string): string[] {
+function rulesPerProtocolAndFamily(
+  rule: (protocol: 'udp' | 'tcp', family: 4 | 6) => string,
+): string[] {
   return families.flatMap((v) => [rule('udp', v), rule('tcp', v)])
 }

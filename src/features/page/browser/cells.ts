@@ -38,42 +38,47 @@ export function buildPoolMapCells(
   {
     pools,
     lists,
-    former,
-  }: Pick<ClientSnapshot, 'former'> & {
+    formerHolders,
+  }: Pick<ClientSnapshot, 'formerHolders'> & {
     readonly pools: readonly PoolMapLayout[]
     readonly lists: Pick<WebPageTables, 'nodes' | 'claims' | 'excluded'>
   },
 ): readonly PoolCell[] {
-  const message = pools[pool]
-  if (!message) return []
-  const claims = placed(lists.claims, pool)
-  const excluded = placed(lists.excluded, pool)
-  return Array.from({ length: 2 ** message.cellBits }, (_, at) => {
-    const here = (claims.get(at) ?? []).toSorted(winnerFirst)
-    const gone = former.size === 0 ? '' : (former.get(prefixOfPoolMapCell(message, at)) ?? '')
+  const layout = pools[pool]
+  if (!layout) return []
+  const claims = groupByCell(lists.claims, pool)
+  const excluded = groupByCell(lists.excluded, pool)
+  return Array.from({ length: 2 ** layout.cellBits }, (_, at) => {
+    const cellClaims = (claims.get(at) ?? []).toSorted(winnerFirst)
+    const formerName =
+      formerHolders.size === 0 ? '' : (formerHolders.get(prefixOfPoolMapCell(layout, at)) ?? '')
     const [exclusion] = excluded.get(at) ?? []
-    const states = here.map((claim) => stateOf(claim, lists))
-    if (isContested(here)) states.push('contested')
+    const states = cellClaims.map((claim) => stateOf(claim, lists))
+    if (isContested(cellClaims)) states.push('contested')
     const state =
       cellStates.find((each) => states.includes(each)) ??
-      (exclusion ? 'excluded' : gone === '' ? 'free' : 'left')
-    return { state, claims: here, excluded: exclusion, former: gone }
+      (exclusion ? 'excluded' : formerName === '' ? 'free' : 'left')
+    return { state, claims: cellClaims, excluded: exclusion, former: formerName }
   })
 }
 
 export function prefixOfPoolMapCell(
   { family, first, cellLength }: PoolMapLayout,
-  at: number,
+  cellIndex: number,
 ): string {
   const size = BigInt(addressBits(family) - cellLength)
-  return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
+  return prefix(family, BigInt(first) + (BigInt(cellIndex) << size), cellLength).text
 }
 
 /** Describes a cell, such as `172.16.4.0/22, confirmed, node-7`. */
-export function describePoolMapCell(message: PoolMapLayout, at: number, cell: PoolCell): string {
+export function describePoolMapCell(
+  layout: PoolMapLayout,
+  cellIndex: number,
+  cell: PoolCell,
+): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
-  const parts = [prefixOfPoolMapCell(message, at), cellStateLabels[state]]
+  const parts = [prefixOfPoolMapCell(layout, cellIndex), cellStateLabels[state]]
   if (claim) parts.push(claim.name, claims.length > 1 ? `and ${claims.length - 1} more` : '')
   else if (excluded) parts.push(`by ${excluded.by.join(', ')}`)
   else if (former !== '') parts.push(`of ${former}`)
@@ -116,7 +121,7 @@ const isContested = (claims: readonly ClaimOnPoolMap[]): boolean =>
 const winnerFirst = (a: ClaimOnPoolMap, b: ClaimOnPoolMap): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner')
 
-function placed<R extends { pool: number; at: number; span: number }>(
+function groupByCell<R extends { pool: number; at: number; span: number }>(
   rows: ReadonlyMap<string, R>,
   pool: number,
 ): ReadonlyMap<number, readonly R[]> {

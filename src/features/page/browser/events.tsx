@@ -5,20 +5,20 @@ import { events, missedEventCount, type NumberedLogEvent } from './follow.ts'
 import { formatCount, formatLocalTime } from './format.ts'
 
 export function EventsSection() {
-  const heldAt = useSignal<number | undefined>(undefined)
-  const gravest = useSignal(false)
+  const pausedAtEvent = useSignal<number | undefined>(undefined)
+  const warningsOnly = useSignal(false)
   const latest = events.value.at(-1)?.number ?? 0
-  const until = heldAt.value ?? latest
+  const until = pausedAtEvent.value ?? latest
   const shown = events.value
-    .filter(({ number, level }) => number <= until && (!gravest.value || level !== 'info'))
-    .slice(-shownMax)
+    .filter(({ number, level }) => number <= until && (!warningsOnly.value || level !== 'info'))
+    .slice(-maxShownEvents)
     .reverse()
   return (
     <section aria-labelledby="events">
       <div class="head">
         <h2 id="events">Events</h2>
         <p>
-          {heldAt.value === undefined
+          {pausedAtEvent.value === undefined
             ? 'as they happen'
             : `held, ${formatCount(latest - until, 'new event')}`}
           {missedEventCount.value > 0 &&
@@ -28,16 +28,16 @@ export function EventsSection() {
           <input
             type="checkbox"
             onChange={({ currentTarget }) => {
-              gravest.value = currentTarget.checked
+              warningsOnly.value = currentTarget.checked
             }}
           />
           warnings only
         </label>
         <button
           type="button"
-          aria-pressed={heldAt.value !== undefined}
+          aria-pressed={pausedAtEvent.value !== undefined}
           onClick={() => {
-            heldAt.value = heldAt.value === undefined ? latest : undefined
+            pausedAtEvent.value = pausedAtEvent.value === undefined ? latest : undefined
           }}
         >
           Hold
@@ -79,4 +79,4 @@ function Event({
   )
 }
 
-const shownMax = 100
+const maxShownEvents = 100

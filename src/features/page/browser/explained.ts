@@ -12,10 +12,10 @@ export type ExplanationState =
   | { readonly kind: 'asking'; readonly of: string }
   | { readonly kind: 'problem'; readonly of: string; readonly problem: string }
   | { readonly kind: 'node'; readonly of: string; readonly nodes: readonly string[] }
-  | Answered<'prefix', ExplainPrefixResponse>
-  | Answered<'address', ExplainResponse>
+  | LoadedExplanation<'prefix', ExplainPrefixResponse>
+  | LoadedExplanation<'address', ExplainResponse>
 
-interface Answered<Kind, Answer> {
+interface LoadedExplanation<Kind, Answer> {
   readonly kind: Kind
   readonly of: string
   readonly at: number
@@ -24,16 +24,16 @@ interface Answered<Kind, Answer> {
 
 export const currentExplanation = signal<ExplanationState>({ kind: 'nothing' })
 
-export function showExplanation(of: string): void {
-  const wanted = `#${encodeURIComponent(of)}`
-  if (location.hash === wanted) void ask(of)
+export function showExplanation(subject: string): void {
+  const wanted = `#${encodeURIComponent(subject)}`
+  if (location.hash === wanted) void loadExplanation(subject)
   else location.hash = wanted
 }
 
 export function watchUrlFragment(): void {
   const refresh = (): void => {
-    const of = decoded(location.hash.slice(1))
-    if (of !== '') void ask(of)
+    const of = decodeUriOrEmpty(location.hash.slice(1))
+    if (of !== '') void loadExplanation(of)
   }
   addEventListener('hashchange', refresh)
   // Handle the initial URL fragment only once the first snapshot of the agent's state has arrived. The fragment may
@@ -45,41 +45,42 @@ export function watchUrlFragment(): void {
   })
 }
 
-async function ask(of: string): Promise<void> {
-  const nodes = nodesNamed(of)
+async function loadExplanation(subject: string): Promise<void> {
+  const nodes = findNodesByIdOrName(subject)
   if (nodes.length > 0) {
-    currentExplanation.value = { kind: 'node', of, nodes }
+    currentExplanation.value = { kind: 'node', of: subject, nodes }
     return
   }
-  const asking: ExplanationState = { kind: 'asking', of }
+  const asking: ExplanationState = { kind: 'asking', of: subject }
   currentExplanation.value = asking
-  const answer = await answerTo(of)
+  const answer = await fetchExplanation(subject)
   // Discard the answer if the user has selected something else in the meantime.
   if (currentExplanation.value === asking) currentExplanation.value = answer
 }
 
-async function answerTo(of: string): Promise<ExplanationState> {
+async function fetchExplanation(subject: string): Promise<ExplanationState> {
   try {
-    const response = await fetch(`api/explain?of=${encodeURIComponent(of)}`)
+    const response = await fetch(`api/explain?of=${encodeURIComponent(subject)}`)
     const answer = (await response.json()) as { problem?: string }
-    if (answer.problem !== undefined) return { kind: 'problem', of, problem: answer.problem }
+    if (answer.problem !== undefined)
+      return { kind: 'problem', of: subject, problem: answer.problem }
     const at = Date.now()
-    return of.includes('/')
-      ? { kind: 'prefix', of, at, answer: answer as unknown as ExplainPrefixResponse }
-      : { kind: 'address', of, at, answer: answer as unknown as ExplainResponse }
+    return subject.includes('/')
+      ? { kind: 'prefix', of: subject, at, answer: answer as unknown as ExplainPrefixResponse }
+      : { kind: 'address', of: subject, at, answer: answer as unknown as ExplainResponse }
   } catch {
-    return { kind: 'problem', of, problem: 'The agent does not answer.' }
+    return { kind: 'problem', of: subject, problem: 'The agent does not answer.' }
   }
 }
 
 /** Searches by id, then by name. Several nodes may have the same name. */
-function nodesNamed(of: string): readonly string[] {
+function findNodesByIdOrName(idOrName: string): readonly string[] {
   const { nodes } = shownSnapshot.peek().lists
-  if (nodes.has(of)) return [of]
-  return [...nodes.values()].filter(({ name }) => name === of).map(({ node }) => node)
+  if (nodes.has(idOrName)) return [idOrName]
+  return [...nodes.values()].filter(({ name }) => name === idOrName).map(({ node }) => node)
 }
 
-function decoded(text: string): string {
+function decodeUriOrEmpty(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

@@ -70,14 +70,14 @@ export function Explanation() {
       </div>
       {/** Screen readers announce only this sentence, not the details below. */}
       <p role="status" class="answer">
-        {sentence(value)}
+        {summarySentence(value)}
       </p>
       <Facts value={value} />
     </section>
   )
 }
 
-function sentence(value: ExplanationState): string {
+function summarySentence(value: ExplanationState): string {
   switch (value.kind) {
     case 'nothing':
       return 'Search for an address, a prefix or a node, or choose a subnet on the map.'
@@ -101,7 +101,7 @@ function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefi
   if (claims.length > 1) return `${formatCount(claims.length, 'claim')} lie in ${prefix}.`
   if (winner) {
     const where = winner.prefix === prefix ? `${prefix} is` : `${prefix} lies in ${winner.prefix},`
-    return `${where} claimed by ${winner.name}${winner.own ? ', this node' : ''}, ${winner.state}${missedText(winner)}.`
+    return `${where} claimed by ${winner.name}${winner.own ? ', this node' : ''}, ${winner.state}${livenessSuffix(winner)}.`
   }
   if (announcers[0]) return `${prefix} is announced by ${announcers[0].name}.`
   if (excludedBy[0])
@@ -110,7 +110,7 @@ function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefi
 }
 
 /** Returns a suffix such as `; host down` if the claim's node is not alive. */
-function missedText({ node, own }: api.ClaimInfo): string {
+function livenessSuffix({ node, own }: api.ClaimInfo): string {
   const liveness = own ? 'alive' : (nodes.value.get(node)?.liveness ?? 'alive')
   return liveness === 'alive' ? '' : `; ${formatLiveness(liveness)}`
 }

@@ -21,7 +21,7 @@ export const routes = computed(() => shownSnapshot.value.lists.routes)
 export const leases = computed(() => shownSnapshot.value.lists.leases)
 export const names = computed(() => shownSnapshot.value.lists.names)
 export const services = computed(() => shownSnapshot.value.lists.services)
-export const formerSubnetHolders = computed(() => shownSnapshot.value.former)
+export const formerSubnetHolders = computed(() => shownSnapshot.value.formerHolders)
 const poolsText = computed(() => JSON.stringify(snapshotHeader.value?.pools ?? []))
 export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMapLayout[])
 
@@ -47,56 +47,57 @@ export const missedEventCount = signal(0)
  */
 export const agentWallClock = signal(Date.now())
 
-let aheadMs = 0
-let receivedAt = Date.now()
-let count = 0
+let agentClockOffsetMs = 0
+let lastMessageAt = Date.now()
+let lastEventNumber = 0
 
 export function subscribeToAgent(): void {
   connect()
   setInterval(() => {
-    agentWallClock.value = Date.now() + aheadMs
+    agentWallClock.value = Date.now() + agentClockOffsetMs
   }, 5_000)
 }
 
 function connect(): void {
   const source = new EventSource('api/watch')
-  let isOver = false
+  let isClosed = false
   // Reconnect manually: EventSource does not retry after an error status, and never detects a stalled connection.
-  const again = (afterMs: number): void => {
-    if (isOver) return
-    isOver = true
+  const reconnectAfter = (afterMs: number): void => {
+    if (isClosed) return
+    isClosed = true
     source.close()
     clearInterval(watchdog)
     setTimeout(connect, afterMs)
   }
-  const lost = (): void => {
-    if (streamState.value.state !== 'refused') streamState.value = { state: 'lost', at: receivedAt }
-    again(retryMs)
+  const handleConnectionLost = (): void => {
+    if (streamState.value.state !== 'refused')
+      streamState.value = { state: 'lost', at: lastMessageAt }
+    reconnectAfter(retryMs)
   }
   const begunAt = Date.now()
   const watchdog = setInterval(() => {
-    if (Date.now() - Math.max(receivedAt, begunAt) > silenceMs) lost()
+    if (Date.now() - Math.max(lastMessageAt, begunAt) > idleTimeoutMs) handleConnectionLost()
   }, 5_000)
-  source.addEventListener('error', lost)
+  source.addEventListener('error', handleConnectionLost)
   source.addEventListener('refused', ({ data }: MessageEvent<string>) => {
     const { problem } = JSON.parse(data) as { problem: string }
     streamState.value = { state: 'refused', problem }
-    again(refusedMs)
+    reconnectAfter(retryAfterRefusalMs)
   })
-  const on = <T>(name: string, take: (data: T) => void): void => {
+  const on = <T>(name: string, handle: (data: T) => void): void => {
     source.addEventListener(name, ({ data }: MessageEvent<string>) => {
-      receivedAt = Date.now()
-      take(JSON.parse(data) as T)
+      lastMessageAt = Date.now()
+      handle(JSON.parse(data) as T)
     })
   }
   on<{ nowMs: number }>('beat', ({ nowMs }) => {
-    aheadMs = nowMs - Date.now()
+    agentClockOffsetMs = nowMs - Date.now()
     agentWallClock.value = nowMs
   })
   on<SnapshotChange>('snapshot', (all) => {
     shownSnapshot.value = {
       ...applySnapshotChange(emptySnapshot, all),
-      former: formerSubnetHolders.value,
+      formerHolders: formerSubnetHolders.value,
     }
     streamState.value = { state: 'live' }
     // Clear the log events. The agent resends the recent ones after each full snapshot, so they would otherwise appear
@@ -108,8 +109,8 @@ function connect(): void {
   })
   on<EventBatch>('events', (data) => {
     const more = data.events.map((event) => {
-      count += 1
-      return { ...event, number: count }
+      lastEventNumber += 1
+      return { ...event, number: lastEventNumber }
     })
     events.value = [...events.value, ...more].slice(-eventsMax)
     missedEventCount.value += data.missed
@@ -117,7 +118,7 @@ function connect(): void {
 }
 
 const retryMs = 2_000
-const refusedMs = 10_000
+const retryAfterRefusalMs = 10_000
 /** The connection counts as lost after this long without a message. The agent sends a heartbeat every 15 s. */
-const silenceMs = 40_000
+const idleTimeoutMs = 40_000
 const eventsMax = 500

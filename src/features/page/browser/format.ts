@@ -11,13 +11,13 @@ export function formatLocalTime(time: string | number): string {
   const clock = at.toLocaleTimeString('en-GB')
   return at.toDateString() === new Date().toDateString()
     ? clock
-    : `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${clock}`
+    : `${at.getFullYear()}-${padToTwoDigits(at.getMonth() + 1)}-${padToTwoDigits(at.getDate())} ${clock}`
 }
 
-const two = (part: number): string => String(part).padStart(2, '0')
+const padToTwoDigits = (part: number): string => String(part).padStart(2, '0')
 
-export const formatCount = (count: number, one: string, many = `${one}s`): string =>
-  `${formatWithThousandsSeparators(count)} ${count === 1 ? one : many}`
+export const formatCount = (count: number, singular: string, plural = `${singular}s`): string =>
+  `${formatWithThousandsSeparators(count)} ${count === 1 ? singular : plural}`
 
 export const formatWithThousandsSeparators = (count: number | string): string =>
   BigInt(count).toLocaleString('en')

@@ -42,8 +42,8 @@ export function HealthSection() {
           rows={value.hosts}
           columns={columns}
           keyOf={({ node }) => node}
-          none=""
-          urgent={value.hosts.filter(({ state }) => state !== 'ok').length}
+          emptyMessage=""
+          importantRowCount={value.hosts.filter(({ state }) => state !== 'ok').length}
         />
       )}
     </section>
@@ -59,8 +59,8 @@ const columns: readonly WebPageTableColumn<HostHealthInfo>[] = [
   {
     title: 'State',
     cell: ({ state }) => {
-      const { tone, word } = displayStyleForHostState(state)
-      return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{word}</span>
+      const { tone, label } = displayStyleForHostState(state)
+      return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{label}</span>
     },
   },
   { title: 'Version', class: 'wide', cell: ({ software }) => software },

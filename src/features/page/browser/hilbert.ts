@@ -23,7 +23,7 @@ export function hilbertPointAt(index: number, bits: number): Point {
   for (let size = 1; size < side; size *= 2) {
     const right = (rest >> 1) & 1
     const lower = (rest ^ right) & 1
-    ;({ x, y } = turned({ x, y }, { size, right, lower }))
+    ;({ x, y } = mirrorInQuadrant({ x, y }, { size, right, lower }))
     x += size * right
     y += size * lower
     rest >>= 2
@@ -40,13 +40,13 @@ export function hilbertIndexAt(point: Point, bits: number): number {
     const right = (x & size) > 0 ? 1 : 0
     const lower = (y & size) > 0 ? 1 : 0
     index += size * size * ((3 * right) ^ lower)
-    ;({ x, y } = turned({ x: x & (size - 1), y: y & (size - 1) }, { size, right, lower }))
+    ;({ x, y } = mirrorInQuadrant({ x: x & (size - 1), y: y & (size - 1) }, { size, right, lower }))
   }
   return square * side * side + index
 }
 
 /** Mirrors a point within its quadrant, to match the orientation of the Hilbert curve in that quadrant. */
-function turned(
+function mirrorInQuadrant(
   { x, y }: Point,
   { size, right, lower }: { size: number; right: number; lower: number },
 ): Point {

@@ -98,7 +98,7 @@ export function NodesSection() {
         total={wanted === '' ? (snapshotHeader.value?.totals.nodes ?? 0) : rows.length}
         columns={nodeColumns}
         keyOf={({ node }) => node}
-        none="No node matches."
+        emptyMessage="No node matches."
       />
     </section>
   )
@@ -168,12 +168,12 @@ export function PeerStateLabel({ peer }: { readonly peer: PeerInfo }) {
   return (
     <span class={`state ${tone}`}>
       {formatPeerState(peer)}
-      {!peer.self && peer.liveness !== 'alive' && <Missed peer={peer} />}
+      {!peer.self && peer.liveness !== 'alive' && <DowntimeDetails peer={peer} />}
     </span>
   )
 }
 
-function Missed({ peer: { since, missedBy } }: { readonly peer: PeerInfo }) {
+function DowntimeDetails({ peer: { since, missedBy } }: { readonly peer: PeerInfo }) {
   const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', …' : '')
   return (
     <>
@@ -183,16 +183,16 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerInfo }) {
   )
 }
 
-const isWell = ({ state, path }: RouteInfo): boolean =>
+const isRouteHealthy = ({ state, path }: RouteInfo): boolean =>
   state === 'installed' && path?.state !== 'silent'
 
 const routeRows = computed(() =>
-  [...routes.value.values()].sort((a, b) => Number(isWell(a)) - Number(isWell(b))),
+  [...routes.value.values()].sort((a, b) => Number(isRouteHealthy(a)) - Number(isRouteHealthy(b))),
 )
 
 export function RoutesSection() {
   const rows = routeRows.value
-  const differing = rows.filter((route) => !isWell(route)).length
+  const differing = rows.filter((route) => !isRouteHealthy(route)).length
   return (
     <section aria-labelledby="routes">
       <div class="head">
@@ -210,7 +210,7 @@ export function RoutesSection() {
         total={snapshotHeader.value?.totals.routes ?? 0}
         columns={routeColumns}
         keyOf={({ prefix, node, kind, kernel }) => `${prefix} ${node} ${kind} ${kernel?.metric}`}
-        none="No routes: no other node announces any."
+        emptyMessage="No routes: no other node announces any."
       />
     </section>
   )
@@ -287,7 +287,9 @@ export function NamesSection({ domain }: { readonly domain: string }) {
         rows={rows}
         columns={nameColumns}
         keyOf={({ addresses }) => addresses.join()}
-        none={all.length === 0 ? 'No container has a name.' : 'No container in this list matches.'}
+        emptyMessage={
+          all.length === 0 ? 'No container has a name.' : 'No container in this list matches.'
+        }
       />
     </section>
   )
@@ -331,7 +333,7 @@ export function LeasesSection() {
         total={snapshotHeader.value?.totals.leases ?? 0}
         columns={leaseColumns}
         keyOf={({ address }) => address}
-        none="Nobody holds an address of this host."
+        emptyMessage="Nobody holds an address of this host."
       />
     </section>
   )
@@ -364,7 +366,7 @@ export function ClaimsTable() {
         total={snapshotHeader.value?.totals.claims ?? 0}
         columns={claimColumns}
         keyOf={({ prefix, node }) => `${prefix} ${node}`}
-        none="Nobody claims a subnet."
+        emptyMessage="Nobody claims a subnet."
       />
       <Table
         label="Excluded prefixes"
@@ -382,7 +384,7 @@ export function ClaimsTable() {
           },
         ]}
         keyOf={({ prefix }) => prefix}
-        none="Nothing is excluded."
+        emptyMessage="Nothing is excluded."
       />
     </details>
   )

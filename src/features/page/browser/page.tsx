@@ -20,12 +20,16 @@ import { PoolMap } from './pool-map.tsx'
 import { ServicesSection } from './services.tsx'
 
 const problemsMax = 50
-const marks: Readonly<Record<StatusSummary['tone'], string>> = { good: '✓', warn: '!', bad: '✕' }
+const toneSymbols: Readonly<Record<StatusSummary['tone'], string>> = {
+  good: '✓',
+  warn: '!',
+  bad: '✕',
+}
 
 function Page() {
   return (
     <>
-      <button type="button" class="skip" onClick={skip}>
+      <button type="button" class="skip" onClick={skipToMap}>
         Skip to the map
       </button>
       <header>
@@ -39,9 +43,9 @@ function Page() {
         <SearchForm />
       </header>
       <main>
-        <LinkState />
+        <ConnectionNotice />
         {snapshotHeader.value ? (
-          <All head={snapshotHeader.value} />
+          <PageSections head={snapshotHeader.value} />
         ) : (
           <p class="hint">Waiting for the agent …</p>
         )}
@@ -51,11 +55,11 @@ function Page() {
 }
 
 /** Moves the focus to the map. An anchor link would overwrite the URL fragment, which holds the viewer's selection. */
-function skip(): void {
+function skipToMap(): void {
   document.querySelector<HTMLElement>('.map')?.focus()
 }
 
-function LinkState() {
+function ConnectionNotice() {
   const { value } = streamState
   const text =
     value.state === 'lost'
@@ -70,10 +74,10 @@ function LinkState() {
   )
 }
 
-function All({ head: known }: { readonly head: WebPageStatus }) {
+function PageSections({ head: known }: { readonly head: WebPageStatus }) {
   return (
     <>
-      <State head={known} />
+      <OverallStatus head={known} />
       <HealthSection />
       <div class="two">
         <NodesSection />
@@ -105,20 +109,20 @@ function All({ head: known }: { readonly head: WebPageStatus }) {
         <LeasesSection />
         <EventsSection />
       </div>
-      <Foot head={known} />
+      <Footer head={known} />
     </>
   )
 }
 
-function State({ head: known }: { readonly head: WebPageStatus }) {
-  const { tone, word, text } = summarizeStatus(known)
+function OverallStatus({ head: known }: { readonly head: WebPageStatus }) {
+  const { tone, label, text } = summarizeStatus(known)
   const problems = nestProblemsUnderCauses(known.problems, problemsMax)
   const more = known.problemsTotal - problems.length
   return (
     <section aria-label="State" class={`verdict ${tone}`}>
       <p role="status">
         <b>
-          <span aria-hidden="true">{marks[tone]}</span> {word}
+          <span aria-hidden="true">{toneSymbols[tone]}</span> {label}
         </b>{' '}
         {text}.
       </p>
@@ -163,7 +167,7 @@ function Problems({ problems }: { readonly problems: readonly NestedProblem[] })
   )
 }
 
-function Foot({ head: known }: { readonly head: WebPageStatus }) {
+function Footer({ head: known }: { readonly head: WebPageStatus }) {
   return (
     <footer>
       <p>
@@ -181,7 +185,7 @@ function Foot({ head: known }: { readonly head: WebPageStatus }) {
 
 effect(() => {
   const known = snapshotHeader.value
-  if (known) document.title = `${marks[summarizeStatus(known).tone]} ${known.name} · starling`
+  if (known) document.title = `${toneSymbols[summarizeStatus(known).tone]} ${known.name} · starling`
 })
 effect(() => {
   document.body.classList.toggle('stale', streamState.value.state === 'lost')

@@ -38,19 +38,19 @@ export function paintCell(
   { x, y, size }: Square,
   { state, tint, palette }: { state: PoolMapCellState; tint: number; palette: Palette },
 ): void {
-  const { ground, mark } = styles[state]
+  const { background, symbol } = styles[state]
   const colourOf = (name: Colour): string =>
     name === 'node' ? (palette.tints[tint] ?? palette.accent) : palette[name]
-  context.fillStyle = colourOf(ground)
+  context.fillStyle = colourOf(background)
   context.fillRect(x, y, size, size)
-  if (!mark) return
+  if (!symbol) return
   const path = new Path2D()
-  path.addPath(new Path2D(mark.path), { a: size, d: size, e: x, f: y })
-  context.fillStyle = colourOf(mark.colour)
-  context.strokeStyle = colourOf(mark.colour)
+  path.addPath(new Path2D(symbol.path), { a: size, d: size, e: x, f: y })
+  context.fillStyle = colourOf(symbol.colour)
+  context.strokeStyle = colourOf(symbol.colour)
   context.lineWidth = Math.max(1, size / 9)
   // Fill closed paths, and stroke open ones.
-  if (mark.path.endsWith('Z')) context.fill(path)
+  if (symbol.path.endsWith('Z')) context.fill(path)
   else context.stroke(path)
 }
 
@@ -58,9 +58,9 @@ export function paintCell(
 type Colour = (typeof colours)[number] | 'node'
 
 interface Style {
-  readonly ground: Colour
+  readonly background: Colour
   /** A symbol drawn on the cell, as an SVG path in a unit square. */
-  readonly mark?: { readonly colour: Colour; readonly path: string }
+  readonly symbol?: { readonly colour: Colour; readonly path: string }
 }
 
 const dot = 'M.35,.35 H.65 V.65 H.35 Z'
@@ -71,14 +71,14 @@ const cross = 'M.22,.22 L.78,.78 M.22,.78 L.78,.22'
 const hatching = 'M0,.5 L.5,0 M0,1 L1,0 M.5,1 L1,.5'
 
 const styles: Readonly<Record<PoolMapCellState, Style>> = {
-  free: { ground: 'free' },
-  confirmed: { ground: 'node' },
-  own: { ground: 'accent', mark: { colour: 'surface', path: dot } },
-  tentative: { ground: 'free', mark: { colour: 'node', path: triangle } },
-  suspect: { ground: 'warn', mark: { colour: 'surface', path: dot } },
-  'agent-down': { ground: 'warn', mark: { colour: 'surface', path: bar } },
-  'host-down': { ground: 'bad', mark: { colour: 'surface', path: cross } },
-  contested: { ground: 'bad', mark: { colour: 'surface', path: diamond } },
-  left: { ground: 'free', mark: { colour: 'ink', path: dot } },
-  excluded: { ground: 'free', mark: { colour: 'line', path: hatching } },
+  free: { background: 'free' },
+  confirmed: { background: 'node' },
+  own: { background: 'accent', symbol: { colour: 'surface', path: dot } },
+  tentative: { background: 'free', symbol: { colour: 'node', path: triangle } },
+  suspect: { background: 'warn', symbol: { colour: 'surface', path: dot } },
+  'agent-down': { background: 'warn', symbol: { colour: 'surface', path: bar } },
+  'host-down': { background: 'bad', symbol: { colour: 'surface', path: cross } },
+  contested: { background: 'bad', symbol: { colour: 'surface', path: diamond } },
+  left: { background: 'free', symbol: { colour: 'ink', path: dot } },
+  excluded: { background: 'free', symbol: { colour: 'line', path: hatching } },
 }

@@ -25,7 +25,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     buildPoolMapCells(index, {
       pools: pools.value,
       lists: { nodes: nodes.value, claims: claims.value, excluded: excludedPrefixes.value },
-      former: formerSubnetHolders.value,
+      formerHolders: formerSubnetHolders.value,
     }),
   ).value
   const cursor = useSignal<number | undefined>(undefined)
@@ -47,10 +47,10 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
 
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.ctrlKey || event.altKey || event.metaKey) return
-    const at = cursor.value ?? firstTaken(cells)
+    const at = cursor.value ?? ownCellIndex(cells)
     if (event.key === 'Enter' || event.key === ' ') showExplanation(prefixOfPoolMapCell(pool, at))
     else {
-      const next = moved(event.key, { at, cells, bits: pool.cellBits })
+      const next = cellAfterKeyPress(event.key, { at, cells, bits: pool.cellBits })
       if (next === undefined) return
       cursor.value = next
       caption.value = describe(next)
@@ -58,10 +58,10 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     event.preventDefault()
   }
   const onFocus = (): void => {
-    cursor.value ??= firstTaken(cells)
+    cursor.value ??= ownCellIndex(cells)
     caption.value = describe(cursor.value)
   }
-  const pointed = (event: MouseEvent): number | undefined => {
+  const cellUnderPointer = (event: MouseEvent): number | undefined => {
     const box = canvas.current?.getBoundingClientRect()
     if (!box) return undefined
     const x = Math.floor(((event.clientX - box.left) / box.width) * columns)
@@ -83,10 +83,10 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         onKeyDown={onKeyDown}
         onFocus={onFocus}
         onPointerMove={(event) => {
-          cursor.value = pointed(event) ?? cursor.value
+          cursor.value = cellUnderPointer(event) ?? cursor.value
         }}
         onClick={(event) => {
-          const at = pointed(event)
+          const at = cellUnderPointer(event)
           if (at !== undefined) showExplanation(prefixOfPoolMapCell(pool, at))
         }}
       >
@@ -94,7 +94,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         <Cursor at={cursor.value} bits={pool.cellBits} />
       </div>
       <p class="readout mono">
-        {cursor.value === undefined ? scopeText(pool) : describe(cursor.value)}
+        {cursor.value === undefined ? describeMapScale(pool) : describe(cursor.value)}
       </p>
       <p id={`keys-${index}`} class="hint">
         Arrow keys move, Page Up and Page Down jump between taken subnets, Enter explains.
@@ -136,7 +136,7 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
         .filter((state) => counts.has(state))
         .map((state) => (
           <li key={state}>
-            <Sample state={state} />
+            <LegendSwatch state={state} />
             {cellStateLabels[state]}{' '}
             {isClaimed(state) && <b>{formatWithThousandsSeparators(counts.get(state) ?? 0)}</b>}
           </li>
@@ -145,13 +145,13 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   )
 }
 
-function Sample({ state }: { readonly state: PoolMapCellState }) {
+function LegendSwatch({ state }: { readonly state: PoolMapCellState }) {
   const canvas = useRef<HTMLCanvasElement>(null)
   useEffect(
     () =>
-      onScheme(() => {
+      watchColourScheme(() => {
         const side = Math.round(14 * devicePixelRatio)
-        const context = sized(canvas.current, { columns: 1, rows: 1, side })
+        const context = resizeCanvas(canvas.current, { columns: 1, rows: 1, side })
         if (!context) return
         const palette = readColourPalette(context.canvas)
         paintCell(context, { x: 0, y: 0, size: side }, { state, tint: 0, palette })
@@ -167,11 +167,14 @@ function useCanvas(cells: readonly PoolCell[], bits: number) {
   paint.current = () => {
     const element = canvas.current
     // Measure the width of the enclosing `.pool` element, so that the canvas can be sized to fit it.
-    const room = element?.closest('.pool')?.clientWidth ?? 0
-    if (!element || room === 0) return
+    const availableWidth = element?.closest('.pool')?.clientWidth ?? 0
+    if (!element || availableWidth === 0) return
     const { columns, rows } = gridSizeFor(bits)
-    const side = Math.max(1, Math.floor(Math.min(room / columns, sideMax) * devicePixelRatio))
-    const context = sized(element, { columns, rows, side })
+    const side = Math.max(
+      1,
+      Math.floor(Math.min(availableWidth / columns, maxCellWidthPx) * devicePixelRatio),
+    )
+    const context = resizeCanvas(element, { columns, rows, side })
     if (context) paintAll(context, cells, { bits, side })
   }
   useEffect(() => paint.current(), [cells, bits])
@@ -179,7 +182,7 @@ function useCanvas(cells: readonly PoolCell[], bits: number) {
     const observer = new ResizeObserver(() => paint.current())
     const pool = canvas.current?.closest('.pool')
     if (pool) observer.observe(pool)
-    const stop = onScheme(() => paint.current())
+    const stop = watchColourScheme(() => paint.current())
     return () => {
       observer.disconnect()
       stop()
@@ -204,10 +207,10 @@ function paintAll(
 }
 
 /** The largest width of a cell in px. */
-const sideMax = 24
+const maxCellWidthPx = 24
 
 /** Resizes the canvas to `side` device pixels per cell, and returns its context. */
-function sized(
+function resizeCanvas(
   element: HTMLCanvasElement | null,
   { columns, rows, side }: { columns: number; rows: number; side: number },
 ): CanvasRenderingContext2D | null {
@@ -220,33 +223,33 @@ function sized(
 }
 
 /** Calls back at once, and whenever the colour scheme changes. */
-function onScheme(callback: () => void): () => void {
+function watchColourScheme(callback: () => void): () => void {
   const query = matchMedia('(prefers-color-scheme: dark)')
   callback()
   query.addEventListener('change', callback)
   return () => query.removeEventListener('change', callback)
 }
 
-function scopeText(pool: PoolMapLayout): string {
+function describeMapScale(pool: PoolMapLayout): string {
   const { cellLength, cellBits } = pool
   const shown = prefixOfPoolMapCell({ ...pool, cellLength: cellLength - cellBits }, 0)
   return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`
 }
 
-const firstTaken = (cells: readonly PoolCell[]): number =>
+const ownCellIndex = (cells: readonly PoolCell[]): number =>
   Math.max(
     0,
     cells.findIndex(({ state }) => state === 'own'),
   )
 
 /** Returns the index of the cell to which a key press moves the cursor, or undefined if the key does not move it. */
-function moved(
+function cellAfterKeyPress(
   key: string,
   { at, cells, bits }: { at: number; cells: readonly PoolCell[]; bits: number },
 ): number | undefined {
   const { columns, rows } = gridSizeFor(bits)
   const { x, y } = hilbertPointAt(at, bits)
-  const to = (point: Point): number =>
+  const clampedIndexAt = (point: Point): number =>
     hilbertIndexAt(
       {
         x: Math.min(columns - 1, Math.max(0, point.x)),
@@ -257,13 +260,13 @@ function moved(
   const isTaken = ({ state }: PoolCell): boolean => isClaimed(state)
   switch (key) {
     case 'ArrowLeft':
-      return to({ x: x - 1, y })
+      return clampedIndexAt({ x: x - 1, y })
     case 'ArrowRight':
-      return to({ x: x + 1, y })
+      return clampedIndexAt({ x: x + 1, y })
     case 'ArrowUp':
-      return to({ x, y: y - 1 })
+      return clampedIndexAt({ x, y: y - 1 })
     case 'ArrowDown':
-      return to({ x, y: y + 1 })
+      return clampedIndexAt({ x, y: y + 1 })
     case 'Home':
       return 0
     case 'End':

@@ -7,12 +7,14 @@ import { formatCount } from './format.ts'
 import { compareNatural, FilterInput, HyperlinkToExplanation } from './lists.tsx'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
-const readyIn = ({ containers }: ServiceRow): number =>
+const countReadyContainers = ({ containers }: ServiceRow): number =>
   containers.filter(({ ready }) => ready).length
 
-const sorted = computed(() =>
+const sortedServices = computed(() =>
   [...services.value.values()].sort(
-    (a, b) => Math.sign(readyIn(a)) - Math.sign(readyIn(b)) || compareNatural(a.name, b.name),
+    (a, b) =>
+      Math.sign(countReadyContainers(a)) - Math.sign(countReadyContainers(b)) ||
+      compareNatural(a.name, b.name),
   ),
 )
 
@@ -20,7 +22,7 @@ export function ServicesSection() {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
   const total = snapshotHeader.value?.totals.services ?? 0
-  const rows = sorted.value.filter(({ name, addresses }) =>
+  const rows = sortedServices.value.filter(({ name, addresses }) =>
     [name, ...addresses].some((text) => text.toLowerCase().includes(wanted)),
   )
   return (
@@ -36,7 +38,7 @@ export function ServicesSection() {
         total={wanted === '' ? total : rows.length}
         columns={columns}
         keyOf={({ name, addresses }) => `${name} ${addresses}`}
-        none="No service in this list matches."
+        emptyMessage="No service in this list matches."
       />
     </section>
   )
@@ -50,7 +52,7 @@ const columns: readonly WebPageTableColumn<ServiceRow>[] = [
     cell: ({ addresses }) =>
       addresses.map((each) => <HyperlinkToExplanation key={each} of={each} />),
   },
-  { title: 'Ready', cell: (row) => `${readyIn(row)} of ${row.containers.length}` },
+  { title: 'Ready', cell: (row) => `${countReadyContainers(row)} of ${row.containers.length}` },
   {
     title: 'LAN',
     class: 'wide',

@@ -7,7 +7,7 @@ export interface ClientSnapshot {
   readonly head: WebPageStatus | undefined
   readonly lists: WebPageTables
   /** The name of each subnet's former owner, by prefix. Covers only subnets given up while the page was open. */
-  readonly former: ReadonlyMap<string, string>
+  readonly formerHolders: ReadonlyMap<string, string>
 }
 
 /**
@@ -42,7 +42,7 @@ export const emptySnapshot: ClientSnapshot = {
     names: new Map(),
     services: new Map(),
   },
-  former: new Map(),
+  formerHolders: new Map(),
 }
 
 /** Applies a change to the snapshot. Unchanged lists keep their identity. */
@@ -52,18 +52,22 @@ export function applySnapshotChange(
 ): ClientSnapshot {
   const { nodes, claims, excluded, routes, leases, names, services } = before.lists
   const after: WebPageTables = {
-    nodes: merged(nodes, lists.nodes),
-    claims: merged(claims, lists.claims),
-    excluded: merged(excluded, lists.excluded),
-    routes: merged(routes, lists.routes),
-    leases: merged(leases, lists.leases),
-    names: merged(names, lists.names),
-    services: merged(services, lists.services),
+    nodes: applyTableChange(nodes, lists.nodes),
+    claims: applyTableChange(claims, lists.claims),
+    excluded: applyTableChange(excluded, lists.excluded),
+    routes: applyTableChange(routes, lists.routes),
+    leases: applyTableChange(leases, lists.leases),
+    names: applyTableChange(names, lists.names),
+    services: applyTableChange(services, lists.services),
   }
-  return { head, lists: after, former: formerAfter(before, lists.claims?.gone ?? [], after) }
+  return {
+    head,
+    lists: after,
+    formerHolders: updateFormerHolders(before, lists.claims?.gone ?? [], after),
+  }
 }
 
-function merged<V>(
+function applyTableChange<V>(
   before: ReadonlyMap<string, V>,
   change: { set: readonly (readonly [string, V])[]; gone: readonly string[] } | undefined,
 ): ReadonlyMap<string, V> {
@@ -74,20 +78,20 @@ function merged<V>(
   return after
 }
 
-function formerAfter(
-  { former, lists }: ClientSnapshot,
+function updateFormerHolders(
+  { formerHolders, lists }: ClientSnapshot,
   gone: readonly string[],
   after: WebPageTables,
 ): ReadonlyMap<string, string> {
-  if (after.claims === lists.claims) return former
-  const next = new Map(former)
+  if (after.claims === lists.claims) return formerHolders
+  const next = new Map(formerHolders)
   for (const key of gone) {
     const claim = lists.claims.get(key)
     if (claim) next.set(claim.prefix, claim.name)
   }
   for (const { prefix } of after.claims.values()) next.delete(prefix)
-  for (const prefix of next.keys()) if (next.size > formerMax) next.delete(prefix)
+  for (const prefix of next.keys()) if (next.size > maxFormerHolders) next.delete(prefix)
   return next
 }
 
-const formerMax = 256
+const maxFormerHolders = 256

@@ -17,8 +17,8 @@ export function Table<R>({
   total = rows.length,
   columns,
   keyOf,
-  none,
-  urgent = rows.length,
+  emptyMessage,
+  importantRowCount = rows.length,
 }: {
   readonly label: string
   readonly rows: readonly R[]
@@ -26,14 +26,14 @@ export function Table<R>({
   readonly total?: number
   readonly columns: readonly WebPageTableColumn<R>[]
   readonly keyOf: (row: R) => string
-  readonly none: string
+  readonly emptyMessage: string
   /** How many leading rows are important. The rest are hidden until the viewer expands the table. */
-  readonly urgent?: number
+  readonly importantRowCount?: number
 }) {
-  const all = useSignal(false)
-  if (rows.length === 0) return <p class="hint">{none}</p>
-  const shownFirst = Math.min(urgent, shownFirstMax)
-  const visible = all.value ? rows : rows.slice(0, shownFirst)
+  const isExpanded = useSignal(false)
+  if (rows.length === 0) return <p class="hint">{emptyMessage}</p>
+  const collapsedRowCount = Math.min(importantRowCount, maxCollapsedRows)
+  const visible = isExpanded.value ? rows : rows.slice(0, collapsedRowCount)
   return (
     <>
       <div
@@ -67,15 +67,17 @@ export function Table<R>({
           </tbody>
         </table>
       </div>
-      {rows.length > shownFirst && (
+      {rows.length > collapsedRowCount && (
         <button
           type="button"
-          aria-pressed={all.value}
+          aria-pressed={isExpanded.value}
           onClick={() => {
-            all.value = !all.value
+            isExpanded.value = !isExpanded.value
           }}
         >
-          {all.value ? 'Show fewer' : `Show all ${formatWithThousandsSeparators(rows.length)}`}
+          {isExpanded.value
+            ? 'Show fewer'
+            : `Show all ${formatWithThousandsSeparators(rows.length)}`}
         </button>
       )}
       {total > rows.length && (
@@ -88,4 +90,4 @@ export function Table<R>({
   )
 }
 
-const shownFirstMax = 12
+const maxCollapsedRows = 12

@@ -35,16 +35,16 @@ export interface PodmanNetworkOptions extends PluginOptions {
 }
 
 export const createPodmanNetwork = (name: string, options: PodmanNetworkOptions): Promise<number> =>
-  withContainerNetworkParameters(name, options, async (place) => {
-    const wanted = wantedNetwork(place, options)
+  withContainerNetworkParameters(name, options, async (parameters) => {
+    const wanted = wantedNetwork(parameters, options)
     if (options.print)
       return printOutcomeOfCreatingNetwork(
         options,
-        place,
+        parameters,
         formatCommandToCreatePodmanNetwork(wanted),
         'printed',
       )
-    return make(wanted, place, options)
+    return ensureNetwork(wanted, parameters, options)
   })
 
 export async function install(options: PluginOptions): Promise<number> {
@@ -65,31 +65,31 @@ export async function uninstall(options: PluginOptions): Promise<number> {
   return reportFailure(options, 'podman-refused', message)
 }
 
-const usualMtu = 1_500
+const defaultMtu = 1_500
 
 /** Matches the "plugin not found" errors of podman, and of netavark 2, which creates networks for podman. */
-const lacksPlugin = /(unsupported|find) driver|not found in plugin directories/
+const pluginNotFoundPattern = /(unsupported|find) driver|not found in plugin directories/
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
   installPlugin(resolve(pluginDir), cniSocketPathUnlessDefault(socket), podmanDriver)
 
 /** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
-  { name, bridge, mtu = usualMtu }: ContainerNetworkParameters,
+  { name, bridge, mtu = defaultMtu }: ContainerNetworkParameters,
   { binDir }: PodmanNetworkOptions,
 ): PodmanNetwork {
   const options = new Map([['bridge', bridge]])
-  if (mtu !== usualMtu) options.set('mtu', `${mtu}`)
+  if (mtu !== defaultMtu) options.set('mtu', `${mtu}`)
   if (binDir !== undefined) options.set('cni_path', resolve(binDir))
   return { name, driver: podmanDriver, options }
 }
 
-async function make(
+async function ensureNetwork(
   wanted: PodmanNetwork,
-  place: ContainerNetworkParameters,
+  parameters: ContainerNetworkParameters,
   options: PodmanNetworkOptions,
 ): Promise<number> {
-  const { name } = place
+  const { name } = parameters
   if ((await networkBackend()) === 'cni')
     return reportFailure(
       options,
@@ -97,7 +97,8 @@ async function make(
       'this podman uses CNI, not netavark: run starling cni install',
     )
   const existing = (await listNetworks()).find((each) => each.name === name)
-  if (existing) assertNetworkHasWantedSettings('podman', place, compared(existing, wanted))
+  if (existing)
+    assertNetworkHasWantedSettings('podman', parameters, propertiesToCompare(existing, wanted))
   const { further } = await findStandardPlugins((existing ?? wanted).options.get('cni_path'))
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
@@ -105,32 +106,38 @@ async function make(
   if (existing)
     return printOutcomeOfCreatingNetwork(
       options,
-      place,
+      parameters,
       formatCommandToCreatePodmanNetwork(wanted),
       'existed',
     )
   try {
     await createNetwork(wanted)
   } catch (thrown) {
-    if (!(thrown instanceof PodmanError) || !lacksPlugin.test(thrown.message)) throw thrown
+    if (!(thrown instanceof PodmanError) || !pluginNotFoundPattern.test(thrown.message))
+      throw thrown
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
     return reportFailure(options, thrown.code, message)
   }
   return printOutcomeOfCreatingNetwork(
     options,
-    place,
+    parameters,
     formatCommandToCreatePodmanNetwork(wanted),
     'created',
   )
 }
 
-const compared = (is: PodmanNetwork, wanted: PodmanNetwork): ActualAndWantedProperty[] => [
-  ['driver', is.driver, podmanDriver],
+const propertiesToCompare = (
+  actual: PodmanNetwork,
+  wanted: PodmanNetwork,
+): ActualAndWantedProperty[] => [
+  ['driver', actual.driver, podmanDriver],
   // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
-  ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),
+  ...(mtuIn(actual) > mtuIn(wanted)
+    ? [['MTU', `${mtuIn(actual)}`, `${mtuIn(wanted)}`] as const]
+    : []),
   ...[...wanted.options]
     .filter(([key]) => key !== 'mtu')
-    .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
+    .map(([key, value]) => [`option ${key}`, actual.options.get(key), value] as const),
 ]
 
-const mtuIn = ({ options }: PodmanNetwork): number => Number(options.get('mtu') ?? usualMtu)
+const mtuIn = ({ options }: PodmanNetwork): number => Number(options.get('mtu') ?? defaultMtu)

@@ -26,15 +26,15 @@ import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
   name: 'podman',
-  find: async () =>
+  planSetup: async () =>
     isProgramInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
-  refresh,
+  planUpdate,
   findLeftovers,
 }
 
-async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
+async function planUpdate(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
   const isOwn = doCniFilesBelongToThisAgent(
-    { config, isUsual: false },
+    { config, isMainAgent: false },
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )
   const isOld =
@@ -49,8 +49,8 @@ async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
   )
   const networks = isOwn ? await listStarlingNetworks() : []
   return {
-    users: (await Promise.all(networks.map(listContainersOnNetwork))).flat(),
-    async remove(steps) {
+    attachedContainers: (await Promise.all(networks.map(listContainersOnNetwork))).flat(),
+    async removeAfterAgentExit(steps) {
       for (const name of networks)
         await steps.perform('podman', ['remove', `network ${name}`], () => removeNetwork(name))
       const plugin = join(podmanPluginDir, podmanDriver)

@@ -3,13 +3,13 @@
 import type { DoctorSettings, ModuleRequirement } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'
 
-const need: ModuleRequirement = {
+const policyModules: ModuleRequirement = {
   modules: [
     ...(['br_netfilter', 'nf_conntrack_netlink', ...natModules] as const),
     ...(['nft_nat', 'nft_ct', 'nft_fib_inet', 'nft_meta_bridge'] as const),
   ],
-  loss: 'no container starts that should be isolated',
+  consequence: 'no container starts that should be isolated',
 }
 
-export const requiredModules = ({ written }: DoctorSettings): ModuleRequirement[] =>
-  (written.get('isolate') ?? 'off') === 'off' ? [] : [need]
+export const requiredModules = ({ valuesByKey }: DoctorSettings): ModuleRequirement[] =>
+  (valuesByKey.get('isolate') ?? 'off') === 'off' ? [] : [policyModules]

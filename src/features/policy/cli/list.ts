@@ -7,14 +7,20 @@ import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts
 import { toPrintable } from '../../../core/text/printable.ts'
 import type { ContainerPolicyInfo, DirectionPolicyInfo } from '../proto/starling.ts'
 
-export const showPolicy = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Policy', {}, ({ containers }) =>
+export const showPolicy = (options: CommonOptions): Promise<number> =>
+  callAndPrint(options, 'Policy', {}, ({ containers }) =>
     containers.length === 0
       ? 'this host has no containers'
-      : containers.flatMap(linesOf).join('\n'),
+      : containers.flatMap(formatContainerPolicy).join('\n'),
   )
 
-function linesOf({ name, addresses, port, ingress, egress }: ContainerPolicyInfo): string[] {
+function formatContainerPolicy({
+  name,
+  addresses,
+  port,
+  ingress,
+  egress,
+}: ContainerPolicyInfo): string[] {
   return [
     `${colourize('bold', toPrintable(name))}  ${addresses.join(' ')}`,
     ...(port === '' ? wrapText('  ', 'cut off: the agent knows no port of the bridge for it') : []),
@@ -31,15 +37,15 @@ function directionLines(
   const { isolated, reason, allowed, droppedPackets } = policy
   const title = colourize('dim', `  ${direction.padEnd(9)}`)
   if (!isolated) return wrapText(title, `open: ${reason}`)
-  const word = `    ${(direction === 'ingress' ? 'from' : 'to').padEnd(7)}`
+  const peerPrefix = `    ${(direction === 'ingress' ? 'from' : 'to').padEnd(7)}`
   return [
     ...wrapText(
       title,
       `isolated, ${formatCountedNoun(droppedPackets, 'packet')} dropped: ${reason}`,
     ),
-    ...wrapText(word, 'its own host'),
+    ...wrapText(peerPrefix, 'its own host'),
     ...allowed.flatMap(({ peers, ports, by }) =>
-      wrapText(word, `${peers}${ports && ` on ${ports}`}, by ${by}`),
+      wrapText(peerPrefix, `${peers}${ports && ` on ${ports}`}, by ${by}`),
     ),
   ]
 }

@@ -11,5 +11,5 @@ export function nodeOwningAddress(
 ): NodeId | undefined {
   const subnet = cluster.subnetOf(address)
   const holder = subnet && cluster.holder(subnet)?.origin
-  return cluster.ownerOf(address, holder, (each) => isHostGone(liveness.of(each)))
+  return cluster.ownerOf(address, holder, (each) => isHostGone(liveness.stateOf(each)))
 }

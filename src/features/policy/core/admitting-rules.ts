@@ -18,16 +18,16 @@ import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
 import { makeNftSetWithHash, type NftSetWithHash, type SharedNftObjects } from './shared-objects.ts'
 
-export const nftExprForClientAddress = (v: Family): string =>
-  `ct original ${nftFamilyKeyword[v]} saddr`
-export const nftExprForServerAddress = (v: Family): string =>
-  `ct reply ${nftFamilyKeyword[v]} saddr`
+export const nftExprForClientAddress = (family: Family): string =>
+  `ct original ${nftFamilyKeyword[family]} saddr`
+export const nftExprForServerAddress = (family: Family): string =>
+  `ct reply ${nftFamilyKeyword[family]} saddr`
 const serverPort = 'ct reply proto-src'
 
 export interface RuleCompilerContext {
-  readonly v: Family
+  readonly family: Family
   /** The nftables expression for the address of the peer: the other end of the container's connection. */
-  readonly peer: string
+  readonly peerAddressExpr: string
   /**
    * Other hosts' addresses on their container bridges. Policy treats a packet from such an address as coming from that
    * host.
@@ -37,8 +37,8 @@ export interface RuleCompilerContext {
   readonly pool: string
 }
 
-export const nftSetNameForGateways = (v: Family): string => `gateways${v}`
-export const nftSetNameForHostAddresses = (v: Family): string => `host${v}`
+export const nftSetNameForGateways = (family: Family): string => `gateways${family}`
+export const nftSetNameForHostAddresses = (family: Family): string => `host${family}`
 
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function compileAllowRules(
@@ -49,7 +49,7 @@ export function compileAllowRules(
   const usersByLine = new Map<string, number[]>()
   for (const [user, rules] of containers.entries()) {
     for (const rule of rules) {
-      const lines = linesByRule.get(rule) ?? linesOf(rule, scope)
+      const lines = linesByRule.get(rule) ?? compileRule(rule, scope)
       linesByRule.set(rule, lines)
       for (const line of lines) {
         const users = usersByLine.get(line) ?? []
@@ -63,53 +63,59 @@ export function compileAllowRules(
     const lines = common.map(([line]) => line)
     const users = common[0]?.[1] ?? []
     const isShared = lines.length > 1 && users.length > 1
-    const own = isShared ? [`jump ${scope.shared.chain('shared', lines)}`] : lines
+    const own = isShared ? [`jump ${scope.shared.addChain('shared', lines)}`] : lines
     for (const user of users) chains[user]?.push(...own)
   }
   return chains
 }
 
-function linesOf({ peers, ports }: AllowRule, scope: RuleCompilerContext): string[] {
+function compileRule({ peers, ports }: AllowRule, scope: RuleCompilerContext): string[] {
   const accepting = peers
     .flatMap((peer) => peerMatches(peer, scope))
     .map((match) => `${match} accept`.trim())
   if (ports === 'all' || accepting.length === 0) return accepting
   const [only, another] = accepting
-  const then = another ? `jump ${scope.shared.chain('peers', accepting)}` : only
+  const then = another ? `jump ${scope.shared.addChain('peers', accepting)}` : only
   return portMatches(ports, scope).map((match) => `${match} ${then}`)
 }
 
 function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
-  if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
+  if (peer.kind === 'group') return [`${scope.peerAddressExpr} @${peer.group.name}_${scope.family}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
   // Match connections to published ports: they went through DNAT, and their original destination was this host or an
   // address outside the container pool. Connections to services also go through DNAT, but do not match, because
   // service addresses are inside the pool.
-  const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
-  return [`${called} != ${scope.pool}`, `${called} @${nftSetNameForHostAddresses(scope.v)}`]
+  const dnatDestinationMatch = `ct status dnat ct original ${nftFamilyKeyword[scope.family]} daddr`
+  return [
+    `${dnatDestinationMatch} != ${scope.pool}`,
+    `${dnatDestinationMatch} @${nftSetNameForHostAddresses(scope.family)}`,
+  ]
 }
 
 function blockMatches(
   blocks: readonly IpBlock[],
-  { v, peer, gateways, shared }: RuleCompilerContext,
+  { family, peerAddressExpr, gateways, shared }: RuleCompilerContext,
 ): string[] {
-  const networks = networksOf(blocks, v)
+  const networks = parseIpBlocks(blocks, family)
   const { contents } = networks
   const [first, second] = contents.elements
   if (!first) return []
-  const inside = `${peer} ${second ? `@${shared.set('networks', contents)}` : first}`
-  const { admitted, isAnyWrong } = evaluateGateways(networks, gateways)
-  if (!isAnyWrong) return [inside]
-  const set = admitted.elements.length > 0 && shared.set('hosts', admitted)
-  return [`${inside} ${peer} != @${nftSetNameForGateways(v)}`, ...(set ? [`${peer} @${set}`] : [])]
+  const inside = `${peerAddressExpr} ${second ? `@${shared.addSet('networks', contents)}` : first}`
+  const { admitted, hasMismatch } = evaluateGateways(networks, gateways)
+  if (!hasMismatch) return [inside]
+  const set = admitted.elements.length > 0 && shared.addSet('hosts', admitted)
+  return [
+    `${inside} ${peerAddressExpr} != @${nftSetNameForGateways(family)}`,
+    ...(set ? [`${peerAddressExpr} @${set}`] : []),
+  ]
 }
 
-interface Networks {
-  readonly v: Family
+interface ParsedIpBlocks {
+  readonly family: Family
   readonly intervals: readonly Interval<bigint>[]
   /** The addresses that the policy names individually, as /32 or /128 blocks. */
-  readonly singles: ReadonlySet<bigint>
+  readonly singleAddresses: ReadonlySet<bigint>
   readonly contents: NftSetWithHash
   evaluation?: GatewayEvaluation
 }
@@ -122,49 +128,52 @@ interface GatewayEvaluation {
    * the policy's IP blocks match only one of the two for some host. In that case, gateway addresses get a separate
    * rule.
    */
-  readonly isAnyWrong: boolean
+  readonly hasMismatch: boolean
 }
 
 /**
  * Caches each policy's parsed IP blocks. They seldom change, but are needed whenever a Pod change regenerates the
  * rules.
  */
-const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<object, Networks>() }
+const parsedBlocksCache = {
+  4: new WeakMap<object, ParsedIpBlocks>(),
+  6: new WeakMap<object, ParsedIpBlocks>(),
+}
 
-function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
-  const known = knownNetworks[v].get(blocks)
+function parseIpBlocks(blocks: readonly IpBlock[], family: Family): ParsedIpBlocks {
+  const known = parsedBlocksCache[family].get(blocks)
   if (known) return known
-  const intervals = toAddressIntervals(blocks, v)
+  const intervals = toAddressIntervals(blocks, family)
   const elements = intervals.map(({ first, last }) =>
-    [...new Set([first, last])].map((value) => address(v, value).text).join('-'),
+    [...new Set([first, last])].map((value) => address(family, value).text).join('-'),
   )
-  const singles = blocks.filter((block) => block.prefix.family === v && isSingleAddress(block))
+  const singles = blocks.filter((block) => block.prefix.family === family && isSingleAddress(block))
   const networks = {
-    v,
+    family,
     intervals,
-    singles: new Set(singles.map(({ prefix }) => prefix.first)),
-    contents: makeNftSetWithHash(`type ipv${v}_addr; flags interval`, elements),
+    singleAddresses: new Set(singles.map(({ prefix }) => prefix.first)),
+    contents: makeNftSetWithHash(`type ipv${family}_addr; flags interval`, elements),
   }
-  knownNetworks[v].set(blocks, networks)
+  parsedBlocksCache[family].set(blocks, networks)
   return networks
 }
 
 function evaluateGateways(
-  networks: Networks,
+  networks: ParsedIpBlocks,
   gateways: readonly GatewayAndNodeAddress[],
 ): GatewayEvaluation {
   if (networks.evaluation?.gateways === gateways) return networks.evaluation
-  const { v, intervals, singles } = networks
+  const { family, intervals, singleAddresses } = networks
   const admitted: string[] = []
-  let isAnyWrong = false
+  let hasMismatch = false
   for (const { gateway, node } of gateways) {
-    if (gateway.family !== v) continue
-    const isAdmitted = isWithin(intervals, node.value) || singles.has(gateway.value)
+    if (gateway.family !== family) continue
+    const isAdmitted = isWithin(intervals, node.value) || singleAddresses.has(gateway.value)
     if (isAdmitted) admitted.push(gateway.text)
-    isAnyWrong ||= isAdmitted !== isWithin(intervals, gateway.value)
+    hasMismatch ||= isAdmitted !== isWithin(intervals, gateway.value)
   }
-  const contents = makeNftSetWithHash(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
-  networks.evaluation = { gateways, admitted: contents, isAnyWrong }
+  const contents = makeNftSetWithHash(`type ipv${family}_addr`, hasMismatch ? admitted : [])
+  networks.evaluation = { gateways, admitted: contents, hasMismatch }
   return networks.evaluation
 }
 
@@ -184,20 +193,23 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
  * Returns the nft expressions that match `ports`. Port lists go into named sets, because nft prints an anonymous port
  * set in a form that it cannot read back.
  */
-function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleCompilerContext): string[] {
+function portMatches(
+  ports: readonly PolicyPort[],
+  { family, shared }: RuleCompilerContext,
+): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')
   const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {
     const texts = mergeIntervals(all).map(formatPortRange)
     const set =
       texts.length > 1 &&
-      shared.set('ports', makeNftSetWithHash('type inet_service; flags interval', texts))
+      shared.addSet('ports', makeNftSetWithHash('type inet_service; flags interval', texts))
     return `meta l4proto ${protocol} ${serverPort} ${set ? `@${set}` : texts[0]}`
   })
   const named = ports
     .filter((port) => port.kind === 'named')
     .map(
       ({ protocol, group }) =>
-        `meta l4proto ${protocol} ${nftExprForServerAddress(v)} . ${serverPort} @${group.name}_${v}`,
+        `meta l4proto ${protocol} ${nftExprForServerAddress(family)} . ${serverPort} @${group.name}_${family}`,
     )
   return [...numbered, ...named]
 }

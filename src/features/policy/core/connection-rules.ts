@@ -45,7 +45,7 @@ import { SharedNftObjects } from './shared-objects.ts'
 export const policyDirections = ['ingress', 'egress'] as const
 export type PolicyDirection = (typeof policyDirections)[number]
 
-const ends = {
+const addressExprsByDirection = {
   ingress: { own: nftExprForServerAddress, peer: nftExprForClientAddress, header: 'daddr' },
   egress: { own: nftExprForClientAddress, peer: nftExprForServerAddress, header: 'saddr' },
 } as const
@@ -54,82 +54,85 @@ const ends = {
  * Returns the name of the nftables set that holds the addresses of containers whose traffic is restricted in
  * `direction`. Each element counts the packets dropped for its address.
  */
-export const nameOfIsolatedAddressSet = (direction: PolicyDirection, v: Family): string =>
-  `${direction}_isolated${v}`
+export const nameOfIsolatedAddressSet = (direction: PolicyDirection, family: Family): string =>
+  `${direction}_isolated${family}`
 
-export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
+export function buildPolicyTable(inputs: PolicyRuleInputs): NftTableContents {
   // Only a few containers need rules in the shared chains: those that are also attached to other networks, act as a
   // router for some prefixes, or are temporarily blocked.
-  const unusual = given.containers.filter(
-    ({ otherNetworks, routes, isHeld }) =>
-      otherNetworks.addresses.length > 0 || routes?.length || isHeld,
+  const needingSharedRules = inputs.containers.filter(
+    ({ otherNetworks, routes, isBlockedAfterReuse }) =>
+      otherNetworks.addresses.length > 0 || routes?.length || isBlockedAfterReuse,
   )
-  const otherAddresses = mapSecondaryAddressesToPrimary({ ...given, containers: unusual })
+  const otherAddresses = mapSecondaryAddressesToPrimary({
+    ...inputs,
+    containers: needingSharedRules,
+  })
   const layout = {
-    ...given,
-    containers: unusual,
-    gateways: otherAddresses.length > 0 ? [...given.gateways, ...otherAddresses] : given.gateways,
+    ...inputs,
+    containers: needingSharedRules,
+    gateways: otherAddresses.length > 0 ? [...inputs.gateways, ...otherAddresses] : inputs.gateways,
   }
-  const served = servedIn(layout)
+  const served = poolFamilies(layout)
   const isIsolated = (direction: PolicyDirection) =>
-    direction === 'ingress' || given.containers.some(({ egress }) => egress.rules)
+    direction === 'ingress' || inputs.containers.some(({ egress }) => egress.rules)
   const filters = policyDirections
     .filter(isIsolated)
-    .flatMap((direction) => filter(layout, direction))
+    .flatMap((direction) => buildFilterChains(layout, direction))
   const translation = secondaryAddressSnat(layout)
   const gateways = layout.gateways.map(({ gateway }) => gateway)
-  const addressSets = served.flatMap((v) => [
+  const addressSets = served.flatMap((family) => [
     {
-      name: nftSetNameForGateways(v),
-      type: `type ipv${v}_addr`,
-      elements: [...new Set(addressStringsOfFamily(v, gateways))],
+      name: nftSetNameForGateways(family),
+      type: `type ipv${family}_addr`,
+      elements: [...new Set(addressStringsOfFamily(family, gateways))],
     },
     {
-      name: nftSetNameForHostAddresses(v),
-      type: `type ipv${v}_addr`,
-      elements: addressStringsOfFamily(v, layout.hostAddresses),
+      name: nftSetNameForHostAddresses(family),
+      type: `type ipv${family}_addr`,
+      elements: addressStringsOfFamily(family, layout.hostAddresses),
     },
   ])
-  const common = { ...layout, containers: [], groups: [], remote: [] }
+  const common = { ...layout, containers: [], groups: [], remoteSubnets: [] }
   // When isolating projects, split the containers into groups by hash and cache each group's rules, so that unchanged
   // groups are not rebuilt. In Kubernetes mode, skip the cache, because every change regenerates the rules of all Pods
   // anyway.
-  const blocks =
+  const shards =
     layout.mode === 'projects'
-      ? blocksOfContainers(given.containers, common)
-      : [containerParts(given.containers, common)]
-  const groups = layout.groups.map((group) => groupPart(group, served, otherAddresses))
+      ? buildContainerShards(inputs.containers, common)
+      : [buildContainerRules(inputs.containers, common)]
+  const groups = layout.groups.map((group) => buildGroupSets(group, served, otherAddresses))
   return {
-    sets: [...addressSets, ...containerParts([], common).packets.sets, ...translation.sets],
-    chains: [...sourceCheck(layout), ...filters, ...translation.chains],
-    parts: [...groups, ...blocks.map(({ packets }) => packets)],
-    frames: { ...buildBridgeRules(layout), parts: blocks.map(({ frames }) => frames) },
+    sets: [...addressSets, ...buildContainerRules([], common).packets.sets, ...translation.sets],
+    chains: [...buildSourceCheckChains(layout), ...filters, ...translation.chains],
+    parts: [...groups, ...shards.map(({ packets }) => packets)],
+    frames: { ...buildBridgeRules(layout), parts: shards.map(({ frames }) => frames) },
     marker: /goto from_bridge$/m,
     bridge: layout.bridge,
   }
 }
 
-const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
+const poolFamilies = ({ pools }: PolicyRuleInputs): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
 /**
  * Splits the containers into hash buckets, and builds and caches each bucket's rules. The hash key is the bridge port:
  * containers on one port share nftables set elements, so they must be in the same bucket.
  */
-const blocksOfContainers = memoizeInShards(
+const buildContainerShards = memoizeInShards(
   ({ port, addresses }: ContainerWithPolicy) => port?.name ?? addresses[0]?.text ?? '',
-  containerParts,
+  buildContainerRules,
 )
 
-function containerParts(
+function buildContainerRules(
   containers: readonly ContainerWithPolicy[],
   common: PolicyRuleInputs,
-  block?: number,
+  shard?: number,
 ): Record<'packets' | 'frames', NftTableObjects> {
   const layout = { ...common, containers }
-  const suffix = block === undefined ? '' : `${block}`
+  const suffix = shard === undefined ? '' : `${shard}`
   const shared = new SharedNftObjects(suffix)
-  const all = policyDirections.map((direction) => isolationOf(layout, direction, shared))
+  const all = policyDirections.map((direction) => buildIsolationRules(layout, direction, shared))
   return {
     packets: {
       sets: [...nftSetsOfLeasedAddresses(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
@@ -140,32 +143,35 @@ function containerParts(
 }
 
 /** Caches the nftables sets of each address group, keyed by the group's `version`. */
-const groupParts = new WeakMap<object, NftTableObjects>()
+const groupSetsCache = new WeakMap<object, NftTableObjects>()
 
-function groupPart(
+function buildGroupSets(
   group: AddressGroup,
   served: readonly Family[],
   otherAddresses: readonly GatewayAndNodeAddress[],
 ): NftTableObjects {
-  const known = otherAddresses.length === 0 && groupParts.get(group.version)
+  const known = otherAddresses.length === 0 && groupSetsCache.get(group.version)
   if (known) return known
   const members = otherAddresses.flatMap(({ gateway, node }) =>
     group.has(node.text) ? gateway : [],
   )
-  const sets = served.map((v) => {
-    const more = addressStringsOfFamily(v, members)
+  const sets = served.map((family) => {
+    const more = addressStringsOfFamily(family, members)
     return {
-      name: `${group.name}_${v}`,
-      type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
-      elements: more.length > 0 ? [...new Set([...group.elements(v), ...more])] : group.elements(v),
+      name: `${group.name}_${family}`,
+      type: `type ipv${family}_addr${group.hasPorts ? ' . inet_service' : ''}`,
+      elements:
+        more.length > 0
+          ? [...new Set([...group.elements(family), ...more])]
+          : group.elements(family),
     }
   })
   const part = { sets, chains: [] }
-  if (otherAddresses.length === 0) groupParts.set(group.version, part)
+  if (otherAddresses.length === 0) groupSetsCache.set(group.version, part)
   return part
 }
 
-function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
+function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
   const { bridge, uplink, pools } = layout
   const otherAddresses = mapSecondaryAddressesToPrimary(layout).map(({ gateway }) => gateway)
   const notUplink =
@@ -204,41 +210,41 @@ function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
   ]
 }
 
-function isolationOf(
+function buildIsolationRules(
   layout: PolicyRuleInputs,
   direction: PolicyDirection,
   shared: SharedNftObjects,
 ): NftTableObjects {
-  const { peer } = ends[direction]
-  const served = servedIn(layout)
+  const { peer } = addressExprsByDirection[direction]
+  const served = poolFamilies(layout)
   const isolated = layout.containers.filter((container) => container[direction].rules)
-  const isolatedIn = (v: Family) =>
+  const isolatedIn = (family: Family) =>
     isolated.flatMap((container) =>
-      addressStringsOfFamily(v, container.addresses).map((text) => ({ container, text })),
+      addressStringsOfFamily(family, container.addresses).map((text) => ({ container, text })),
     )
   const chainOf = (address: string) => `${direction}_${address.replaceAll(/[.:]/g, '_')}`
-  const sets = served.flatMap((v) => [
+  const sets = served.flatMap((family) => [
     {
-      name: `${direction}${v}`,
-      type: `type ipv${v}_addr : verdict`,
-      elements: isolatedIn(v).map(({ text }) => `${text} : jump ${chainOf(text)}`),
+      name: `${direction}${family}`,
+      type: `type ipv${family}_addr : verdict`,
+      elements: isolatedIn(family).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
-      name: nameOfIsolatedAddressSet(direction, v),
-      type: `type ipv${v}_addr; counter`,
-      elements: isolatedIn(v).map(({ text }) => text),
+      name: nameOfIsolatedAddressSet(direction, family),
+      type: `type ipv${family}_addr; counter`,
+      elements: isolatedIn(family).map(({ text }) => text),
     },
   ])
-  const chains = served.flatMap((v) => {
-    const own = isolatedIn(v)
+  const chains = served.flatMap((family) => {
+    const own = isolatedIn(family)
     const gateways = direction === 'ingress' ? layout.gateways : []
-    const [pool = ''] = addressStringsOfFamily(v, layout.pools)
-    const scope = { v, peer: peer(v), gateways, shared, pool }
+    const [pool = ''] = addressStringsOfFamily(family, layout.pools)
+    const scope = { family, peerAddressExpr: peer(family), gateways, shared, pool }
     const otherAddresses = Map.groupBy(
       mapSecondaryAddressesToPrimary(layout),
       ({ node }) => node.text,
     )
-    const selvesOf = (text: string) => [
+    const ownAddressesOf = (text: string) => [
       text,
       ...(otherAddresses.get(text) ?? []).map(({ gateway }) => gateway.text),
     ]
@@ -252,7 +258,7 @@ function isolationOf(
         name: chainOf(text),
         rules: [
           ...(admitting[at] ?? []),
-          ...selvesOf(text).map((self) => `${peer(v)} ${self} accept`),
+          ...ownAddressesOf(text).map((self) => `${peer(family)} ${self} accept`),
         ],
       }),
     )
@@ -260,24 +266,27 @@ function isolationOf(
   return { sets, chains }
 }
 
-function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableChain[] {
-  const { own, header } = ends[direction]
-  const served = servedIn(layout)
+function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableChain[] {
+  const { own, header } = addressExprsByDirection[direction]
+  const served = poolFamilies(layout)
   const untracked = {
     name: `${direction}_untracked`,
     rules: [
       `${nftMatchForNeighbourDiscovery} accept`,
       ...served.map(
-        (v) => `${nftFamilyKeyword[v]} ${header} @${nameOfIsolatedAddressSet(direction, v)} drop`,
+        (family) =>
+          `${nftFamilyKeyword[family]} ${header} @${nameOfIsolatedAddressSet(direction, family)} drop`,
       ),
     ],
   }
   const rules = [
-    ...(direction === 'ingress' ? reusedAddressDrops(layout) : []),
-    ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
-    ...(direction === 'ingress' ? unleasedDrops(layout) : []),
+    ...(direction === 'ingress' ? reusedAddressDropRules(layout) : []),
+    ...served.map((family) => `${own(family)} vmap @${direction}${family}`),
+    ...(direction === 'ingress' ? unleasedAddressDropRules(layout) : []),
     'ct state related accept',
-    ...served.map((v) => `${own(v)} @${nameOfIsolatedAddressSet(direction, v)} drop`),
+    ...served.map(
+      (family) => `${own(family)} @${nameOfIsolatedAddressSet(direction, family)} drop`,
+    ),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
@@ -288,13 +297,16 @@ function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableC
  * Drops packets to local addresses that have no lease. Otherwise they would wait for ARP, and then be delivered to the
  * next container that gets the address. Ranges that are routed through a container are exempt.
  */
-function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): string[] {
+function unleasedAddressDropRules({ bridge, subnets, containers }: PolicyRuleInputs): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
   return subnets.map((subnet) => {
     const to = `${nftFamilyKeyword[subnet.family]} daddr`
     const parts = routed.filter((each) => each.length > subnet.length && contains(subnet, each))
-    const spared = [`@leased${subnet.family}`, ...outermostPrefixes(parts).map(({ text }) => text)]
-    const unless = spared.map((each) => `${to} != ${each}`).join(' ')
+    const exemptions = [
+      `@leased${subnet.family}`,
+      ...outermostPrefixes(parts).map(({ text }) => text),
+    ]
+    const unless = exemptions.map((each) => `${to} != ${each}`).join(' ')
     return `oifname "${bridge}" meta pkttype host ${to} ${subnet.text} ${unless} drop`
   })
 }
@@ -306,10 +318,12 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
  * In `projects` mode, only remote addresses in the container pool are blocked. In Kubernetes mode, all remote
  * addresses are blocked, because Pods can also be reached through host ports.
  */
-function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
-  const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
+function reusedAddressDropRules({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
+  const blockedAddresses = containers.flatMap(({ isBlockedAfterReuse, addresses }) =>
+    isBlockedAfterReuse ? addresses : [],
+  )
   return pools.flatMap(({ family, text: pool }) => {
-    const texts = addressStringsOfFamily(family, held)
+    const texts = addressStringsOfFamily(family, blockedAddresses)
     const drop = (own: string, link: string, peer: string): string => {
       const inPool = mode === 'projects' ? ` ${nftFamilyKeyword[family]} ${peer} ${pool}` : ''
       return `${nftFamilyKeyword[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
@@ -325,7 +339,7 @@ function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInput
  * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
  * receiver's policy.
  */
-function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): NftTableObjects {
+function secondaryAddressSnat({ containers, remoteSubnets }: PolicyRuleInputs): NftTableObjects {
   const sets = families.map((v) => {
     const pairs = containers.flatMap(({ otherNetworks, addresses }) => {
       const own = addresses.find(({ family }) => family === v)
@@ -347,7 +361,7 @@ function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): NftTabl
     ),
   }
   return {
-    sets: [...sets, ...buildNftPrefixSets({ remote })],
-    chains: remote.length > 0 ? [chain] : [],
+    sets: [...sets, ...buildNftPrefixSets({ remote: remoteSubnets })],
+    chains: remoteSubnets.length > 0 ? [chain] : [],
   }
 }

@@ -20,15 +20,15 @@ const missingLeaseGraceMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: AgentContext
-  readonly #placement: ContainerToBridgePortMatcher
+  readonly #portMatcher: ContainerToBridgePortMatcher
   readonly #recheck: Timer
   /** When each bridge port or address was first seen without a lease. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: AgentContext, placement: ContainerToBridgePortMatcher, recheck: Timer) {
+  constructor(context: AgentContext, portMatcher: ContainerToBridgePortMatcher, recheck: Timer) {
     this.#context = context
-    this.#placement = placement
+    this.#portMatcher = portMatcher
     this.#recheck = recheck
   }
 
@@ -37,8 +37,8 @@ export class ContainerProblemReporter {
    * has loaded. `isEnforced` is true once the kernel has the rules.
    */
   report({ isKnown, isEnforced }: Record<'isKnown' | 'isEnforced', boolean>): void {
-    const placement = this.#placement
-    const containers = isKnown ? [...placement.unsettled] : []
+    const portMatcher = this.#portMatcher
+    const containers = isKnown ? [...portMatcher.unsettled] : []
     const wrong = containers
       .filter(({ mistake }) => mistake)
       .map(
@@ -47,12 +47,12 @@ export class ContainerProblemReporter {
       )
     const fromImages = containers.filter(({ ignored = [] }) => ignored.length > 0)
     const labels = [...new Set(fromImages.flatMap(({ ignored = [] }) => ignored))].sort()
-    const undescribed = this.#undescribed(containers)
-    const unleased = this.#unleased(isEnforced ? placement.otherPorts : [])
+    const undescribed = this.#findMissingMetadata(containers)
+    const unleased = this.#findUnleasedPorts(isEnforced ? portMatcher.otherPorts : [])
     const changed = containers
-      .filter((container) => isEnforced && placement.hasOtherMac(container))
+      .filter((container) => isEnforced && portMatcher.hasMacChanged(container))
       .map(({ name }) => name)
-    this.#context.report(
+    this.#context.reportProblems(
       'policy/containers',
       ...wrong,
       labels.length > 0 && {
@@ -66,17 +66,17 @@ export class ContainerProblemReporter {
     )
   }
 
-  #undescribed(containers: readonly LocalContainer[]): string[] {
+  #findMissingMetadata(containers: readonly LocalContainer[]): string[] {
     const { now, wallMs, startedAt } = this.#context
     const unknown = containers.filter(({ identity, port }) => identity === undefined && port)
     return unknown.flatMap(({ name, leases }) => {
       const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
-      return this.#hasPassed(since + missingDescriptionGraceMs) ? name : []
+      return this.#checkDeadline(since + missingDescriptionGraceMs) ? name : []
     })
   }
 
-  #unleased(ports: readonly ObservedBridgePort[]): string[] {
-    const isGranted = (text: string) => this.#placement.containerAt(text) !== undefined
+  #findUnleasedPorts(ports: readonly ObservedBridgePort[]): string[] {
+    const isGranted = (text: string) => this.#portMatcher.containerAt(text) !== undefined
     const names = ports.flatMap(({ name, isVeth, addresses = [] }) =>
       isVeth
         ? name
@@ -86,11 +86,11 @@ export class ContainerProblemReporter {
       names.map((name) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
     )
     return [...this.#unleasedSince].flatMap(([name, since]) =>
-      this.#hasPassed(since + missingLeaseGraceMs) ? name : [],
+      this.#checkDeadline(since + missingLeaseGraceMs) ? name : [],
     )
   }
 
-  #hasPassed(dueAt: Millis): boolean {
+  #checkDeadline(dueAt: Millis): boolean {
     // Treat a deadline up to 1 ms ahead as passed, because lease timestamps are rounded.
     const hasPassed = dueAt <= this.#context.now + 1
     if (!hasPassed) this.#recheck.dueBy(dueAt)

@@ -7,26 +7,26 @@ import type { PolicyDirection } from './connection-rules.ts'
 import { type ConnectionToEvaluate, formatPorts, rulesThatAllowConnection } from './isolation.ts'
 import type { PolicyView } from './policy.ts'
 
-interface Question extends ConnectionToEvaluate {
+interface PolicyQuery extends ConnectionToEvaluate {
   readonly direction: PolicyDirection
   readonly own: Address
   /** True if the other end of the connection (`peer`) is this host itself. */
-  readonly isHost: boolean
+  readonly isPeerThisHost: boolean
 }
 
 /**
  * Explains the policy verdict for the local container at the address `question.own`. Returns undefined if there is no
  * such container.
  */
-export function explainPolicy(view: PolicyView, question: Question): TraceStep | undefined {
-  const { direction, own, peer, port, isHost } = question
+export function explainPolicy(view: PolicyView, question: PolicyQuery): TraceStep | undefined {
+  const { direction, own, peer, port, isPeerThisHost } = question
   const container = view.containers.find(({ addresses }) => includesAddress(addresses, own))
   if (!container) return undefined
   const { name, addresses } = container
   const { rules, reason } = container[direction]
   const passes = (why: string) => makeTraceStep('policy', 'ok', why)
   if (view.isStaged) return passes(`${name} is open until all hosts can isolate their projects`)
-  if (!view.written)
+  if (!view.containersInKernel)
     return makeTraceStep(
       'policy',
       'unknown',
@@ -42,7 +42,7 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
       'check that the container runs, and has its leased address',
     )
   }
-  if (container.isHeld)
+  if (container.isBlockedAfterReuse)
     return makeTraceStep(
       'policy',
       'unknown',
@@ -50,7 +50,7 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
       'try again in a few seconds',
     )
   if (!rules) return passes(`${name} is open for ${direction}: ${reason}`)
-  if (isHost || includesAddress(addresses, peer))
+  if (isPeerThisHost || includesAddress(addresses, peer))
     return passes(`${name} never shuts out itself or its own host`)
   const verb = direction === 'ingress' ? 'admit' : 'call'
   const target = port ? `${peer.text} on port ${port.number}/${port.protocol}` : peer.text

@@ -26,13 +26,13 @@ import {
   verifiedSourceFwmark,
 } from './layout.ts'
 
-const pass = `meta mark set meta mark | ${verifiedSourceFwmark} accept`
+const markVerifiedAndAccept = `meta mark set meta mark | ${verifiedSourceFwmark} accept`
 
 /**
  * Matches a new container by its MAC and IP address instead of its bridge port. Docker starts a container as soon as
  * the port exists, so it may send before the agent has found that port.
  */
-const isExpected = (end: 'saddr' | 'daddr'): string[] =>
+const newContainerMatches = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
 
 /**
@@ -40,23 +40,25 @@ const isExpected = (end: 'saddr' | 'daddr'): string[] =>
  * per-container rules.
  */
 export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
-  const { trusted, remote, reserved, subnets } = layout
-  const others = trusted.map((name) => `"${name}"`)
+  const { trustedPorts, remoteSubnets, serviceRanges, subnets } = layout
+  const others = trustedPorts.map((name) => `"${name}"`)
   const { sets } = buildAntiSpoofingRules({ ...layout, containers: [] }, '')
   return {
     sets: [
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
-      set('trusted', 'ifname', others),
-      ...families.flatMap((v) => sideSets(layout, v)),
+      makeNftSet('trusted', 'ifname', others),
+      ...families.flatMap((v) => secondaryAddressSets(layout, v)),
       // A container may have a second address on a non-starling network. Policy gives that address the same access as
       // the container's starling address, so other containers must not spoof it. The anti-spoofing rule applies to
       // packets whose destination is in the set `remote`.
       ...buildNftPrefixSets({
         remote:
-          reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,
+          serviceRanges.length > 0
+            ? outermostPrefixes([...remoteSubnets, ...serviceRanges, ...subnets])
+            : remoteSubnets,
       }),
     ],
-    chains: [...sending(layout), ...delivering(layout)],
+    chains: [...buildSourceChains(layout), ...buildDeliveryChains(layout)],
   }
 }
 
@@ -76,14 +78,14 @@ export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string)
   const name = `advertised${suffix}`
   // One rule per address, because nft 1.0.2 cannot look up a neighbour advertisement's target (at bit 64) in a set.
   const rules = advertised.map(
-    ({ port, prefix }) => `iifname "${port}" @th,64,128 ${bitsText(prefix)} return`,
+    ({ port, prefix }) => `iifname "${port}" @th,64,128 ${formatHexRange(prefix)} return`,
   )
   const advertisers = advertised.map(({ port }) => `"${port}" : goto ${name}`)
   return {
     sets: [
       ...portSets(layout),
       ...nftSetsOfLeasedAddresses(layout),
-      set('advertisers', 'ifname : verdict', advertisers),
+      makeNftSet('advertisers', 'ifname : verdict', advertisers),
     ],
     chains: rules.length > 0 ? [{ name, rules: [...rules, 'drop'] }] : [],
   }
@@ -98,16 +100,19 @@ export const nftSetsOfLeasedAddresses = ({
     elements: containers.flatMap(({ addresses }) => addressStringsOfFamily(v, addresses)),
   }))
 
-const set = (name: string, type: string, elements: readonly string[]) => ({
+const makeNftSet = (name: string, type: string, elements: readonly string[]) => ({
   name,
   type: `type ${type}`,
   elements: [...new Set(elements)],
 })
 
-function sideSets({ containers }: PolicyRuleInputs, v: Family): NftTableObjects['sets'] {
+function secondaryAddressSets(
+  { containers }: PolicyRuleInputs,
+  family: Family,
+): NftTableObjects['sets'] {
   const otherAddresses = containers.flatMap(({ port, otherNetworks }) =>
     port
-      ? addressStringsOfFamily(v, otherNetworks.addresses).map((address) => ({
+      ? addressStringsOfFamily(family, otherNetworks.addresses).map((address) => ({
           address,
           ports: otherNetworks.ports,
         }))
@@ -117,16 +122,16 @@ function sideSets({ containers }: PolicyRuleInputs, v: Family): NftTableObjects[
     ports.map((port) => `"${port}" . ${address}`),
   )
   return [
-    set(
-      `sides${v}`,
-      `ipv${v}_addr`,
+    makeNftSet(
+      `sides${family}`,
+      `ipv${family}_addr`,
       otherAddresses.map(({ address }) => address),
     ),
-    set(`side_sources${v}`, `ifname . ipv${v}_addr`, sources),
+    makeNftSet(`side_sources${family}`, `ifname . ipv${family}_addr`, sources),
   ]
 }
 
-function portSets({ containers, trusted }: PolicyRuleInputs): NftTableObjects['sets'] {
+function portSets({ containers, trustedPorts }: PolicyRuleInputs): NftTableObjects['sets'] {
   const pinned = containers.flatMap(({ port, addresses, ingress, egress }) =>
     port ? { addresses, ingress, egress, port: `"${port.name}"`, mac: port.mac } : [],
   )
@@ -134,24 +139,24 @@ function portSets({ containers, trusted }: PolicyRuleInputs): NftTableObjects['s
   const expected = containers.flatMap(({ expectedMac, addresses }) =>
     expectedMac ? addresses.map((address) => ({ ...address, mac: expectedMac })) : [],
   )
-  const others = trusted.map((name) => `"${name}"`)
+  const others = trustedPorts.map((name) => `"${name}"`)
   const ofFamily = (v: Family) => {
     const own = pinned.flatMap(({ port, mac, addresses }) =>
       addressStringsOfFamily(v, addresses).map((address) => ({ port, mac, address })),
     )
     const type = `ipv${v}_addr`
     return [
-      set(
+      makeNftSet(
         `sources${v}`,
         `ifname . ether_addr . ${type}`,
         own.map((each) => `${each.port} . ${each.mac} . ${each.address}`),
       ),
-      set(
+      makeNftSet(
         `targets${v}`,
         `ifname . ${type}`,
         own.map(({ port, address }) => `${port} . ${address}`),
       ),
-      set(
+      makeNftSet(
         `expected${v}`,
         `ether_addr . ${type}`,
         expected.flatMap(({ family, mac, text }) => (family === v ? `${mac} . ${text}` : [])),
@@ -159,15 +164,15 @@ function portSets({ containers, trusted }: PolicyRuleInputs): NftTableObjects['s
     ]
   }
   return [
-    set('pinned', 'ifname', ports(pinned)),
-    set(
+    makeNftSet('pinned', 'ifname', ports(pinned)),
+    makeNftSet(
       'known',
       'ifname',
       ports(pinned).filter((port) => !others.includes(port)),
     ),
-    set('ingress_isolated', 'ifname', ports(pinned.filter(({ ingress }) => ingress.rules))),
-    set('egress_isolated', 'ifname', ports(pinned.filter(({ egress }) => egress.rules))),
-    set(
+    makeNftSet('ingress_isolated', 'ifname', ports(pinned.filter(({ ingress }) => ingress.rules))),
+    makeNftSet('egress_isolated', 'ifname', ports(pinned.filter(({ egress }) => egress.rules))),
+    makeNftSet(
       'senders',
       'ifname . ether_addr',
       pinned.map(({ port, mac }) => `${port} . ${mac}`),
@@ -176,7 +181,7 @@ function portSets({ containers, trusted }: PolicyRuleInputs): NftTableObjects['s
   ]
 }
 
-function sending(layout: PolicyRuleInputs): NftTableChain[] {
+function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
   const routes = routesOf(layout)
   return [
     {
@@ -193,9 +198,9 @@ function sending(layout: PolicyRuleInputs): NftTableChain[] {
         ...routes.flatMap((route) => {
           const { port, prefix } = route
           return [
-            `iifname "${port}" ${within(route, `${nftFamilyKeyword[prefix.family]} saddr`)} ${pass}`,
+            `iifname "${port}" ${matchRoutedPrefix(route, `${nftFamilyKeyword[prefix.family]} saddr`)} ${markVerifiedAndAccept}`,
             ...(prefix.family === 4
-              ? [`iifname "${port}" ${within(route, 'arp saddr ip')} accept`]
+              ? [`iifname "${port}" ${matchRoutedPrefix(route, 'arp saddr ip')} accept`]
               : []),
           ]
         }),
@@ -206,13 +211,13 @@ function sending(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -200',
       rules: [
-        `iifname . ether saddr . ip saddr @sources4 ${pass}`,
+        `iifname . ether saddr . ip saddr @sources4 ${markVerifiedAndAccept}`,
         'icmpv6 type { nd-router-advert, nd-redirect } iifname @pinned drop',
         'icmpv6 type nd-neighbor-advert iifname @pinned jump advertisement',
-        `iifname . ether saddr . ip6 saddr @sources6 ${pass}`,
+        `iifname . ether saddr . ip6 saddr @sources6 ${markVerifiedAndAccept}`,
         'iifname @pinned goto other_source',
-        `iifname @trusted meta protocol { ip, ip6 } ${pass}`,
-        ...isExpected('saddr').map((match) => `${match} ${pass}`),
+        `iifname @trusted meta protocol { ip, ip6 } ${markVerifiedAndAccept}`,
+        ...newContainerMatches('saddr').map((match) => `${match} ${markVerifiedAndAccept}`),
         ...families.map(
           (v) =>
             `${nftFamilyKeyword[v]} saddr @sides${v} ${nftFamilyKeyword[v]} daddr @remote${v} iifname . ${nftFamilyKeyword[v]} saddr != @side_sources${v} drop`,
@@ -222,9 +227,9 @@ function sending(layout: PolicyRuleInputs): NftTableChain[] {
   ]
 }
 
-function delivering(layout: PolicyRuleInputs): NftTableChain[] {
+function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
   const toOwner = families.map((v) => `oifname . ${nftFamilyKeyword[v]} daddr @targets${v} accept`)
-  const toExpected = isExpected('daddr')
+  const toExpected = newContainerMatches('daddr')
   const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
   return [
     { name: 'unjudged', rules: [...dropIsolated, ...toExpected.map((match) => `${match} drop`)] },
@@ -234,7 +239,7 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
         // Drop ICMPv6 advertisements and redirects from a container whose bridge port is not known yet. Neighbours can
         // still learn the container's MAC address from its neighbour solicitations.
         'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
-        ...isExpected('saddr').map((match) => `${match} return`),
+        ...newContainerMatches('saddr').map((match) => `${match} return`),
         'ether saddr . arp saddr ip @expected4 return',
         'drop',
       ],
@@ -254,7 +259,7 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
         `${nftMatchForNdpAndMld} accept`,
         ...routesOf(layout).map(
           (route) =>
-            `oifname "${route.port}" ${within(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
+            `oifname "${route.port}" ${matchRoutedPrefix(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
         ),
         // Drop multicast to or from isolated containers here, because the IP-level rules (connection-rules.ts) cannot
         // see which bridge ports a frame goes to.
@@ -312,10 +317,10 @@ const routesOf = ({ containers, pools }: PolicyRuleInputs): Route[] =>
       : [],
   )
 
-const within = ({ prefix, pools }: Route, field: string): string =>
+const matchRoutedPrefix = ({ prefix, pools }: Route, field: string): string =>
   [`${field} ${prefix.text}`, ...pools.map(({ text }) => `${field} != ${text}`)].join(' ')
 
-function bitsText({ first, last }: Prefix): string {
+function formatHexRange({ first, last }: Prefix): string {
   const hex = (value: bigint) => `0x${value.toString(16).padStart(32, '0')}`
   return first === last ? hex(first) : `${hex(first)}-${hex(last)}`
 }

@@ -7,38 +7,38 @@ import { allocateUniqueName } from './object-names.ts'
 export class AddressGroups {
   /** Increases whenever an address is added to or removed from any of the address groups. */
   revision = 0
-  #byText = new Map<string, AddressGroup>()
+  #byKey = new Map<string, AddressGroup>()
   #used = new Map<string, AddressGroup>()
   readonly #names = new Set<string>()
-  readonly #holds = new WeakMap<AddressGroup, number>()
+  readonly #referenceCounts = new WeakMap<AddressGroup, number>()
 
   /**
    * Returns the address group whose key is `text`, creating it if needed. If `hasPorts` is true, the group holds
    * (address, port) pairs.
    */
   use(text: string, { hasPorts = false } = {}): AddressGroup {
-    const group = this.#used.get(text) ?? this.#byText.get(text) ?? this.#create(text, { hasPorts })
+    const group = this.#used.get(text) ?? this.#byKey.get(text) ?? this.#create(text, { hasPorts })
     this.#used.set(text, group)
     return group
   }
 
   /**
    * Returns the address group whose key is `text`, creating it if needed, and increments its reference count. The
-   * group exists until every `hold` has been matched by a `release`. Do not combine this method with `settle`, which
+   * group exists until every `acquire` has been matched by a `release`. Do not combine this method with `dropUnused`, which
    * drops groups regardless of their reference counts.
    */
-  hold(text: string): AddressGroup {
-    const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })
-    this.#byText.set(text, group)
-    this.#holds.set(group, (this.#holds.get(group) ?? 0) + 1)
+  acquire(text: string): AddressGroup {
+    const group = this.#byKey.get(text) ?? this.#create(text, { hasPorts: false })
+    this.#byKey.set(text, group)
+    this.#referenceCounts.set(group, (this.#referenceCounts.get(group) ?? 0) + 1)
     return group
   }
 
   release(group: AddressGroup): void {
-    const holds = (this.#holds.get(group) ?? 0) - 1
-    this.#holds.set(group, holds)
+    const holds = (this.#referenceCounts.get(group) ?? 0) - 1
+    this.#referenceCounts.set(group, holds)
     if (holds > 0) return
-    this.#byText.delete(group.text)
+    this.#byKey.delete(group.text)
     this.#names.delete(group.name)
   }
 
@@ -46,10 +46,10 @@ export class AddressGroups {
    * Drops every address group that was not requested with `use()` since the last call to this method. Returns the
    * groups created since that call, which have no addresses yet.
    */
-  settle(): AddressGroup[] {
-    const added = [...this.#used.values()].filter(({ text }) => !this.#byText.has(text))
+  dropUnused(): AddressGroup[] {
+    const added = [...this.#used.values()].filter(({ text }) => !this.#byKey.has(text))
     for (const { text, name } of this.all()) if (!this.#used.has(text)) this.#names.delete(name)
-    this.#byText = this.#used
+    this.#byKey = this.#used
     this.#used = new Map()
     return added
   }
@@ -60,11 +60,11 @@ export class AddressGroups {
   }
 
   find(text: string): AddressGroup | undefined {
-    return this.#byText.get(text)
+    return this.#byKey.get(text)
   }
 
   all(): Iterable<AddressGroup> {
-    return this.#byText.values()
+    return this.#byKey.values()
   }
 
   #create(text: string, { hasPorts }: Pick<AddressGroup, 'hasPorts'>): AddressGroup {
@@ -86,7 +86,7 @@ export class AddressGroup {
   version: object = {}
   readonly #groups: AddressGroups
   readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }
-  readonly #lists: Record<Family, readonly string[] | undefined> = { 4: [], 6: [] }
+  readonly #cachedElements: Record<Family, readonly string[] | undefined> = { 4: [], 6: [] }
 
   constructor(facts: Pick<AddressGroup, 'text' | 'name' | 'hasPorts'>, groups: AddressGroups) {
     this.text = facts.text
@@ -109,23 +109,23 @@ export class AddressGroup {
    * can skip unchanged sets.
    */
   elements(family: Family): readonly string[] {
-    const list = this.#lists[family] ?? [...this.#sets[family]]
-    this.#lists[family] = list
+    const list = this.#cachedElements[family] ?? [...this.#sets[family]]
+    this.#cachedElements[family] = list
     return list
   }
 
   add(element: string): void {
     if (this.has(element)) return
     this.#sets[familyOf(element)].add(element)
-    this.#changed(element)
+    this.#invalidateCaches(element)
   }
 
   delete(element: string): void {
-    if (this.#sets[familyOf(element)].delete(element)) this.#changed(element)
+    if (this.#sets[familyOf(element)].delete(element)) this.#invalidateCaches(element)
   }
 
-  #changed(element: string): void {
-    this.#lists[familyOf(element)] = undefined
+  #invalidateCaches(element: string): void {
+    this.#cachedElements[familyOf(element)] = undefined
     this.version = {}
     this.#groups.revision += 1
   }

@@ -90,8 +90,8 @@ export const rulesThatAllowConnection = (
 ): AllowRule[] =>
   rules.filter(
     ({ peers, ports }) =>
-      peers.some((peer) => isPeer(peer, connection)) &&
-      (ports === 'all' || ports.some((port) => isPort(port, connection))),
+      peers.some((peer) => matchesPeer(peer, connection)) &&
+      (ports === 'all' || ports.some((port) => matchesPort(port, connection))),
   )
 
 /** Returns the ports on which a connection would be allowed. Named ports are omitted. */
@@ -106,14 +106,14 @@ export function allowedPorts(
   return ports.flat().filter((port) => port !== 'all' && port.kind === 'range')
 }
 
-function isPeer(allowed: PolicyPeer, { peer, node }: ConnectionToEvaluate): boolean {
+function matchesPeer(allowed: PolicyPeer, { peer, node }: ConnectionToEvaluate): boolean {
   if (allowed.kind === 'group') return allowed.group.has(peer.text)
   return allowed.kind === 'blocks'
     ? isAllowedByIpBlocks(allowed.blocks, peer, node)
     : allowed.kind === 'anyone'
 }
 
-function isPort(allowed: PolicyPort, { server, port }: ConnectionToEvaluate): boolean {
+function matchesPort(allowed: PolicyPort, { server, port }: ConnectionToEvaluate): boolean {
   if (port && port.protocol !== allowed.protocol) return false
   if (allowed.kind === 'range')
     return !port || (allowed.first <= port.number && port.number <= allowed.last)
@@ -125,24 +125,30 @@ function isPort(allowed: PolicyPort, { server, port }: ConnectionToEvaluate): bo
 
 export function describePeer(peer: PolicyPeer): string[] {
   if (peer.kind === 'group') return [peer.group.title]
-  if (peer.kind === 'blocks') return shown(peer.blocks, formatIpBlock, 'network')
+  if (peer.kind === 'blocks') return formatTruncatedList(peer.blocks, formatIpBlock, 'network')
   return [peer.kind === 'anyone' ? 'anyone' : 'clients of published ports']
 }
 
 /** Formats a rule's ports. Returns an empty string if all ports and protocols are allowed. */
 export const formatPorts = (ports: AllowRule['ports']): string =>
-  ports === 'all' ? '' : shown(ports, anyPortText, 'port').join(', ')
+  ports === 'all' ? '' : formatTruncatedList(ports, formatPolicyPort, 'port').join(', ')
 
-const anyPortText = (port: PolicyPort): string =>
+const formatPolicyPort = (port: PolicyPort): string =>
   port.kind === 'named' ? port.group.text : formatPortWithProtocol(port)
 
 /**
  * The maximum number of items shown in each list of a policy rule. A rule is repeated for every Pod that it applies to,
  * and all of them must fit in one API response.
  */
-const shownMax = 32
+const maxShownItems = 32
 
-const shown = <T>(all: readonly T[], textOf: (each: T) => string, noun: string): string[] => [
-  ...all.slice(0, shownMax).map(textOf),
-  ...(all.length > shownMax ? [formatCountedNoun(all.length - shownMax, `more ${noun}`)] : []),
+const formatTruncatedList = <T>(
+  all: readonly T[],
+  textOf: (each: T) => string,
+  noun: string,
+): string[] => [
+  ...all.slice(0, maxShownItems).map(textOf),
+  ...(all.length > maxShownItems
+    ? [formatCountedNoun(all.length - maxShownItems, `more ${noun}`)]
+    : []),
 ]

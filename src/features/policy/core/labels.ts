@@ -24,7 +24,7 @@ export interface PolicyLabels {
 
 export interface AllowedClient {
   /** A container or project name, `*` for anyone, or an IP prefix. */
-  readonly caller: string | Prefix
+  readonly client: string | Prefix
   readonly ports: readonly PortRange[] | 'all'
 }
 
@@ -37,7 +37,7 @@ export interface LabelError {
  * The maximum number of entries in one label. It is limited because each entry becomes a firewall rule, and rules are
  * evaluated sequentially.
  */
-const entriesMax = 256
+const maxEntriesPerLabel = 256
 
 export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError {
   let allowed: AllowedClient[] | undefined
@@ -48,8 +48,10 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
     else if (key !== 'starling.routes')
       return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }
     const entries = splitLabelValue(value)
-    if (entries.length > entriesMax)
-      return { mistake: `${key} has more than ${entriesMax} entries: name projects or prefixes` }
+    if (entries.length > maxEntriesPerLabel)
+      return {
+        mistake: `${key} has more than ${maxEntriesPerLabel} entries: name projects or prefixes`,
+      }
     for (const entry of entries) {
       const fault =
         allowed && key === 'starling.allow' ? addAllowed(allowed, entry) : addRoute(routes, entry)
@@ -74,23 +76,23 @@ function addAllowed(allowed: AllowedClient[], entry: string): string | undefined
     return undefined
   }
   const [callerText, portText] = splitHostAndPort(entry)
-  const caller = parseCaller(callerText)
+  const client = parseClient(callerText)
   const port = portText === undefined ? undefined : parsePortRange(portText)
-  if (typeof caller === 'object' && 'mistake' in caller) return caller.mistake
+  if (typeof client === 'object' && 'mistake' in client) return client.mistake
   if (typeof port === 'string') return port
-  allowed.push({ caller, ports: port ? [port] : 'all' })
+  allowed.push({ client, ports: port ? [port] : 'all' })
   return undefined
 }
 
 function addRoute(routes: Prefix[], entry: string): string | undefined {
-  const prefix = parseBlock(entry)
+  const prefix = parseAddressOrPrefix(entry)
   if ('mistake' in prefix) return prefix.mistake
   routes.push(prefix)
   return undefined
 }
 
-function parseCaller(text: string): string | Prefix | LabelError {
-  if (/[:/]|^[\d.]+$/.test(text)) return parseBlock(text)
+function parseClient(text: string): string | Prefix | LabelError {
+  if (/[:/]|^[\d.]+$/.test(text)) return parseAddressOrPrefix(text)
   const name = withoutClusterDomain(text)
   return name === '*' || isValidNameInAllowLabel(name)
     ? name
@@ -104,7 +106,7 @@ export function withoutClusterDomain(text: string): string {
     : name
 }
 
-function parseBlock(text: string): Prefix | LabelError {
+function parseAddressOrPrefix(text: string): Prefix | LabelError {
   const address = parseAddress(text)
   if (address) return singleAddressPrefix(address)
   const parsed = parseInterfaceAddress(text)

@@ -22,17 +22,17 @@ export interface PolicyRuleInputs {
    */
   readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */
-  readonly trusted: readonly string[]
+  readonly trustedPorts: readonly string[]
   /**
    * The subnets of other hosts. When a container sends to them from its address on another network, SNAT rewrites the
    * source to its starling address. Empty if no container has an address on another network.
    */
-  readonly remote: readonly Prefix[]
+  readonly remoteSubnets: readonly Prefix[]
   /**
    * The address ranges reserved for services. Filled in only if some container has an address outside starling's
    * network.
    */
-  readonly reserved: readonly Prefix[]
+  readonly serviceRanges: readonly Prefix[]
   /** The addresses of the host itself that lie within the cluster's container address pools. */
   readonly hostAddresses: readonly Address[]
 }
@@ -53,7 +53,7 @@ export interface ContainerWithPolicy extends ContainerIsolation {
    * True while the container is cut off from containers on other hosts. This happens when it reuses a recently
    * released address, because other hosts could mistake it for the address's previous owner.
    */
-  readonly isHeld: boolean
+  readonly isBlockedAfterReuse: boolean
   /**
    * The container's connections to the host's other bridges: its IP addresses on those networks, and the names of its
    * bridge ports.
@@ -73,9 +73,9 @@ export interface ContainerWithPolicy extends ContainerIsolation {
  */
 export const mapSecondaryAddressesToPrimary = ({
   containers,
-  reserved,
+  serviceRanges,
 }: PolicyRuleInputs): GatewayAndNodeAddress[] =>
-  (reserved.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
+  (serviceRanges.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
     otherNetworks.addresses.flatMap((gateway) => {
       const node = addresses.find(({ family }) => family === gateway.family)
       return node ? { gateway, node } : []
@@ -90,13 +90,16 @@ export interface LocalContainer extends ContainerWithPolicy {
 export function buildLocalContainer(
   leases: ContainerLeases,
   isolation: ContainerIsolation,
-  found: Pick<ContainerWithPolicy, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
+  found: Pick<ContainerWithPolicy, 'port' | 'isBlockedAfterReuse'> & {
+    readonly siblings: readonly string[]
+  },
 ): LocalContainer {
-  const { port, siblings, isHeld } = found
+  const { port, siblings, isBlockedAfterReuse } = found
   const [{ mac, workload }] = leases
   // `isHeld` means that the container's starling address was just reused, and is temporarily blocked. During that
   // time, omit the container's addresses on other networks, because SNAT would rewrite them to the blocked address.
-  const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
+  const otherAddressStrings =
+    (port && !isBlockedAfterReuse ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {
     ...isolation,
@@ -107,7 +110,7 @@ export function buildLocalContainer(
       addresses: otherAddressStrings.flatMap((text) => parseAddress(text) ?? []),
       ports: siblings,
     },
-    isHeld,
+    isBlockedAfterReuse,
     ...(isExpected && { expectedMac: mac }),
   }
 }
@@ -128,6 +131,8 @@ export const nftMatchForNeighbourDiscovery =
 export const nftMatchForNdpAndMld =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 
-/** Returns the addresses or prefixes that belong to IP version `v`, as strings. */
-export const addressStringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
-  all.filter(({ family }) => family === v).map(({ text }) => text)
+/** Returns the addresses or prefixes that belong to IP version `ipVersion`, as strings. */
+export const addressStringsOfFamily = (
+  ipVersion: Family,
+  all: readonly (Address | Prefix)[],
+): string[] => all.filter(({ family }) => family === ipVersion).map(({ text }) => text)

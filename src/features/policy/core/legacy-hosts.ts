@@ -43,7 +43,7 @@ export class HostsRunningLegacyAgent {
    */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules
-    const blocks = [...this.#records.values()].flatMap(blocksOf)
+    const blocks = [...this.#records.values()].flatMap(ipBlocksOutsideProjects)
     const by = 'hosts of an earlier version, which cannot name its project'
     this.#rules =
       blocks.length > 0 ? [{ peers: [{ kind: 'blocks', blocks }], ports: 'all', by }] : []
@@ -51,7 +51,7 @@ export class HostsRunningLegacyAgent {
   }
 }
 
-function blocksOf(record: NodeRecord): IpBlock[] {
+function ipBlocksOutsideProjects(record: NodeRecord): IpBlock[] {
   const members = readListFromLegacyField(record, legacyFieldForProjectMembers) ?? ''
   const inProjects = parseMembersFromLegacyText(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,

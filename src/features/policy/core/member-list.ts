@@ -32,9 +32,9 @@ export interface ProjectMember {
    * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
    * the exact one is unknown. In the published list an exact spelling starts with `=`, which is removed here.
    */
-  readonly words: readonly string[]
+  readonly exactNames: readonly string[]
   /** The container's project and names, in the form used in DNS: for example, `@shop` for the project `Shop`. */
-  readonly plain: readonly string[]
+  readonly dnsNames: readonly string[]
 }
 
 /**
@@ -50,15 +50,16 @@ export const formatProjectMemberLines = memoized((leases: readonly Lease[]): str
 
 export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactNameMarker)
+  const dnsNames = all.filter((word) => !word.startsWith('=') && word !== inexactNameMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
     isExact: all[0] !== inexactNameMarker,
-    words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
-    plain,
+    exactNames:
+      exact.length === 0 ? dnsNames : [...exact, ...dnsNames.filter((word) => !isReplaced(word))],
+    dnsNames,
   }
 }
 
@@ -70,15 +71,16 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
  * apart from exact names.
  */
 export const indexKeyForProject = (
-  word: string,
+  encodedProject: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${inexactNameMarker}${word}`)
+): string => (isExact ? encodedProject : `${inexactNameMarker}${encodedProject}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
  * labels.
  */
-export const indexKeyForName = (word: string): string => decodeNameForAllowLabel(word).toLowerCase()
+export const indexKeyForName = (encodedName: string): string =>
+  decodeNameForAllowLabel(encodedName).toLowerCase()
 
 /** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
 export function indexKeysOfMembersInPage(page: string): string[] {
@@ -100,11 +102,11 @@ export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefin
   naming?.project ? `@${naming.project}` : undefined
 
 export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
-  ...projectWords(lease),
-  ...namesOf(lease),
+  ...encodeProjectSpellings(lease),
+  ...encodeNameSpellings(lease),
 ])
 
-function projectWords(lease: Lease): string[] {
+function encodeProjectSpellings(lease: Lease): string[] {
   const exact = encodeProjectName(lease.workload ?? {})
   const plain = formatProjectForOlderAgents(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
@@ -114,7 +116,7 @@ function projectWords(lease: Lease): string[] {
  * Returns a container's names, encoded for the member list that this node publishes. A manually allocated lease has no
  * runtime metadata (`workload`), so only its DNS names are used.
  */
-function namesOf({ workload, naming }: Lease): readonly string[] {
+function encodeNameSpellings({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact

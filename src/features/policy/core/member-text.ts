@@ -23,29 +23,29 @@ import { inexactNameMarker } from './member-list.ts'
  * address. This limits the number of base addresses. Six allows one subnet per address family, plus four subnets that
  * the node used to own.
  */
-const basesMax = 6
+const maxBaseAddresses = 6
 /**
  * The maximum length of a project or container name in a list that a node publishes. The limit bounds the work that a
  * malicious list can cause. No legitimate name exceeds it.
  */
-const wordLengthMax = 2_048
+const maxNameLength = 2_048
 
-type TextLine = readonly [word: string, addresses: readonly Address[]]
+type LegacyLine = readonly [word: string, addresses: readonly Address[]]
 
 export const projectMemberListDefinition = (
   subnetOf: (address: Address) => Prefix | undefined,
 ): ReplicatedListDefinition => ({
   ...legacyFieldForProjectMembers,
-  toText(lines) {
-    const all = textLines(lines, subnetOf)
+  toLegacyString(lines) {
+    const all = formatLegacyLines(lines, subnetOf)
     const fitting = truncateLinesToLimit(all, legacyFieldForProjectMembers.bytesMax)
-    return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
+    return { text: fitting.join('\n'), omittedCount: all.length - fitting.length }
   },
-  fromText(text) {
+  fromLegacyString(text) {
     const wordsByAddress = new Map<string, string[]>()
     for (const [word, addresses] of parseMembersFromLegacyText(
       text,
-      ({ length }) => length <= wordLengthMax,
+      ({ length }) => length <= maxNameLength,
     )) {
       for (const each of addresses) {
         const words =
@@ -72,16 +72,16 @@ export const hasExactProjectNames = (text: string): boolean => !text.startsWith(
 export function parseMembersFromLegacyText(
   text: string,
   isWanted: (word: string) => boolean,
-): TextLine[] {
+): LegacyLine[] {
   const [first = '', ...rest] = text.split('\n')
   const bases = first
-    .split(' ', basesMax + 1)
+    .split(' ', maxBaseAddresses + 1)
     .slice(1)
     .map(parseAddress)
-  return rest.flatMap((line): TextLine[] => {
-    const [word = '', ...columns] = line.split(' ', basesMax + 1)
+  return rest.flatMap((line): LegacyLine[] => {
+    const [word = '', ...columns] = line.split(' ', maxBaseAddresses + 1)
     if (!isWanted(word)) return []
-    return [[word, columns.flatMap((column, at) => addressesIn(column, bases[at]))]]
+    return [[word, columns.flatMap((column, at) => parseOffsetColumn(column, bases[at]))]]
   })
 }
 
@@ -89,7 +89,7 @@ export function parseMembersFromLegacyText(
  * Converts the list of a node's containers and their projects to the format that older agents read. The result may be
  * truncated, so the most important lines come first: projects, then services, then containers.
  */
-function textLines(
+function formatLegacyLines(
   lines: readonly string[],
   subnetOf: (address: Address) => Prefix | undefined,
 ): string[] {
@@ -101,7 +101,7 @@ function textLines(
     })
     .sort((a, b) => compareAddresses(a.address, b.address))
   const bySubnet = Map.groupBy(members, (each) => subnetOf(each.address)?.text)
-  const subnets = [...bySubnet.values()].slice(0, basesMax)
+  const subnets = [...bySubnet.values()].slice(0, maxBaseAddresses)
   const bases = subnets.flatMap(([first]) => first?.address ?? [])
   const columnsByWord = new Map<string, string[][]>()
   for (const [at, base] of bases.entries()) {
@@ -130,11 +130,11 @@ function rankOf(word: string): number {
   return isExact ? 2 : rest.includes('.') ? 3 : 4
 }
 
-function addressesIn(column: string, base: Address | undefined): Address[] {
+function parseOffsetColumn(column: string, base: Address | undefined): Address[] {
   if (!base) return []
   const end = 1n << (base.family === 4 ? 32n : 128n)
-  return column.split(',').flatMap((distance) => {
-    const value = /^[0-9a-f]{1,32}$/.test(distance) ? base.value + BigInt(`0x${distance}`) : end
+  return column.split(',').flatMap((offset) => {
+    const value = /^[0-9a-f]{1,32}$/.test(offset) ? base.value + BigInt(`0x${offset}`) : end
     return value < end ? address(base.family, value) : []
   })
 }

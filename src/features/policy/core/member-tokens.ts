@@ -11,14 +11,14 @@ import { toPrintable } from '../../../core/text/printable.ts'
 
 /** Matches any character that is not allowed in a name in a `starling.allow` label. */
 const disallowedCharacter = /[^\p{L}\p{N}\p{M}_.-]/gu
-const foreignRun = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
+const disallowedRunPattern = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
 
 /**
  * Encodes a project as a unique word, such as `@shop`, `@shop/prod` or `@my%20;job`. Undefined if there is no project.
  */
 export function encodeProjectName({ project, namespace }: Workload): string | undefined {
   if (project === undefined) return undefined
-  const word = [project, ...(namespace ? [namespace] : [])].map(escaped).join('/')
+  const word = [project, ...(namespace ? [namespace] : [])].map(escapeName).join('/')
   if (word.length <= maxDnsNameLength) return `@${word}`
   return `@${[...word].slice(0, maxDnsNameLength).join('')}~${fnv1a(word).toString(16)}`
 }
@@ -31,49 +31,55 @@ export function encodeContainerNames(workload: Workload): string[] {
   // Detect a Nomad job's container by its name. For such a container, `project` is the job's id, and `name` is either
   // `JOB_ID` or `JOB_ID/SUFFIX`, where the suffix identifies one launch of the job.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
-  const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
-  const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
+  const shortNames = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
+  const qualifiedWith = (place: string) =>
+    shortNames.map((each) => (place ? `${each}.${place}` : each))
   // Spell a job's `JOB_ID/SUFFIX` as `JOB_ID-SUFFIX`, as its DNS name does. Otherwise the name would have to be
   // published twice, once with slashes and once with hyphens.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
-  const texts = [...(isJob ? within(own) : []), own, ...within(project)]
+  const texts = [...(isJob ? qualifiedWith(own) : []), own, ...qualifiedWith(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
-  return [...new Set(full)].filter((text) => text && text.length <= maxDnsNameLength).map(escaped)
+  return [...new Set(full)]
+    .filter((text) => text && text.length <= maxDnsNameLength)
+    .map(escapeName)
 }
 
 /**
  * Decodes a container or project name from a node's published member list. Returns the name as it would be written in
  * a `starling.allow` label. Different inputs may give the same result.
  */
-export const decodeNameForAllowLabel = (word: string): string =>
-  isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
+export const decodeNameForAllowLabel = (encodedName: string): string =>
+  needsNoUnescaping(encodedName)
+    ? encodedName.replace(/^@/, '')
+    : replaceDisallowed(decodeNameParts(encodedName).join('.'))
 
 /**
  * True if a published container or project name needs no unescaping, which is nearly always the case. Callers then
  * skip the decoder, which would otherwise dominate the time spent reading a node's list of containers.
  */
-const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
+const needsNoUnescaping = (word: string): boolean =>
+  !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /**
- * Compares `name`, from a `starling.allow` label, with `word`, a project or container name as nodes publish it. The
+ * Compares `name`, from a `starling.allow` label, with `encodedName`, a project or container name as nodes publish it. The
  * comparison is case-sensitive.
  */
-export const isExactNameMatch = (word: string, name: string): boolean =>
-  word.replace(/^@/, '').replace('/', '.') === name
+export const isExactNameMatch = (encodedName: string, name: string): boolean =>
+  encodedName.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats an encoded project name for display. For example, `@shop/prod` becomes "shop in the namespace prod". */
-export const decodeProjectNameForDisplay = (word: string): string =>
-  toPrintable(partsOf(word).join(' in the namespace '))
+export const decodeProjectNameForDisplay = (encodedProject: string): string =>
+  toPrintable(decodeNameParts(encodedProject).join(' in the namespace '))
 
 export const isValidNameInAllowLabel = (name: string): boolean =>
   name.length <= maxDnsNameLength &&
   name.search(disallowedCharacter) < 0 &&
   !name.split('.').includes('')
 
-const escaped = (text: string): string =>
+const escapeName = (text: string): string =>
   text.replace(disallowedCharacter, (each) => `%${each.codePointAt(0)?.toString(16)};`)
 
-const partsOf = (word: string): string[] =>
+const decodeNameParts = (word: string): string[] =>
   word
     .replace(/^@/, '')
     .split('/', 2)
@@ -90,6 +96,6 @@ const replaceDisallowed = (text: string): string =>
   text
     .slice(0, 3 * maxDnsNameLength)
     .split('.')
-    .map((part) => part.split(foreignRun).filter(Boolean).join('-'))
+    .map((part) => part.split(disallowedRunPattern).filter(Boolean).join('-'))
     .filter(Boolean)
     .join('.')

@@ -32,17 +32,17 @@ import {
 } from './member-tokens.ts'
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
-interface Spelling {
+interface ExactMatchState {
   /**
    * The pages that list a container whose name exactly matches the name in the `starling.allow` label. A page is one
    * chunk of a node's published container list.
    */
-  readonly places: Set<ListPageId>
+  readonly pageIds: Set<ListPageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact
    * matches, and not similar spellings such as `Web` for `web`.
    */
-  isBinding: boolean
+  hasExactMatch: boolean
 }
 
 /** A reference from one container's rules to an address group. */
@@ -60,20 +60,20 @@ export class ProjectAddressGroups {
    * Records where the addresses in each group came from. The outer key is a page (one chunk of a node's container
    * list), and the value holds the addresses that the page contributed to each group.
    */
-  readonly #added = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
+  readonly #addressesByPage = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /**
    * The subnets that each node held when we last read its list of containers. If a node's subnets change, its list is
    * read again.
    */
-  readonly #held = new Map<NodeId, readonly Prefix[]>()
-  readonly #stale = new Set<ListPageId>()
+  readonly #subnetsByNode = new Map<NodeId, readonly Prefix[]>()
+  readonly #stalePages = new Set<ListPageId>()
   /**
    * For each project or container name, the address groups that should contain the matching containers. The inner map
    * holds a reference count per group. Names are spelled as in the search index.
    */
-  readonly #wanted = new Map<string, Map<AddressGroup, number>>()
-  readonly #spellings = new WeakMap<AddressGroup, Spelling>()
-  #isTouched = false
+  readonly #groupsByKey = new Map<string, Map<AddressGroup, number>>()
+  readonly #exactMatches = new WeakMap<AddressGroup, ExactMatchState>()
+  #mayHaveMovedAddresses = false
   #hadKeepers = false
 
   constructor(base: Base) {
@@ -81,16 +81,21 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires a reference to the group that holds a project's container addresses. Groups are reference-counted. `word`
-   * is the project's name as nodes publish it, such as `@Shop`. `dnsWord` is its DNS form, such as `@shop`, which is
+   * Acquires a reference to the group that holds a project's container addresses. Groups are reference-counted. `encodedProject`
+   * is the project's name as nodes publish it, such as `@Shop`. `dnsProject` is its DNS form, such as `@shop`, which is
    * the only form that older agents publish.
    */
-  useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
-    const group = this.groups.hold(`project ${word.slice(1)}`)
-    group.title = `project ${decodeProjectNameForDisplay(word)}`
-    return this.#use(
+  acquireProjectGroup(
+    encodedProject: string,
+    dnsProject: string | undefined,
+  ): AddressGroupReference {
+    const group = this.groups.acquire(`project ${encodedProject.slice(1)}`)
+    group.title = `project ${decodeProjectNameForDisplay(encodedProject)}`
+    return this.#addReference(
       group,
-      dnsWord ? [word, indexKeyForProject(dnsWord, { isExact: false })] : [word],
+      dnsProject
+        ? [encodedProject, indexKeyForProject(dnsProject, { isExact: false })]
+        : [encodedProject],
     )
   }
 
@@ -98,17 +103,17 @@ export class ProjectAddressGroups {
    * Returns a reference to the group of addresses that a name in a `starling.allow` label stands for. The name may be
    * a container's or a project's. Similar spellings, such as `Web` for `web`, match only if nothing matches exactly.
    */
-  useName(name: string): AddressGroupReference {
-    const group = this.groups.hold(name)
-    if (!this.#spellings.has(group)) {
-      this.#spellings.set(group, { places: new Set(), isBinding: false })
+  acquireNameGroup(name: string): AddressGroupReference {
+    const group = this.groups.acquire(name)
+    if (!this.#exactMatches.has(group)) {
+      this.#exactMatches.set(group, { pageIds: new Set(), hasExactMatch: false })
       group.title = name.toLowerCase()
     }
-    return this.#use(group, [name.toLowerCase()])
+    return this.#addReference(group, [name.toLowerCase()])
   }
 
   release({ group, keys }: AddressGroupReference): void {
-    for (const key of keys) this.#count(key, group, -1)
+    for (const key of keys) this.#adjustReferenceCount(key, group, -1)
     this.groups.release(group)
   }
 
@@ -118,26 +123,26 @@ export class ProjectAddressGroups {
    */
   update(node: NodeId, list: PagedList): ListPageId[] {
     const places = this.index.update(node, list)
-    for (const place of places) this.#stale.add(place)
-    if (list.size === 0) this.#held.delete(node)
+    for (const place of places) this.#stalePages.add(place)
+    if (list.size === 0) this.#subnetsByNode.delete(node)
     return places
   }
 
   /** Called when addresses may have moved from one node to another. */
-  touched(): void {
-    this.#isTouched = true
+  handleOwnershipChange(): void {
+    this.#mayHaveMovedAddresses = true
   }
 
   flush(): void {
-    if (this.#isTouched) this.#findMoved()
-    for (const group of this.#readStale()) {
-      const spelling = this.#spellings.get(group)
-      if (!spelling || spelling.isBinding === spelling.places.size > 0) continue
-      spelling.isBinding = !spelling.isBinding
-      group.title = spelling.isBinding ? group.text : group.text.toLowerCase()
+    if (this.#mayHaveMovedAddresses) this.#markMovedPagesStale()
+    for (const group of this.#rereadStalePages()) {
+      const spelling = this.#exactMatches.get(group)
+      if (!spelling || spelling.hasExactMatch === spelling.pageIds.size > 0) continue
+      spelling.hasExactMatch = !spelling.hasExactMatch
+      group.title = spelling.hasExactMatch ? group.text : group.text.toLowerCase()
       this.#markStale(group.text.toLowerCase())
     }
-    this.#readStale()
+    this.#rereadStalePages()
   }
 
   /**
@@ -154,8 +159,8 @@ export class ProjectAddressGroups {
         .listOf(node)
         .pages.flatMap(splitPageIntoLines)
         .map(parseProjectMemberLine)) {
-        for (const spelling of member.words.filter(fits).map(decodeNameForAllowLabel)) {
-          const texts = this.#routedTo(node, member.addresses)
+        for (const spelling of member.exactNames.filter(fits).map(decodeNameForAllowLabel)) {
+          const texts = this.#filterRoutedTo(node, member.addresses)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
       }
@@ -168,78 +173,79 @@ export class ProjectAddressGroups {
     return [exact, alike].find(({ length }) => length > 0) ?? all
   }
 
-  #use(group: AddressGroup, keys: readonly string[]): AddressGroupReference {
-    for (const key of keys) this.#count(key, group, 1)
+  #addReference(group: AddressGroup, keys: readonly string[]): AddressGroupReference {
+    for (const key of keys) this.#adjustReferenceCount(key, group, 1)
     return { group, keys }
   }
 
-  #count(key: string, group: AddressGroup, by: 1 | -1): void {
-    const groups = this.#wanted.get(key) ?? new Map<AddressGroup, number>()
+  #adjustReferenceCount(key: string, group: AddressGroup, by: 1 | -1): void {
+    const groups = this.#groupsByKey.get(key) ?? new Map<AddressGroup, number>()
     const uses = (groups.get(group) ?? 0) + by
     if (uses === 0 || !groups.has(group)) this.#markStale(key)
     if (uses > 0) groups.set(group, uses)
     else groups.delete(group)
-    if (groups.size > 0) this.#wanted.set(key, groups)
-    else this.#wanted.delete(key)
+    if (groups.size > 0) this.#groupsByKey.set(key, groups)
+    else this.#groupsByKey.delete(key)
   }
 
   #markStale(key: string): void {
-    for (const place of this.index.placesOf(key)) this.#stale.add(place)
+    for (const place of this.index.pagesContaining(key)) this.#stalePages.add(place)
   }
 
   /**
    * Nodes publish their projects' containers in lists, which are split into pages. Rereads the pages that are marked
    * as stale, and returns the address groups that those pages affect.
    */
-  #readStale(): Set<AddressGroup> {
-    const concerned = new Set<AddressGroup>()
+  #rereadStalePages(): Set<AddressGroup> {
+    const affectedGroups = new Set<AddressGroup>()
     const additions: [AddressGroup, ReadonlySet<string>][] = []
-    for (const place of this.#stale) {
-      const before = this.#added.get(place) ?? new Map<AddressGroup, ReadonlySet<string>>()
-      for (const group of before.keys()) this.#spellings.get(group)?.places.delete(place)
-      const after = this.#read(place)
+    for (const place of this.#stalePages) {
+      const before =
+        this.#addressesByPage.get(place) ?? new Map<AddressGroup, ReadonlySet<string>>()
+      for (const group of before.keys()) this.#exactMatches.get(group)?.pageIds.delete(place)
+      const after = this.#readPage(place)
       for (const [group, texts] of before)
         for (const text of texts) if (!after.get(group)?.has(text)) group.delete(text)
-      for (const group of [...before.keys(), ...after.keys()]) concerned.add(group)
+      for (const group of [...before.keys(), ...after.keys()]) affectedGroups.add(group)
       additions.push(...after)
-      if (after.size > 0) this.#added.set(place, after)
-      else this.#added.delete(place)
+      if (after.size > 0) this.#addressesByPage.set(place, after)
+      else this.#addressesByPage.delete(place)
     }
-    this.#stale.clear()
+    this.#stalePages.clear()
     // Apply removals before additions. An address that has moved within a node's list appears as both, and must end up
     // in the group.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
-    return concerned
+    return affectedGroups
   }
 
-  #findMoved(): void {
-    const hasKeepers = !this.#base.cluster.keepers.isEmpty
-    for (const [node, held] of this.#held) {
-      const isSame = textOf(held) === textOf(this.#subnetsOf(node))
+  #markMovedPagesStale(): void {
+    const hasKeepers = !this.#base.cluster.keptAddressOwners.isEmpty
+    for (const [node, held] of this.#subnetsByNode) {
+      const isSame = subnetsKey(held) === subnetsKey(this.#subnetsOf(node))
       if (isSame && !hasKeepers && !this.#hadKeepers) continue
-      this.#held.delete(node)
-      for (const place of this.index.placesOfNode(node)) this.#stale.add(place)
+      this.#subnetsByNode.delete(node)
+      for (const place of this.index.pageIdsOfNode(node)) this.#stalePages.add(place)
     }
     this.#hadKeepers = hasKeepers
-    this.#isTouched = false
+    this.#mayHaveMovedAddresses = false
   }
 
-  #read(place: ListPageId): Map<AddressGroup, Set<string>> {
+  #readPage(place: ListPageId): Map<AddressGroup, Set<string>> {
     const added = new Map<AddressGroup, Set<string>>()
-    const page = this.index.at(place)
-    if (!page || this.#wanted.size === 0) return added
+    const page = this.index.pageById(place)
+    if (!page || this.#groupsByKey.size === 0) return added
     for (const member of splitPageIntoLines(page.text).map(parseProjectMemberLine)) {
-      for (const word of member.words) {
+      for (const word of member.exactNames) {
         const projects = isEncodedProjectName(word)
-          ? this.#wanted.get(indexKeyForProject(word, member))
+          ? this.#groupsByKey.get(indexKeyForProject(word, member))
           : undefined
-        const names = this.#wanted.get(indexKeyForName(word))
-        const texts = projects || names ? this.#routedTo(page.node, member.addresses) : []
+        const names = this.#groupsByKey.get(indexKeyForName(word))
+        const texts = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
-          const spelling = member.isExact ? this.#spellings.get(group) : undefined
-          if (isExactNameMatch(word, group.text)) spelling?.places.add(place)
-          else if (spelling?.isBinding) continue
+          const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
+          if (isExactNameMatch(word, group.text)) spelling?.pageIds.add(place)
+          else if (spelling?.hasExactMatch) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)
           added.set(group, all)
@@ -253,13 +259,13 @@ export class ProjectAddressGroups {
    * Takes the container addresses that `node` has published (`texts`), and returns those that the cluster routes to
    * `node`. This stops a node from passing off another node's addresses as its own.
    */
-  #routedTo(node: NodeId, texts: readonly string[]): string[] {
-    const held = this.#held.get(node) ?? this.#subnetsOf(node)
-    this.#held.set(node, held)
+  #filterRoutedTo(node: NodeId, texts: readonly string[]): string[] {
+    const held = this.#subnetsByNode.get(node) ?? this.#subnetsOf(node)
+    this.#subnetsByNode.set(node, held)
     return texts.flatMap((text) => {
       const address = parseAddressFast(text)
       if (!address) return []
-      const isOwn = this.#base.cluster.keepers.isEmpty
+      const isOwn = this.#base.cluster.keptAddressOwners.isEmpty
         ? held.some((subnet) => containsAddress(subnet, address))
         : nodeOwningAddress(this.#base, address) === node
       return isOwn ? address.text : []
@@ -274,4 +280,4 @@ export class ProjectAddressGroups {
   }
 }
 
-const textOf = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join()
+const subnetsKey = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join()

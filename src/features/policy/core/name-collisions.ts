@@ -14,42 +14,42 @@ export interface NameCollision {
 }
 
 /** A DNS name, and a project that uses it. */
-type Holding = readonly [word: string, project: string]
+type DnsNameUse = readonly [word: string, project: string]
 
 export class NameCollisionDetector {
   readonly #index: ListPageSearchIndex
-  readonly #stale = new Set<ListPageId>()
+  readonly #stalePages = new Set<ListPageId>()
   /** Counts this host's containers: DNS name → project that uses the name → number of containers. */
-  readonly #own = new Map<string, Map<string, number>>()
+  readonly #localNameCounts = new Map<string, Map<string, number>>()
   /**
    * The projects on other hosts that use the same DNS name as a local project. Each key is the page (one chunk of a
    * host's container list) on which the projects were found.
    */
-  readonly #rivals = new Map<ListPageId, readonly Holding[]>()
+  readonly #collisionsByPage = new Map<ListPageId, readonly DnsNameUse[]>()
 
   constructor(index: ListPageSearchIndex) {
     this.#index = index
   }
 
-  pagesChanged(places: readonly ListPageId[]): void {
-    for (const place of places) this.#stale.add(place)
+  markPagesStale(pageIds: readonly ListPageId[]): void {
+    for (const place of pageIds) this.#stalePages.add(place)
   }
 
-  ownLinesChanged({ added, removed }: LineDiff): void {
-    for (const holding of added.flatMap(holdingsOn)) this.#count(holding, 1)
-    for (const holding of removed.flatMap(holdingsOn)) this.#count(holding, -1)
+  applyLocalChanges({ added, removed }: LineDiff): void {
+    for (const holding of added.flatMap(dnsNameUsesInLine)) this.#adjustCount(holding, 1)
+    for (const holding of removed.flatMap(dnsNameUsesInLine)) this.#adjustCount(holding, -1)
   }
 
-  all(): NameCollision[] {
-    for (const place of this.#stale) {
-      const rivals = this.#own.size > 0 ? this.#rivalsOn(place) : []
-      if (rivals.length > 0) this.#rivals.set(place, rivals)
-      else this.#rivals.delete(place)
+  findCollisions(): NameCollision[] {
+    for (const place of this.#stalePages) {
+      const rivals = this.#localNameCounts.size > 0 ? this.#findCollisionsOnPage(place) : []
+      if (rivals.length > 0) this.#collisionsByPage.set(place, rivals)
+      else this.#collisionsByPage.delete(place)
     }
-    this.#stale.clear()
-    const byWord = Map.groupBy([...this.#rivals.values()].flat().sort(), ([word]) => word)
+    this.#stalePages.clear()
+    const byWord = Map.groupBy([...this.#collisionsByPage.values()].flat().sort(), ([word]) => word)
     return [...byWord].map(([word, rivals]) => {
-      const own = this.#own.get(word)?.keys() ?? []
+      const own = this.#localNameCounts.get(word)?.keys() ?? []
       const words = new Set([...own, ...rivals.map(([, project]) => project)])
       return {
         name: word.replace(/^@/, ''),
@@ -58,25 +58,26 @@ export class NameCollisionDetector {
     })
   }
 
-  #count([word, project]: Holding, by: 1 | -1): void {
-    const projects = this.#own.get(word) ?? new Map<string, number>()
+  #adjustCount([word, project]: DnsNameUse, by: 1 | -1): void {
+    const projects = this.#localNameCounts.get(word) ?? new Map<string, number>()
     const count = (projects.get(project) ?? 0) + by
-    if (count === 0 || !projects.has(project)) this.pagesChanged(this.#index.placesOf(word))
+    if (count === 0 || !projects.has(project))
+      this.markPagesStale(this.#index.pagesContaining(word))
     if (count > 0) projects.set(project, count)
     else projects.delete(project)
-    if (projects.size > 0) this.#own.set(word, projects)
-    else this.#own.delete(word)
+    if (projects.size > 0) this.#localNameCounts.set(word, projects)
+    else this.#localNameCounts.delete(word)
   }
 
-  #rivalsOn(place: ListPageId): Holding[] {
-    return splitPageIntoLines(this.#index.at(place)?.text ?? '').flatMap((line) => {
-      const { isExact, words, plain } = parseProjectMemberLine(line)
-      const project = isExact ? words.find(isEncodedProjectName) : undefined
+  #findCollisionsOnPage(place: ListPageId): DnsNameUse[] {
+    return splitPageIntoLines(this.#index.pageById(place)?.text ?? '').flatMap((line) => {
+      const { isExact, exactNames, dnsNames } = parseProjectMemberLine(line)
+      const project = isExact ? exactNames.find(isEncodedProjectName) : undefined
       const isRival = (word: string) => {
-        const own = this.#own.get(word)
+        const own = this.#localNameCounts.get(word)
         return own !== undefined && (own.size > 1 || !own.has(project ?? ''))
       }
-      return project ? plain.filter(isRival).map((word): Holding => [word, project]) : []
+      return project ? dnsNames.filter(isRival).map((word): DnsNameUse => [word, project]) : []
     })
   }
 }
@@ -86,9 +87,9 @@ export class NameCollisionDetector {
  * just the project's domain. If the project's name has no Latin letter or digit, there is no domain, and the names of
  * its services are returned instead.
  */
-function holdingsOn(line: string): Holding[] {
-  const { words, plain } = parseProjectMemberLine(line)
-  const project = words.find(isEncodedProjectName)
-  const word = plain.find(isEncodedProjectName)
-  return project ? (word ? [word] : plain).map((each) => [each, project]) : []
+function dnsNameUsesInLine(line: string): DnsNameUse[] {
+  const { exactNames, dnsNames } = parseProjectMemberLine(line)
+  const project = exactNames.find(isEncodedProjectName)
+  const word = dnsNames.find(isEncodedProjectName)
+  return project ? (word ? [word] : dnsNames).map((each) => [each, project]) : []
 }

@@ -20,7 +20,7 @@ import { buildLocalContainer, type LocalContainer } from './layout.ts'
 import type { ObservedBridgePort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
 
-type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
+type ReuseGuard = Pick<AddressReuseGuard, 'update' | 'blockedUntil'>
 
 export class ContainerToBridgePortMatcher {
   /** All containers on this host. The array is replaced only when a container changes. */
@@ -32,29 +32,29 @@ export class ContainerToBridgePortMatcher {
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** All bridge ports except the veths of containers that have a lease. */
   otherPorts: readonly ObservedBridgePort[] = []
-  readonly #reuse: Holds
+  readonly #reuseGuard: ReuseGuard
   readonly #recheck: Pick<Timer, 'dueBy'>
-  readonly #placed = new WeakMap<ContainerIsolation, LocalContainer>()
+  readonly #containerCache = new WeakMap<ContainerIsolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
   readonly #portsByName = new Map<string, ObservedBridgePort>()
   /** The number of address leases on each bridge port, by the port's interface name. */
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers whose policy rules match on CIDR ranges (IP blocks). */
-  readonly #withBlocks = new Set<LocalContainer>()
-  #attached: readonly ContainerLeases[] = []
+  readonly #containersWithIpBlocks = new Set<LocalContainer>()
+  #containerLeases: readonly ContainerLeases[] = []
   #isolations: readonly ContainerIsolation[] = []
   #ports: readonly ObservedBridgePort[] = []
   /** True if any container's bridge port has changed since the last call to `update`. */
-  #isOutdated = false
+  #havePortsChanged = false
 
   /** This class sets the `recheck` timer when it needs another call to `update`. */
-  constructor(reuse: Holds, recheck: Pick<Timer, 'dueBy'>) {
-    this.#reuse = reuse
+  constructor(reuseGuard: ReuseGuard, recheck: Pick<Timer, 'dueBy'>) {
+    this.#reuseGuard = reuseGuard
     this.#recheck = recheck
   }
 
-  get hasBlocks(): boolean {
-    return this.#withBlocks.size > 0
+  get hasIpBlockRules(): boolean {
+    return this.#containersWithIpBlocks.size > 0
   }
 
   containerAt(address: string): LocalContainer | undefined {
@@ -62,22 +62,24 @@ export class ContainerToBridgePortMatcher {
   }
 
   /** True if the container's MAC address has changed since the container was matched with its bridge port. */
-  hasOtherMac({ port }: LocalContainer): boolean {
+  hasMacChanged({ port }: LocalContainer): boolean {
     return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
   }
 
-  portsRead(ports: readonly ObservedBridgePort[]): void {
+  updatePorts(ports: readonly ObservedBridgePort[]): void {
     const { added, removed } = diffByIdentity(this.#ports, ports)
     this.#ports = ports
     for (const { name } of removed) this.#portsByName.delete(name)
     for (const port of added) this.#portsByName.set(port.name, port)
-    this.#isOutdated ||= [...added, ...removed].some(({ name }) => this.#leasesOnPort.has(name))
+    this.#havePortsChanged ||= [...added, ...removed].some(({ name }) =>
+      this.#leasesOnPort.has(name),
+    )
   }
 
   /** True if any of these containers may not have been matched with a bridge port yet. */
-  mayLackPorts(attached: readonly ContainerLeases[]): boolean {
-    if (this.#isOutdated) return true
-    const { added } = diffByIdentity(this.#attached, attached)
+  mayLackPorts(containerLeases: readonly ContainerLeases[]): boolean {
+    if (this.#havePortsChanged) return true
+    const { added } = diffByIdentity(this.#containerLeases, containerLeases)
     const unsettled = [...this.unsettled].map(({ leases }) => leases)
     return ![...added, ...unsettled].every((leases) => this.#havePorts(leases))
   }
@@ -86,9 +88,12 @@ export class ContainerToBridgePortMatcher {
    * Finds the bridge port of each local container. The arguments are parallel arrays: `attached[i]` holds a
    * container's leases, and `isolations[i]` holds its policy.
    */
-  update(attached: readonly ContainerLeases[], isolations: readonly ContainerIsolation[]): void {
+  update(
+    containerLeases: readonly ContainerLeases[],
+    isolations: readonly ContainerIsolation[],
+  ): void {
     const before = this.containers
-    const ofLeases = commonHeadAndTailLengths(this.#attached, attached)
+    const ofLeases = commonHeadAndTailLengths(this.#containerLeases, containerLeases)
     const ofIsolations = commonHeadAndTailLengths(this.#isolations, isolations)
     const head = Math.min(ofLeases.head, ofIsolations.head)
     const tail = Math.min(ofLeases.tail, ofIsolations.tail)
@@ -96,37 +101,44 @@ export class ContainerToBridgePortMatcher {
     const after = isolations.map((isolation, at) => {
       const fromEnd = at - isolations.length
       const known = at < head ? before[at] : -fromEnd <= tail ? before.at(fromEnd) : undefined
-      if (known && !this.#isOutdated && !this.unsettled.has(known)) return known
-      const container = this.#place(attached[at] as ContainerLeases, isolation)
+      if (known && !this.#havePortsChanged && !this.unsettled.has(known)) return known
+      const container = this.#matchToPort(containerLeases[at] as ContainerLeases, isolation)
       if (!this.#isSettled(container)) unsettled.add(container)
       return container
     })
     const change = diffByIdentity(before, after)
     if (change.added.length + change.removed.length > 0) this.containers = after
-    this.#index(change)
-    this.#reuse.update(change)
+    this.#updateIndexes(change)
+    this.#reuseGuard.update(change)
     this.unsettled = unsettled
     this.otherPorts = this.#ports.filter(
       ({ name, isVeth }) => !isVeth || !this.#leasesOnPort.has(name),
     )
-    this.#attached = attached
+    this.#containerLeases = containerLeases
     this.#isolations = isolations
-    this.#isOutdated = false
+    this.#havePortsChanged = false
   }
 
-  #place(leases: ContainerLeases, isolation: ContainerIsolation): LocalContainer {
-    const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
+  #matchToPort(leases: ContainerLeases, isolation: ContainerIsolation): LocalContainer {
+    const waitsUntil = this.#reuseGuard.blockedUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
-    const isHeld = waitsUntil !== undefined
+    const isBlockedAfterReuse = waitsUntil !== undefined
     const port = leases.find((each) => each.port && this.#portsByName.has(each.port.name))?.port
     const siblings = this.#portsByName.get(port?.name ?? '')?.siblings ?? []
     // Return the cached `LocalContainer` if nothing has changed. A new object would cause the container's firewall
     // rules to be regenerated.
-    const known = this.#placed.get(isolation)
-    const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
+    const known = this.#containerCache.get(isolation)
+    const isSame =
+      known?.leases === leases &&
+      known.port === port &&
+      known.isBlockedAfterReuse === isBlockedAfterReuse
     if (isSame && isEqual(known.otherNetworks.ports, siblings)) return known
-    const container = buildLocalContainer(leases, isolation, { port, siblings, isHeld })
-    this.#placed.set(isolation, container)
+    const container = buildLocalContainer(leases, isolation, {
+      port,
+      siblings,
+      isBlockedAfterReuse,
+    })
+    this.#containerCache.set(isolation, container)
     return container
   }
 
@@ -136,21 +148,21 @@ export class ContainerToBridgePortMatcher {
 
   #isSettled(container: LocalContainer): boolean {
     const { leases, identity, mistake, ignored = [] } = container
-    const isReported =
-      identity === undefined || !!mistake || ignored.length > 0 || this.hasOtherMac(container)
-    return !isReported && this.#havePorts(leases) && leases.every(({ former }) => !former)
+    const hasProblem =
+      identity === undefined || !!mistake || ignored.length > 0 || this.hasMacChanged(container)
+    return !hasProblem && this.#havePorts(leases) && leases.every(({ former }) => !former)
   }
 
-  #index({ added, removed }: AddedAndRemovedItems<LocalContainer>): void {
+  #updateIndexes({ added, removed }: AddedAndRemovedItems<LocalContainer>): void {
     for (const container of removed) {
       for (const { text } of container.addresses) this.#byAddress.delete(text)
       this.#countLeases(container, -1)
-      this.#withBlocks.delete(container)
+      this.#containersWithIpBlocks.delete(container)
     }
     for (const container of added) {
       for (const { text } of container.addresses) this.#byAddress.set(text, container)
       this.#countLeases(container, 1)
-      if (container.ingress.rules?.some(hasBlocks)) this.#withBlocks.add(container)
+      if (container.ingress.rules?.some(usesIpBlocks)) this.#containersWithIpBlocks.add(container)
     }
   }
 
@@ -163,4 +175,4 @@ export class ContainerToBridgePortMatcher {
   }
 }
 
-const hasBlocks = memoized(({ peers }: AllowRule) => peers.some(({ kind }) => kind === 'blocks'))
+const usesIpBlocks = memoized(({ peers }: AllowRule) => peers.some(({ kind }) => kind === 'blocks'))

@@ -16,37 +16,37 @@ import {
 } from './objects.ts'
 import { PodIndex } from './pod-index.ts'
 
-type Meaning = PodSelection | PortName
+type GroupDefinition = PodSelection | PortName
 
 export class PodAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new PodIndex((...change) => this.#move(...change))
-  readonly #meanings = new WeakMap<AddressGroup, Meaning>()
-  readonly #namespaces = new Map<string, PackedKeyValues>()
+  readonly index = new PodIndex((...change) => this.#handleAddressMoved(...change))
+  readonly #definitions = new WeakMap<AddressGroup, GroupDefinition>()
+  readonly #namespaceLabels = new Map<string, PackedKeyValues>()
   /** The number of Pod addresses, by namespace and then by profile (the labels and named ports that replicas share). */
-  readonly #addresses = new Map<string, Map<SharedPodAttributes, number>>()
+  readonly #addressCounts = new Map<string, Map<SharedPodAttributes, number>>()
 
-  use(meaning: Meaning): AddressGroup {
-    const group = this.groups.use(textOf(meaning), { hasPorts: meaning.kind === 'name' })
-    this.#meanings.set(group, meaning)
+  use(definition: GroupDefinition): AddressGroup {
+    const group = this.groups.use(groupKeyOf(definition), { hasPorts: definition.kind === 'name' })
+    this.#definitions.set(group, definition)
     return group
   }
 
   /**
-   * Returns the key and the member count of the address group that `meaning` describes, without creating the group.
+   * Returns the key and the member count of the address group that `definition` describes, without creating the group.
    */
-  sizeOf(meaning: Meaning): readonly [text: string, members: number] {
-    const text = textOf(meaning)
+  sizeOf(definition: GroupDefinition): readonly [text: string, members: number] {
+    const text = groupKeyOf(definition)
     const known = this.groups.find(text)
     if (known) return [text, known.size]
     let size = 0
-    for (const [namespace, profiles] of this.#addresses) {
-      if (!this.#covers(meaning, namespace)) continue
+    for (const [namespace, profiles] of this.#addressCounts) {
+      if (!this.#matchesNamespace(definition, namespace)) continue
       for (const [profile, count] of profiles) {
         const each =
-          meaning.kind === 'name'
+          definition.kind === 'name'
             ? valuesForKey(profile.ports, text).length
-            : Number(selects(meaning, profile))
+            : Number(matchesPodLabels(definition, profile))
         size += each * count
       }
     }
@@ -57,45 +57,48 @@ export class PodAddressGroups {
    * Drops the address groups that no rule uses, and fills new groups with the addresses of matching Pods. Call it
    * after every rule has requested its groups through `use`.
    */
-  settle(): void {
-    const added = this.groups.settle()
+  pruneAndPopulate(): void {
+    const added = this.groups.dropUnused()
     if (added.length === 0) return
-    const groupsOf = this.#matcher(added)
+    const groupsOf = this.#createGroupMatcher(added)
     this.index.forEach((address, { profile }) => {
       for (const group of groupsOf(profile))
         for (const element of this.#elements(group, address, profile)) group.add(element)
     })
   }
 
-  namespaceChanged(name: string, labels: PackedKeyValues | undefined): void {
+  updateNamespace(name: string, labels: PackedKeyValues | undefined): void {
     const covering = () =>
       new Set(
-        [...this.groups.all()].filter((group) => this.#covers(this.#meanings.get(group), name)),
+        [...this.groups.all()].filter((group) =>
+          this.#matchesNamespace(this.#definitions.get(group), name),
+        ),
       )
     const before = covering()
-    if (labels === undefined) this.#namespaces.delete(name)
-    else this.#namespaces.set(name, labels)
+    if (labels === undefined) this.#namespaceLabels.delete(name)
+    else this.#namespaceLabels.set(name, labels)
     const after = covering()
     const changed = [...before, ...after].filter((group) => before.has(group) !== after.has(group))
     if (changed.length === 0) return
     this.index.forEach((address, { profile }) => {
       if (profile.namespace !== name) return
       for (const group of changed) {
-        if (after.has(group) && selects(this.#meanings.get(group), profile)) group.add(address)
+        if (after.has(group) && matchesPodLabels(this.#definitions.get(group), profile))
+          group.add(address)
         else group.delete(address)
       }
     })
   }
 
-  #move(address: string, before: Pod | undefined, after: Pod | undefined): void {
+  #handleAddressMoved(address: string, before: Pod | undefined, after: Pod | undefined): void {
     if (before?.profile === after?.profile) return
-    if (before) this.#count(before.profile, -1)
-    if (after) this.#count(after.profile, 1)
+    if (before) this.#adjustAddressCount(before.profile, -1)
+    if (after) this.#adjustAddressCount(after.profile, 1)
     for (const group of this.groups.all()) {
       const [had, has] = [before, after].map((pod) =>
         pod &&
-        this.#covers(this.#meanings.get(group), pod.profile.namespace) &&
-        selects(this.#meanings.get(group), pod.profile)
+        this.#matchesNamespace(this.#definitions.get(group), pod.profile.namespace) &&
+        matchesPodLabels(this.#definitions.get(group), pod.profile)
           ? this.#elements(group, address, pod.profile)
           : [],
       )
@@ -104,21 +107,21 @@ export class PodAddressGroups {
     }
   }
 
-  #count(profile: SharedPodAttributes, more: number): void {
+  #adjustAddressCount(profile: SharedPodAttributes, delta: number): void {
     const profiles =
-      this.#addresses.get(profile.namespace) ?? new Map<SharedPodAttributes, number>()
-    const count = (profiles.get(profile) ?? 0) + more
+      this.#addressCounts.get(profile.namespace) ?? new Map<SharedPodAttributes, number>()
+    const count = (profiles.get(profile) ?? 0) + delta
     if (count > 0) profiles.set(profile, count)
     else profiles.delete(profile)
-    if (profiles.size > 0) this.#addresses.set(profile.namespace, profiles)
-    else this.#addresses.delete(profile.namespace)
+    if (profiles.size > 0) this.#addressCounts.set(profile.namespace, profiles)
+    else this.#addressCounts.delete(profile.namespace)
   }
 
   /**
    * Returns a function that finds which of `groups` a Pod belongs to, given its profile (namespace, labels and named
    * ports). Results are cached per namespace and per profile.
    */
-  #matcher(
+  #createGroupMatcher(
     groups: readonly AddressGroup[],
   ): (profile: SharedPodAttributes) => readonly AddressGroup[] {
     const byNamespace = new Map<string, readonly AddressGroup[]>()
@@ -127,10 +130,10 @@ export class PodAddressGroups {
       const { namespace } = profile
       const covering =
         byNamespace.get(namespace) ??
-        groups.filter((group) => this.#covers(this.#meanings.get(group), namespace))
+        groups.filter((group) => this.#matchesNamespace(this.#definitions.get(group), namespace))
       const found =
         byProfile.get(profile) ??
-        covering.filter((group) => selects(this.#meanings.get(group), profile))
+        covering.filter((group) => matchesPodLabels(this.#definitions.get(group), profile))
       byNamespace.set(namespace, covering)
       if (covering.length > 0) byProfile.set(profile, found)
       return found
@@ -138,14 +141,14 @@ export class PodAddressGroups {
   }
 
   /**
-   * True if the Pod group described by `meaning` can include Pods from `namespace`. If the namespace's labels are
+   * True if the Pod group described by `definition` can include Pods from `namespace`. If the namespace's labels are
    * unknown, no label selector matches, not even one that only requires a label to be absent.
    */
-  #covers(meaning: Meaning | undefined, namespace: string): boolean {
-    if (meaning?.kind !== 'pods') return true
-    if (typeof meaning.namespaces === 'string') return meaning.namespaces === namespace
-    const labels = this.#namespaces.get(namespace)
-    return labels !== undefined && matchesSelector(meaning.namespaces, labels)
+  #matchesNamespace(definition: GroupDefinition | undefined, namespace: string): boolean {
+    if (definition?.kind !== 'pods') return true
+    if (typeof definition.namespaces === 'string') return definition.namespaces === namespace
+    const labels = this.#namespaceLabels.get(namespace)
+    return labels !== undefined && matchesSelector(definition.namespaces, labels)
   }
 
   #elements(group: AddressGroup, address: string, { ports }: SharedPodAttributes): string[] {
@@ -154,11 +157,13 @@ export class PodAddressGroups {
   }
 }
 
-const selects = (meaning: Meaning | undefined, { labels }: SharedPodAttributes): boolean =>
-  meaning?.kind !== 'pods' || matchesSelector(meaning.pods, labels)
+const matchesPodLabels = (
+  definition: GroupDefinition | undefined,
+  { labels }: SharedPodAttributes,
+): boolean => definition?.kind !== 'pods' || matchesSelector(definition.pods, labels)
 
-const textOf = (meaning: Meaning): string =>
-  meaning.kind === 'name' ? namedPortKey(meaning) : describePodSelection(meaning)
+const groupKeyOf = (definition: GroupDefinition): string =>
+  definition.kind === 'name' ? namedPortKey(definition) : describePodSelection(definition)
 
 export const namedPortKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
   `${name}/${protocol}`

@@ -32,7 +32,7 @@ const lingerMs = 30_000
 /** How long other nodes usually take to update their rules after we publish a Pod's address. */
 const propagationMs = 100
 
-interface Line {
+interface PodListEntry {
   readonly text: string
   /** When the Kubernetes API server caught up with this line, by reporting the same Pod at the same address. */
   readonly agreedAt?: Millis
@@ -40,7 +40,7 @@ interface Line {
   sentAt?: Millis | undefined
 }
 
-type Places = readonly (readonly [address: string, place: PodReference])[]
+type PublishedPods = readonly (readonly [address: string, place: PodReference])[]
 
 export class PodAddressPublisher {
   readonly #context: AgentContext
@@ -49,24 +49,24 @@ export class PodAddressPublisher {
   readonly #list: PublishedContainerList
   readonly #expiry: Timer
   /** The lines of the Pod list that this node publishes, by address. */
-  #own = new Map<string, Line>()
+  #ownEntries = new Map<string, PodListEntry>()
   readonly #lists = new Map<NodeId, PagedList>()
   /** The address-to-Pod pairs that each other node has published, without any addresses that the node does not own. */
-  readonly #places = new Map<NodeId, Places>()
-  readonly #stale = new Set<NodeId>()
+  readonly #podsByNode = new Map<NodeId, PublishedPods>()
+  readonly #staleNodes = new Set<NodeId>()
 
   constructor(context: AgentContext, base: Base, index: PodIndex) {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#list = base.lists.own(podListDefinition)
-    base.lists.follow(podListDefinition, ({ node, after }) => {
+    this.#list = base.lists.openOwnList(podListDefinition)
+    base.lists.subscribe(podListDefinition, ({ node, after }) => {
       if (after.size > 0) this.#lists.set(node, after)
       else this.#lists.delete(node)
-      this.#stale.add(node)
+      this.#staleNodes.add(node)
       context.wake('host')
     })
-    this.#expiry = context.timer('pods-expiry', () => this.#publish('cleanup'))
+    this.#expiry = context.createTimer('pods-expiry', () => this.#publish('cleanup'))
   }
 
   /**
@@ -74,7 +74,7 @@ export class PodAddressPublisher {
    * if there is no need to wait.
    */
   admittedAt(address: string): Millis {
-    const line = this.#own.get(address)
+    const line = this.#ownEntries.get(address)
     if (!line || line.agreedAt !== undefined || this.#base.cluster.records.size < 2) return 0
     return (line.sentAt ?? Number.POSITIVE_INFINITY) + propagationMs
   }
@@ -83,52 +83,52 @@ export class PodAddressPublisher {
    * Updates the list of Pod addresses that this node publishes. `leased` maps each local address to its Pod's key, or
    * to an empty string if the container is not a Pod.
    */
-  set(leased: ReadonlyMap<string, string>): void {
-    const before = this.#own
-    this.#own = new Map()
+  updateLeases(leased: ReadonlyMap<string, string>): void {
+    const before = this.#ownEntries
+    this.#ownEntries = new Map()
     let isUrgent = false
     for (const [address, key] of leased) {
       const pod = this.#index.pod(key)
       const text = pod ? `${address} ${key} ${pod.createdSeconds}` : address
       const old = before.get(address)?.text === text ? before.get(address) : undefined
-      const isNeeded = this.#index.reportedAt(address) !== pod
+      const isNeeded = this.#index.podReportedAt(address) !== pod
       isUrgent ||= isNeeded && !old
-      if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
-      else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
+      if (isNeeded) this.#ownEntries.set(address, { text, sentAt: old?.sentAt })
+      else if (old) this.#ownEntries.set(address, { agreedAt: this.#context.now, ...old })
     }
     // Publish new entries urgently (`stop` is the highest priority). Until other nodes learn that an address has a new
     // Pod, they may give it the permissions of the Pod that had the address before.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
-  changed({ node }: RecordChange): void {
-    if (node === this.#context.config.self) this.#sent()
+  handleRecordChange({ node }: RecordChange): void {
+    if (node === this.#context.config.self) this.#recordPublishTimes()
   }
 
   /** Marks the other nodes' Pod lists for rereading. Called when an address may now belong to a different node. */
-  touched(): void {
-    for (const node of this.#places.keys()) this.#stale.add(node)
+  markListsStale(): void {
+    for (const node of this.#podsByNode.keys()) this.#staleNodes.add(node)
   }
 
   /** Applies changes in other nodes' Pod lists to the address-to-Pod index. */
   flush(): void {
-    const nodes = [...this.#stale]
-    this.#stale.clear()
+    const nodes = [...this.#staleNodes]
+    this.#staleNodes.clear()
     const changes = new Map<string, PodReference | undefined>()
     // Process removals first, because an address may move from one node to another.
     for (const node of nodes)
-      for (const [address] of this.#places.get(node) ?? []) changes.set(address, undefined)
+      for (const [address] of this.#podsByNode.get(node) ?? []) changes.set(address, undefined)
     for (const node of nodes) {
       const record = this.#base.cluster.records.record(node)
-      const places = record ? this.#placesIn(record) : []
-      if (this.#lists.has(node)) this.#places.set(node, places)
-      else this.#places.delete(node)
-      for (const [address, place] of places) changes.set(address, place)
+      const places = record ? this.#readPublishedPods(record) : []
+      if (this.#lists.has(node)) this.#podsByNode.set(node, places)
+      else this.#podsByNode.delete(node)
+      for (const [address, reference] of places) changes.set(address, reference)
     }
-    for (const [address, place] of changes) this.#index.published(address, place)
+    for (const [address, reference] of changes) this.#index.setPublishedPod(address, reference)
   }
 
-  #placesIn(record: NodeRecord): Places {
+  #readPublishedPods(record: NodeRecord): PublishedPods {
     const { name, origin } = record
     const list = this.#lists.get(origin)
     return (list ? allLinesOfList(list) : []).flatMap((line) => {
@@ -139,9 +139,9 @@ export class PodAddressPublisher {
     })
   }
 
-  #sent(): void {
+  #recordPublishTimes(): void {
     const texts = new Set(allLinesOfList(this.#list.published))
-    for (const line of this.#own.values())
+    for (const line of this.#ownEntries.values())
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }
 
@@ -153,9 +153,9 @@ export class PodAddressPublisher {
     const needed: string[] = []
     const lingering: string[] = []
     let endsAt: Millis | undefined
-    for (const [address, { text, agreedAt }] of this.#own) {
+    for (const [address, { text, agreedAt }] of this.#ownEntries) {
       if (agreedAt === undefined) needed.push(text)
-      else if (agreedAt + lingerMs <= this.#context.now) this.#own.delete(address)
+      else if (agreedAt + lingerMs <= this.#context.now) this.#ownEntries.delete(address)
       else {
         lingering.push(text)
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)

@@ -51,7 +51,7 @@ export type KubernetesObjectChange = { readonly key: string } & (
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
 )
 
-const recountChanges = 100
+const changesBeforeRecount = 100
 
 export const createFeatureCore: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(
@@ -64,94 +64,101 @@ export class PodPolicySource implements PolicySource {
   readonly mode = 'policies'
   isKnown = false
   /** The Kubernetes resource kinds whose initial LIST request is overdue. */
-  #late: readonly string[] = []
+  #overdueKinds: readonly string[] = []
   readonly #groups = new PodAddressGroups()
-  readonly #list: PodAddressPublisher | undefined
+  readonly #publisher: PodAddressPublisher | undefined
   /** The Pods that run on this node. */
-  readonly #pods = new Map<string, Pod>()
+  readonly #localPods = new Map<string, Pod>()
   /** The NetworkPolicies, by namespace and then by key. */
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
   /** The namespaces of this node's Pods. */
-  #namespaces: ReadonlySet<string> = new Set()
+  #localNamespaces: ReadonlySet<string> = new Set()
   /** The policies that are too large to be included in the rules, each with the limit that it exceeds. */
-  #oversized: ReadonlyMap<string, string> = new Map()
+  #oversizedPolicies: ReadonlyMap<string, string> = new Map()
   /**
-   * The number of changes to Kubernetes objects since `#oversized` was computed. Once it reaches `recountChanges`, the
+   * The number of changes to Kubernetes objects since `#oversizedPolicies` was computed. Once it reaches `changesBeforeRecount`, the
    * policies' sizes are measured again.
    */
-  #changes = 0
+  #changesSinceRecount = 0
   /**
-   * Caches the compiled rules during one `classify` call, so that Pods can share them. Keyed by policy rule, and then
+   * Caches the compiled rules during one `computePolicies` call, so that Pods can share them. Keyed by policy rule, and then
    * by the Pod's named ports.
    */
-  #rules = new Map<PolicyRule, Map<string, AllowRule>>()
+  #compiledRules = new Map<PolicyRule, Map<string, AllowRule>>()
 
   /**
-   * If `listOf` is given, it creates a publisher that lets nodes exchange Pod addresses directly. Otherwise this node
+   * If `createPublisher` is given, it creates a publisher that lets nodes exchange Pod addresses directly. Otherwise this node
    * learns about other nodes' Pods only from the API server.
    */
-  constructor(listOf?: (index: PodIndex) => PodAddressPublisher) {
-    this.#list = listOf?.(this.#groups.index)
+  constructor(createPublisher?: (index: PodIndex) => PodAddressPublisher) {
+    this.#publisher = createPublisher?.(this.#groups.index)
   }
 
   get groups(): AddressGroups {
     return this.#groups.groups
   }
 
-  get isAwaited(): boolean {
-    return !this.isKnown && this.#late.length === 0
+  get isLoading(): boolean {
+    return !this.isKnown && this.#overdueKinds.length === 0
   }
 
   handle(event: FeatureEvent): boolean {
-    if (event.type === 'lists-late') this.#late = event.kinds
+    if (event.type === 'lists-late') this.#overdueKinds = event.kinds
     if (event.type !== 'objects-changed') return event.type === 'lists-late'
     const hadPolicies = this.#policies.size > 0
-    let isConcerned = !this.isKnown
-    for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
+    let affectsLocalPods = !this.isKnown
+    for (const change of event.changes) affectsLocalPods = this.#apply(change) || affectsLocalPods
     this.isKnown = true
     // Count changes while any policy is too large to enforce, because it may fit again once Pods on other nodes are
-    // deleted. Measuring policy sizes is slow, so it is repeated only every `recountChanges` changes.
-    if (this.#oversized.size > 0) this.#changes += event.changes.length
-    const isResized =
-      this.groups.size > policyLimits.members.most || this.#changes >= recountChanges
-    return isConcerned || isResized || hadPolicies !== this.#policies.size > 0
+    // deleted. Measuring policy sizes is slow, so it is repeated only every `changesBeforeRecount` changes.
+    if (this.#oversizedPolicies.size > 0) this.#changesSinceRecount += event.changes.length
+    const needsRecount =
+      this.groups.size > policyLimits.members.max ||
+      this.#changesSinceRecount >= changesBeforeRecount
+    return affectsLocalPods || needsRecount || hadPolicies !== this.#policies.size > 0
   }
 
-  changed(change: RecordChange): boolean {
-    this.#list?.changed(change)
+  handleRecordChange(change: RecordChange): boolean {
+    this.#publisher?.handleRecordChange(change)
     return false
   }
 
-  touched(): void {
-    this.#list?.touched()
+  handleTopologyChange(): void {
+    this.#publisher?.markListsStale()
   }
 
-  classify(containers: readonly ContainerLeases[]): ContainerIsolation[] {
+  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),
     )
-    this.#groups.index.leased(new Map(leased.map(([address, found]) => [address, found?.[1]])))
+    this.#groups.index.setLeasedPods(
+      new Map(leased.map(([address, found]) => [address, found?.[1]])),
+    )
     const needed = this.#policies.size > 0 ? leased : []
-    this.#list?.set(new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])))
-    this.#namespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
-    const selecting = pods.map((found) => (found ? this.#selecting(found[1].profile) : []))
-    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<PackedKeyValues> }>()
+    this.#publisher?.updateLeases(
+      new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])),
+    )
+    this.#localNamespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
+    const selecting = pods.map((found) => (found ? this.#policiesSelecting(found[1].profile) : []))
+    const inUse = new Map<string, { policy: NetworkPolicy; portMappings: Set<PackedKeyValues> }>()
     for (const [at, found] of pods.entries())
       for (const [key, policy] of selecting[at] ?? []) {
-        const variants = inUse.get(key)?.variants ?? new Set()
-        inUse.set(key, { policy, variants: variants.add(found?.[1].profile.ports ?? '') })
+        const variants = inUse.get(key)?.portMappings ?? new Set()
+        inUse.set(key, { policy, portMappings: variants.add(found?.[1].profile.ports ?? '') })
       }
-    this.#oversized = findOversizedPolicies(inUse, (meaning) => this.#groups.sizeOf(meaning))
-    this.#changes = 0
-    this.#rules = new Map()
+    this.#oversizedPolicies = findOversizedPolicies(inUse, (meaning) =>
+      this.#groups.sizeOf(meaning),
+    )
+    this.#changesSinceRecount = 0
+    this.#compiledRules = new Map()
     const isolations = containers.map(([lease], at): ContainerIsolation => {
       const [name, pod] = pods[at] ?? []
       return name && pod
         ? this.#isolationOf(name, pod.profile, selecting[at] ?? [])
-        : withoutPod(lease)
+        : isolationWithoutPod(lease)
     })
-    this.#groups.settle()
+    this.#groups.pruneAndPopulate()
     return isolations
   }
 
@@ -166,16 +173,17 @@ export class PodPolicySource implements PolicySource {
   }
 
   admittedAt(address: string): Millis {
-    return this.#list?.admittedAt(address) ?? 0
+    return this.#publisher?.admittedAt(address) ?? 0
   }
 
-  fill(): void {
-    this.#list?.flush()
+  updateGroups(): void {
+    this.#publisher?.flush()
   }
 
   problems(): Problem[] {
-    if (!this.isKnown) return this.isAwaited ? [] : [{ code: 'policy-unlisted', kinds: this.#late }]
-    return [...this.#oversized]
+    if (!this.isKnown)
+      return this.isLoading ? [] : [{ code: 'policy-unlisted', kinds: this.#overdueKinds }]
+    return [...this.#oversizedPolicies]
       .sort()
       .map(([policy, limit]) => ({ code: 'policy-too-large', policy, limit }))
   }
@@ -184,14 +192,14 @@ export class PodPolicySource implements PolicySource {
   #apply(change: KubernetesObjectChange): boolean {
     const { key } = change
     if (change.kind === 'namespace') {
-      this.#groups.namespaceChanged(key, change.after)
+      this.#groups.updateNamespace(key, change.after)
       return false
     }
     if (change.kind === 'pod') {
-      const isAtLease = this.#groups.index.podChanged(key, change.after)
-      const wasLocal = this.#pods.delete(key)
-      if (change.after?.uid !== undefined) this.#pods.set(key, change.after)
-      return isAtLease || wasLocal || this.#pods.has(key)
+      const isAtLease = this.#groups.index.updatePod(key, change.after)
+      const wasLocal = this.#localPods.delete(key)
+      if (change.after?.uid !== undefined) this.#localPods.set(key, change.after)
+      return isAtLease || wasLocal || this.#localPods.has(key)
     }
     const [namespace = ''] = key.split('/')
     const policies = this.#policies.get(namespace) ?? new Map<string, NetworkPolicy>()
@@ -199,7 +207,7 @@ export class PodPolicySource implements PolicySource {
     else policies.delete(key)
     if (policies.size > 0) this.#policies.set(namespace, policies)
     else this.#policies.delete(namespace)
-    return this.#namespaces.has(namespace)
+    return this.#localNamespaces.has(namespace)
   }
 
   /**
@@ -207,17 +215,17 @@ export class PodPolicySource implements PolicySource {
    * recreated under the same name.
    */
   #podOf(lease: Lease): readonly [key: string, pod: Pod] | undefined {
-    const key = podKeyOf(lease) ?? this.#newestAt(lease.address.text) ?? ''
-    const pod = this.#pods.get(key)
+    const key = podKeyOf(lease) ?? this.#newestPodKeyAt(lease.address.text) ?? ''
+    const pod = this.#localPods.get(key)
     return pod && pod.uid === (lease.workload?.podUid ?? pod.uid) ? [key, pod] : undefined
   }
 
-  #newestAt(address: string): string | undefined {
-    const showing = [...this.#pods].filter(([, pod]) => podAddressesOf(pod).includes(address))
+  #newestPodKeyAt(address: string): string | undefined {
+    const showing = [...this.#localPods].filter(([, pod]) => podAddressesOf(pod).includes(address))
     return showing.sort(([, a], [, b]) => b.createdSeconds - a.createdSeconds)[0]?.[0]
   }
 
-  #selecting({ namespace, labels }: SharedPodAttributes): Selecting {
+  #policiesSelecting({ namespace, labels }: SharedPodAttributes): SelectingPolicies {
     return [...(this.#policies.get(namespace) ?? [])].filter(([, { pods }]) =>
       matchesSelector(pods, labels),
     )
@@ -226,7 +234,7 @@ export class PodPolicySource implements PolicySource {
   #isolationOf(
     name: string,
     profile: SharedPodAttributes,
-    selecting: Selecting,
+    selecting: SelectingPolicies,
   ): ContainerIsolation {
     const directionOf = (direction: 'ingress' | 'egress'): IngressOrEgressPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
@@ -234,26 +242,29 @@ export class PodPolicySource implements PolicySource {
         return unrestrictedPolicy(`no NetworkPolicy selects it for ${direction}`)
       const server = direction === 'ingress' ? profile : undefined
       const rules = covering
-        .filter(([key]) => !this.#oversized.has(key))
+        .filter(([key]) => !this.#oversizedPolicies.has(key))
         .flatMap(([key, policy]) =>
-          (policy[direction] ?? []).map((rule) => this.#sharedRule(rule, key, server)),
+          (policy[direction] ?? []).map((rule) => this.#compileRuleCached(rule, key, server)),
         )
-      const keys = covering.map(([key]) => (this.#oversized.has(key) ? `${key} (too large)` : key))
+      const keys = covering.map(([key]) =>
+        this.#oversizedPolicies.has(key) ? `${key} (too large)` : key,
+      )
       return { rules, reason: `it is selected by NetworkPolicy ${formatShortList(keys)}` }
     }
     const identity = profile.namespace + profile.labels
     return { name, identity, ingress: directionOf('ingress'), egress: directionOf('egress') }
   }
 
-  #sharedRule(
-    written: PolicyRule,
+  #compileRuleCached(
+    policyRule: PolicyRule,
     key: string,
     server: SharedPodAttributes | undefined,
   ): AllowRule {
-    const variants = this.#rules.get(written) ?? new Map<string, AllowRule>()
+    const variants = this.#compiledRules.get(policyRule) ?? new Map<string, AllowRule>()
     const rule =
-      variants.get(server?.ports ?? '') ?? this.#ruleOf(written, `NetworkPolicy ${key}`, server)
-    this.#rules.set(written, variants.set(server?.ports ?? '', rule))
+      variants.get(server?.ports ?? '') ??
+      this.#compileRule(policyRule, `NetworkPolicy ${key}`, server)
+    this.#compiledRules.set(policyRule, variants.set(server?.ports ?? '', rule))
     return rule
   }
 
@@ -261,7 +272,7 @@ export class PodPolicySource implements PolicySource {
    * Compiles a NetworkPolicy rule. For ingress, `server` is the local Pod, which supplies the numbers of named ports.
    * For egress it is undefined, because each destination Pod has its own numbers.
    */
-  #ruleOf(
+  #compileRule(
     { peers, ports }: PolicyRule,
     by: string,
     server: SharedPodAttributes | undefined,
@@ -280,7 +291,7 @@ export class PodPolicySource implements PolicySource {
   }
 }
 
-type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
+type SelectingPolicies = readonly (readonly [key: string, policy: NetworkPolicy])[]
 
 /**
  * Returns `NAMESPACE/POD` if the lease belongs to a Pod. CNI leases with DNS names (`naming`) are excluded, because
@@ -289,7 +300,7 @@ type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined
 
-function withoutPod(lease: Lease): ContainerIsolation {
+function isolationWithoutPod(lease: Lease): ContainerIsolation {
   const key = podKeyOf(lease)
   const name = key ?? lease.naming?.names[0] ?? lease.address.text
   const isUndescribed = !lease.workload && !lease.naming

@@ -12,8 +12,8 @@ import type {
 } from './objects.ts'
 
 interface Limit {
-  readonly most: number
-  readonly of: string
+  readonly max: number
+  readonly unit: string
 }
 
 /**
@@ -22,24 +22,24 @@ interface Limit {
  * nftables set.
  */
 export const policyLimits = {
-  entries: { most: 50_000, of: 'networks and ports' },
-  rules: { most: 5_000, of: 'rules, selectors and named ports' },
-  members: { most: 250_000, of: 'selected addresses' },
+  entries: { max: 50_000, unit: 'networks and ports' },
+  rules: { max: 5_000, unit: 'rules, selectors and named ports' },
+  members: { max: 250_000, unit: 'selected addresses' },
 } as const satisfies Record<string, Limit>
 
 /**
  * Maps each item that a policy needs, such as an address group, to the amount that it counts towards a size limit.
  * Policies that share an item use the same key, so the item is counted only once.
  */
-type Needs = ReadonlyMap<string, number>
+type CostByItem = ReadonlyMap<string, number>
 
-interface Selecting {
+interface PolicyInUse {
   readonly policy: NetworkPolicy
   /**
    * The distinct mappings from port names to numbers among the local Pods that the policy selects. An ingress rule
    * with a named port is generated once per mapping.
    */
-  readonly variants: ReadonlySet<PackedKeyValues>
+  readonly portMappings: ReadonlySet<PackedKeyValues>
 }
 
 /**
@@ -49,56 +49,58 @@ interface Selecting {
  * Each Pod selection or named port in a policy needs a set of addresses. `sizeOf` returns that set's key and size.
  */
 export function findOversizedPolicies(
-  policies: ReadonlyMap<string, Selecting>,
-  sizeOf: (meaning: PodSelection | PortName) => readonly [text: string, members: number],
+  policies: ReadonlyMap<string, PolicyInUse>,
+  sizeOf: (definition: PodSelection | PortName) => readonly [text: string, members: number],
 ): Map<string, string> {
-  const left = new Map<string, string>()
-  const keepWithin = (
-    { most, of }: Limit,
-    needsOf: (selecting: Selecting, key: string) => Needs,
+  const omitted = new Map<string, string>()
+  const enforceLimit = (
+    { max, unit }: Limit,
+    costsOf: (selecting: PolicyInUse, key: string) => CostByItem,
   ): void => {
     const sized = [...policies]
-      .filter(([key]) => !left.has(key))
-      .map(([key, policy]) => ({ key, needs: needsOf(policy, key) }))
+      .filter(([key]) => !omitted.has(key))
+      .map(([key, policy]) => ({ key, needs: costsOf(policy, key) }))
       .map((each) => ({ ...each, size: sum(each.needs.values()) }))
       .sort((a, b) => a.size - b.size || (a.key < b.key ? -1 : 1))
     const counted = new Set<string>()
     let total = 0
     for (const { key, needs } of sized) {
       const more = sum([...needs].map(([text, size]) => (counted.has(text) ? 0 : size)))
-      if (total + more > most) left.set(key, `${most} ${of}`)
+      if (total + more > max) omitted.set(key, `${max} ${unit}`)
       else {
         total += more
         for (const text of needs.keys()) counted.add(text)
       }
     }
   }
-  const summed =
+  const sumOverRules =
     (countOf: (rule: PolicyRule, copies: number) => number) =>
-    ({ policy, variants }: Selecting, key: string): Needs => {
+    ({ policy, portMappings }: PolicyInUse, key: string): CostByItem => {
       const named = new Set(policy.ingress?.filter((rule) => portNamesOf(rule).length > 0))
       return new Map([
         [
           key,
-          sum(rulesOf(policy).map((rule) => countOf(rule, named.has(rule) ? variants.size : 1))),
+          sum(
+            rulesOf(policy).map((rule) => countOf(rule, named.has(rule) ? portMappings.size : 1)),
+          ),
         ],
       ])
     }
-  keepWithin(policyLimits.entries, summed(entriesOf))
-  keepWithin(
+  enforceLimit(policyLimits.entries, sumOverRules(countNetworksAndPorts))
+  enforceLimit(
     policyLimits.rules,
-    summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
+    sumOverRules((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
   // Limit the number of addresses that the policies select. If an egress rule uses a named port, also count every Pod
   // that defines the name, because each Pod can map it to a different port number.
-  keepWithin(policyLimits.members, ({ policy }) => {
-    const meanings = [
+  enforceLimit(policyLimits.members, ({ policy }) => {
+    const definitions = [
       ...rulesOf(policy).flatMap(selectionsOf),
       ...(policy.egress ?? []).flatMap(portNamesOf),
     ]
-    return new Map(meanings.map(sizeOf))
+    return new Map(definitions.map(sizeOf))
   })
-  return left
+  return omitted
 }
 
 const rulesOf = ({ ingress = [], egress = [] }: NetworkPolicy): PolicyRule[] => [
@@ -112,7 +114,7 @@ const selectionsOf = ({ peers }: PolicyRule): PodSelection[] =>
 const portNamesOf = ({ ports }: PolicyRule): PortName[] =>
   ports === 'all' ? [] : ports.filter((port) => port.kind === 'name')
 
-function entriesOf({ peers, ports }: PolicyRule, copies: number): number {
+function countNetworksAndPorts({ peers, ports }: PolicyRule, copies: number): number {
   const blocks = peers.flatMap((peer) => (peer.kind === 'blocks' ? peer.blocks : []))
   const numbered = ports === 'all' ? [] : ports.filter(({ kind }) => kind === 'range')
   return sum(blocks.map(({ except }) => 1 + except.length)) + copies * numbered.length

@@ -67,7 +67,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource extends Pick<FeaturePart, 'touched'> {
+export interface PolicySource extends Pick<FeaturePart, 'handleTopologyChange'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
   /**
@@ -79,22 +79,22 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
    * True while the data needed to compute policies is loading. Becomes false early if loading takes so long that the
    * delay is reported as a problem.
    */
-  readonly isAwaited?: boolean
-  /** Handles an event. Returns true if `classify` must be called again. */
+  readonly isLoading?: boolean
+  /** Handles an event. Returns true if `computePolicies` must be called again. */
   handle?(event: FeatureEvent): boolean
   /**
-   * Handles a changed node record. Returns true if `classify` must be called to recompute the containers' policies.
+   * Handles a changed node record. Returns true if `computePolicies` must be called to recompute the containers' policies.
    */
-  changed(change: RecordChange): boolean
+  handleRecordChange(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
-  classify(containers: readonly ContainerLeases[]): ContainerIsolation[]
+  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[]
   /**
    * Returns a container's policy identity. Containers with the same identity are treated alike by all policies. The
    * result depends only on the lease, which may come from an earlier run of the agent.
    */
   identityOf(lease: Lease): ContainerIsolation['identity']
   /** Updates the members of this policy source's address groups (`groups`). */
-  fill(): void
+  updateGroups(): void
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
   /**
@@ -111,7 +111,7 @@ export interface PolicyView {
    * The containers whose rules were last written to the kernel. Undefined before this process's first write, and after
    * a failed write.
    */
-  readonly written: readonly LocalContainer[] | undefined
+  readonly containersInKernel: readonly LocalContainer[] | undefined
   /** True while this host waits for all hosts to be ready before it enforces network policy. */
   readonly isStaged: boolean
   readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
@@ -122,33 +122,35 @@ export interface PolicyView {
 }
 
 /** The minimum time between two nftables writes. Changes in between are batched into one transaction. */
-const spacingMs = 20
+const minWriteIntervalMs = 20
 
-const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
+const hasSecondaryAddresses = memoized((containers: readonly LocalContainer[]) =>
   containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
 )
 
 export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
   readonly source: PolicySource
-  written: readonly LocalContainer[] | undefined
+  containersInKernel: readonly LocalContainer[] | undefined
   readonly #context: AgentContext
   readonly #base: Base
-  readonly #placement: ContainerToBridgePortMatcher
+  readonly #portMatcher: ContainerToBridgePortMatcher
   readonly #problems: ContainerProblemReporter
-  readonly #reuse: AddressReuseGuard
-  readonly #containersOf = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
+  readonly #reuseGuard: AddressReuseGuard
+  readonly #containersByTable = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
   #links: ObservedBridgeAndPorts | undefined
   #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
   /** True if we need to enable netfilter on the bridge. Set at start-up, and whenever netfilter is found to be off. */
-  #needsFlags = true
-  #failure: PolicyView['obstacle']
-  #conntrackLack: string | undefined
+  #needsBridgeNetfilter = true
+  #writeFailure: PolicyView['obstacle']
+  #conntrackModuleError: string | undefined
   /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
-  #classified: readonly ContainerLeases[] | undefined
-  #state: { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] } | undefined
+  #evaluatedLeases: readonly ContainerLeases[] | undefined
+  #cachedTable:
+    | { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] }
+    | undefined
 
   constructor(context: AgentContext, base: Base, source: PolicySource) {
     const unready = () =>
@@ -161,7 +163,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       unready,
       admittedPorts: (connection) => {
         const server = this.containerAt(connection.server.text)
-        source.fill()
+        source.updateGroups()
         if (server && this.isStaged) return 'all'
         return server ? allowedPorts(server.ingress, connection) : []
       },
@@ -169,17 +171,17 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.#context = context
     this.#base = base
     this.source = source
-    const recheck = context.timer('policy', () => this.#reclassify())
-    this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
-    this.#placement = new ContainerToBridgePortMatcher(this.#reuse, recheck)
-    this.#problems = new ContainerProblemReporter(context, this.#placement, recheck)
-    const resource = nftTableResource(context, policyTable, () => this.#desired())
-    base.kernel.keepTable({
+    const recheck = context.createTimer('policy', () => this.#scheduleReevaluation())
+    this.#reuseGuard = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
+    this.#portMatcher = new ContainerToBridgePortMatcher(this.#reuseGuard, recheck)
+    this.#problems = new ContainerProblemReporter(context, this.#portMatcher, recheck)
+    const resource = nftTableResource(context, policyTable, () => this.#desiredTable())
+    base.kernel.maintainTable({
       ...resource,
-      spacingMs,
-      applied: (state: DesiredPolicyTable | undefined, outcome) => {
-        this.#applied(state, outcome)
-        resource.applied?.(state, outcome)
+      writeIntervalMsMin: minWriteIntervalMs,
+      handleOutcome: (state: DesiredPolicyTable | undefined, outcome) => {
+        this.#handleTableApplied(state, outcome)
+        resource.handleOutcome?.(state, outcome)
       },
       problem: () => undefined,
     })
@@ -187,13 +189,14 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      canFollow: (record) => base.lists.has(record, legacyFieldForProjectMembers),
-      takeEffect: () => this.#reclassify(),
+      isCompatibleWith: (record) =>
+        base.lists.hasDeliveredList(record, legacyFieldForProjectMembers),
+      takeEffect: () => this.#scheduleReevaluation(),
     })
   }
 
   get containers(): readonly LocalContainer[] {
-    return this.#placement.containers
+    return this.#portMatcher.containers
   }
 
   get isStaged(): boolean {
@@ -201,17 +204,19 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   get obstacle(): PolicyView['obstacle'] {
-    if (this.#isLanBridge) return { why: 'lan-bridge', error: '' }
+    if (this.#isBridgeTheUplink) return { why: 'lan-bridge', error: '' }
     if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
     if (this.#readError) return { why: 'unreadable', error: this.#readError }
     if (this.#links?.hasIpvs) return { why: 'ipvs', error: '' }
-    const error = this.#conntrackLack
-    return this.#failure ?? (error ? { why: 'no-conntrack', error } : undefined)
+    const error = this.#conntrackModuleError
+    return this.#writeFailure ?? (error ? { why: 'no-conntrack', error } : undefined)
   }
 
   get isPending(): boolean {
-    if (this.source.isAwaited) return true
-    return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
+    if (this.source.isLoading) return true
+    return (
+      this.#links !== undefined && this.#mayEnforce && !this.containersInKernel && !this.obstacle
+    )
   }
 
   /** The other hosts' addresses on their container bridges. The same array is returned until its contents change. */
@@ -223,99 +228,106 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   containerAt(address: string): LocalContainer | undefined {
-    return this.#placement.containerAt(address)
+    return this.#portMatcher.containerAt(address)
   }
 
   handle(event: FeatureEvent): void {
-    if (event.type === 'links-read') this.#linksRead(event.links)
+    if (event.type === 'links-read') this.#handleLinksRead(event.links)
     if (event.type === 'links-unreadable') this.#readError = event.error
-    if (event.type === 'conntrack-checked') this.#conntrackLack = event.lack
+    if (event.type === 'conntrack-checked') this.#conntrackModuleError = event.lack
     this.#reportObstacle()
-    if (this.source.handle?.(event)) this.#reclassify()
+    if (this.source.handle?.(event)) this.#scheduleReevaluation()
     this.#recheckStarts()
     this.#context.wake('host')
   }
 
-  changed(change: RecordChange): void {
+  handleRecordChange(change: RecordChange): void {
     this.#gateways.isStale ||= hasUnderlayChanged(change)
-    if (this.source.changed(change)) this.#reclassify()
+    if (this.source.handleRecordChange(change)) this.#scheduleReevaluation()
     // A new Pod may not start until this node has published the Pod's address. Publishing changes this node's record,
     // so check whether any waiting Pod can start now.
     if (change.node === this.#context.config.self) this.#recheckStarts()
     this.#context.wake('host')
   }
 
-  touched(): void {
+  handleTopologyChange(): void {
     this.#gateways.isStale = true
-    this.source.touched()
+    this.source.handleTopologyChange()
     this.#context.wake('host')
   }
 
   flush(): void {
-    if (this.#base.ipam.containers !== this.#classified) this.#classify()
-    this.#context.report('policy/source', ...this.source.problems())
+    if (this.#base.ipam.containers !== this.#evaluatedLeases) this.#evaluateContainers()
+    this.#context.reportProblems('policy/source', ...this.source.problems())
   }
 
-  #classify(): void {
+  #evaluateContainers(): void {
     const { ipam } = this.#base
-    const placement = this.#placement
-    if (this.#links && placement.mayLackPorts(ipam.containers))
+    const portMatcher = this.#portMatcher
+    if (this.#links && portMatcher.mayLackPorts(ipam.containers))
       for (const [{ attachment, address }, port] of matchLeasesToNewBridgePorts(
         ipam.view().leases(),
         this.#links,
       ))
-        ipam.describe(attachment, address, { port })
+        ipam.addLeaseDetails(attachment, address, { port })
     const attached = ipam.containers
-    this.#classified = attached
-    placement.update(attached, this.source.classify(attached))
-    this.#problems.report({ isKnown: this.source.isKnown, isEnforced: this.written !== undefined })
+    this.#evaluatedLeases = attached
+    portMatcher.update(attached, this.source.computePolicies(attached))
+    this.#problems.report({
+      isKnown: this.source.isKnown,
+      isEnforced: this.containersInKernel !== undefined,
+    })
     this.#recheckStarts()
     this.#context.wake('host')
   }
 
-  #reclassify(): void {
-    this.#classified = undefined
+  #scheduleReevaluation(): void {
+    this.#evaluatedLeases = undefined
     this.#context.wake('leases')
   }
 
-  #linksRead(links: ObservedBridgeAndPorts): void {
+  #handleLinksRead(links: ObservedBridgeAndPorts): void {
     this.#readError = undefined
-    this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
+    this.#needsBridgeNetfilter ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isEqual(links, this.#links)) return
-    this.#reclassify()
+    this.#scheduleReevaluation()
     this.#links = links
-    this.#placement.portsRead(links.ports)
+    this.#portMatcher.updatePorts(links.ports)
   }
 
-  #desired(): DesiredPolicyTable | undefined | 'undecided' {
+  #desiredTable(): DesiredPolicyTable | undefined | 'undecided' {
     const links = this.#links
     const source = this.source
-    this.#reuse.noticeSync()
+    this.#reuseGuard.recordFirstSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
-    if (this.#isPurged || this.#isLanBridge || this.isStaged) return undefined
-    if (this.#needsFlags) this.#base.kernel.filterBridge()
-    this.#needsFlags = false
+    if (this.#isPurged || this.#isBridgeTheUplink || this.isStaged) return undefined
+    if (this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
+    this.#needsBridgeNetfilter = false
     // Install no rules until bridged traffic passes through netfilter. Installed earlier, they would block even
     // allowed traffic between isolated containers.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
-    source.fill()
+    source.updateGroups()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
-    const coversOtherNetworks = hasSideAddresses(containers)
+    const coversOtherNetworks = hasSecondaryAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
     // Take the subnets from this node's published record. The record cannot be missing a newly used subnet, because a
     // subnet is always published before any of its addresses is leased.
     const subnets =
-      recordUnlessTombstone(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
+      recordUnlessTombstone(this.#base.own.stateToStore.entry)?.claims.map(
+        ({ prefix }) => prefix,
+      ) ?? []
     const claimed = subnets.map(({ text }) => text).join()
-    const gateways = this.#placement.hasBlocks ? this.gateways : undefined
-    const { reserved, interfaces } = this.#base.kernel
+    const gateways = this.#portMatcher.hasIpBlockRules ? this.gateways : undefined
+    const { reservedPrefixes, interfaces } = this.#base.kernel
     const { bridge, pools } = this.#context.config
     const hostAddresses = (source.mode === 'projects' ? interfaces.routableAddresses() : [])
       .map(({ address }) => address)
       .filter((address) => pools.some(({ prefix }) => containsAddress(prefix, address)))
-    const trusted = this.#placement.otherPorts.flatMap(({ name, isVeth }) => (isVeth ? [] : name))
+    const trustedPorts = this.#portMatcher.otherPorts.flatMap(({ name, isVeth }) =>
+      isVeth ? [] : name,
+    )
     const inputs = [
       containers,
       source.groups.revision,
@@ -323,11 +335,12 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       reachable,
       claimed,
       gateways,
-      coversOtherNetworks && reserved,
+      coversOtherNetworks && reservedPrefixes,
       hostAddresses.map(({ text }) => text).join(),
-      trusted.join(),
+      trustedPorts.join(),
     ]
-    if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
+    if (this.#cachedTable?.inputs.every((each, at) => each === inputs[at]))
+      return this.#cachedTable.value
     const contents = buildPolicyTable({
       bridge,
       uplink,
@@ -338,42 +351,46 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       mode: source.mode,
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
-      trusted,
-      remote: coversOtherNetworks ? this.#remoteSubnets() : [],
-      reserved: coversOtherNetworks ? reserved : [],
+      trustedPorts,
+      remoteSubnets: coversOtherNetworks ? this.#remoteSubnets() : [],
+      serviceRanges: coversOtherNetworks ? reservedPrefixes : [],
     })
-    const value = { revision: (this.#state?.value.revision ?? 0) + 1, contents }
-    this.#state = { value, inputs }
-    this.#containersOf.set(value, containers)
+    const value = { revision: (this.#cachedTable?.value.revision ?? 0) + 1, contents }
+    this.#cachedTable = { value, inputs }
+    this.#containersByTable.set(value, containers)
     return value
   }
 
   #remoteSubnets(): Prefix[] {
     const { pools } = this.#context.config
-    const { reachable } = this.#base.kernel
+    const { reachablePrefixes } = this.#base.kernel
     return outermostPrefixes(
-      reachable.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
+      reachablePrefixes.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
     )
   }
 
-  #applied(
+  #handleTableApplied(
     state: DesiredPolicyTable | undefined,
     { error, isProgramMissing }: ResourceReconcileResult,
   ): void {
-    const before = this.written
-    if (!state || error === undefined) this.#failure = undefined
+    const before = this.containersInKernel
+    if (!state || error === undefined) this.#writeFailure = undefined
     else
-      this.#failure = isProgramMissing ? { why: 'no-nft', error: '' } : { why: 'nft-failed', error }
-    this.written = state && error === undefined ? this.#containersOf.get(state) : undefined
-    if (this.written && this.written !== before) this.#rulesWritten(this.written)
+      this.#writeFailure = isProgramMissing
+        ? { why: 'no-nft', error: '' }
+        : { why: 'nft-failed', error }
+    this.containersInKernel =
+      state && error === undefined ? this.#containersByTable.get(state) : undefined
+    if (this.containersInKernel && this.containersInKernel !== before)
+      this.#handleRulesWritten(this.containersInKernel)
     // Re-evaluate the containers if the policy rules have just appeared in the kernel or disappeared from it. A
     // container is reported as cut off only while the rules are installed.
-    if (!this.written !== !before) this.#reclassify()
+    if (!this.containersInKernel !== !before) this.#scheduleReevaluation()
     this.#reportObstacle()
     this.#recheckStarts()
   }
 
-  #rulesWritten(containers: readonly LocalContainer[]): void {
+  #handleRulesWritten(containers: readonly LocalContainer[]): void {
     const covered = containers.flatMap(({ otherNetworks }) => otherNetworks.addresses)
     const addresses = covered.filter(({ text }) => !this.#coveredOtherAddresses.has(text))
     this.#coveredOtherAddresses = new Set(covered.map(({ text }) => text))
@@ -388,7 +405,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
 
   #reportObstacle(): void {
     const { obstacle } = this
-    this.#context.report('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
+    this.#context.reportProblems('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
   }
 
   /**
@@ -396,7 +413,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
    * leases would cut off all containers.
    */
   get #mayEnforce(): boolean {
-    const isWanted = !this.#isPurged && !this.#isLanBridge && !this.isStaged
+    const isWanted = !this.#isPurged && !this.#isBridgeTheUplink && !this.isStaged
     return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
   }
 
@@ -409,11 +426,11 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const isDescribed = this.containers.every(
       ({ identity, port }) => identity !== undefined || !port,
     )
-    const isRead = this.#links !== undefined && this.#classified !== undefined
+    const isRead = this.#links !== undefined && this.#evaluatedLeases !== undefined
     return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
   }
 
-  get #isLanBridge(): boolean {
+  get #isBridgeTheUplink(): boolean {
     return this.#base.own.uplink.name === this.#context.config.bridge
   }
 

@@ -40,7 +40,7 @@ export function matchLeasesToNewBridgePorts(
   leases: readonly Lease[],
   { ports, answers }: ObservedBridgeAndPorts,
 ): (readonly [Lease, BridgePort])[] {
-  const present = namesOf(ports)
+  const present = portNamesOf(ports)
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
   const macOf = (lease: Lease) =>
     lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
@@ -67,7 +67,8 @@ export function matchLeasesToNewBridgePorts(
     const mac = macOf(lease)
     if (!mac) return []
     const holder = byMac.get(mac)
-    if (holder) return holder.port && mayShare(holder, lease) ? [[lease, holder.port] as const] : []
+    if (holder)
+      return holder.port && maySharePort(holder, lease) ? [[lease, holder.port] as const] : []
     const [seen, rival] = free.get(mac) ?? []
     if (!seen || rival) return []
     const port = { name: seen.name, mac }
@@ -76,7 +77,7 @@ export function matchLeasesToNewBridgePorts(
   })
 }
 
-const namesOf = memoized(
+const portNamesOf = memoized(
   (ports: readonly ObservedBridgePort[]) => new Set(ports.map(({ name }) => name)),
 )
 
@@ -84,6 +85,6 @@ const namesOf = memoized(
  * True if two leases may use the same bridge port. Normally they must belong to the same container. The exception is
  * when both were granted manually or through gRPC, because those leases do not identify their container.
  */
-const mayShare = (a: Lease, b: Lease): boolean =>
+const maySharePort = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||
   [a, b].every(({ attachment: { door } }) => door === 'manual' || door === 'grpc')

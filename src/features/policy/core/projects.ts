@@ -37,43 +37,43 @@ import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
 export const createFeatureCore: FeaturePartFactory = (context, base) =>
-  new PolicyEnforcer(context, base, new Projects(context, base))
+  new PolicyEnforcer(context, base, new ProjectPolicySource(context, base))
 
-interface Classified {
+interface ComputedIsolation {
   readonly isolation: ContainerIsolation
-  readonly uses: readonly AddressGroupReference[]
+  readonly groupReferences: readonly AddressGroupReference[]
 }
 
 /**
  * Creates the `PolicyPeer` values that say whom a rule allows. `project` matches all containers in a project, and
  * `named` matches all containers with a given name.
  */
-interface GroupPeers {
+interface PeerFactory {
   project(word: string, dnsWord: string | undefined): PolicyPeer
   named(name: string): PolicyPeer
 }
 
-class Projects implements PolicySource {
+class ProjectPolicySource implements PolicySource {
   readonly mode = 'projects'
   readonly #context: AgentContext
   readonly #base: Base
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
-  readonly #earlier = new HostsRunningLegacyAgent()
+  readonly #legacyHosts = new HostsRunningLegacyAgent()
   readonly #list: PublishedContainerList
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
-  readonly #classified = new Map<ContainerLeases, Classified>()
+  readonly #isolationCache = new Map<ContainerLeases, ComputedIsolation>()
   #containers: readonly ContainerLeases[] | undefined
-  #areEarlierHostsChanged = false
+  #haveLegacyHostsChanged = false
   /** The names of the nodes on which network isolation between projects is off, by node id. */
-  readonly #differing = new Map<NodeId, string>()
+  readonly #nodesWithoutIsolation = new Map<NodeId, string>()
   /**
    * A fingerprint of this host's leases when the agent started, used to detect the first change to them. Undefined
    * once a lease has been granted or released.
    */
-  #firstLeases: string | undefined
+  #initialLeaseFingerprint: string | undefined
 
   constructor(context: AgentContext, base: Base) {
     const kind = projectMemberListDefinition((address) => base.cluster.subnetOf(address))
@@ -81,12 +81,12 @@ class Projects implements PolicySource {
     this.#base = base
     this.#members = new ProjectAddressGroups(base)
     this.#collisions = new NameCollisionDetector(this.#members.index)
-    this.#list = base.lists.own(kind)
-    this.#list.isShownEmpty = true
-    this.#collisions.ownLinesChanged({ added: allLinesOfList(this.#list.current), removed: [] })
-    this.#firstLeases = leasesText(base.ipam.view().leases())
-    base.lists.follow(kind, ({ node, after }) => {
-      this.#update(node, after)
+    this.#list = base.lists.openOwnList(kind)
+    this.#list.isPublishedWhenEmpty = true
+    this.#collisions.applyLocalChanges({ added: allLinesOfList(this.#list.current), removed: [] })
+    this.#initialLeaseFingerprint = fingerprintLeases(base.ipam.view().leases())
+    base.lists.subscribe(kind, ({ node, after }) => {
+      this.#updateMemberList(node, after)
       context.wake('leases', 'host')
     })
   }
@@ -100,37 +100,39 @@ class Projects implements PolicySource {
    * restarted agent leaves its previous run's policy rules in place.
    */
   get isKnown(): boolean {
-    return this.#base.lists.isInSync || !this.#firstLeases
+    return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
   }
 
-  changed({ node, after }: RecordChange): boolean {
+  handleRecordChange({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordUnlessTombstone(after)
     if (record && !hasPublishedList(record, legacyFieldForProjectMembers))
-      this.#differing.set(node, record.name)
-    else this.#differing.delete(node)
-    const isChanged = this.#earlier.update(node, record)
-    this.#areEarlierHostsChanged ||= isChanged
+      this.#nodesWithoutIsolation.set(node, record.name)
+    else this.#nodesWithoutIsolation.delete(node)
+    const isChanged = this.#legacyHosts.update(node, record)
+    this.#haveLegacyHostsChanged ||= isChanged
     return isChanged
   }
 
-  touched(): void {
-    this.#members.touched()
+  handleTopologyChange(): void {
+    this.#members.handleOwnershipChange()
   }
 
-  classify(containers: readonly ContainerLeases[]): ContainerIsolation[] {
-    if (containers !== this.#containers) this.#listMembers(containers)
+  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[] {
+    if (containers !== this.#containers) this.#publishMembers(containers)
     const before = this.#containers ?? []
-    const outdated = this.#areEarlierHostsChanged
+    const outdated = this.#haveLegacyHostsChanged
       ? before
       : diffByIdentity(before, containers).removed
-    const ended = outdated.flatMap((leases) => this.#classified.get(leases)?.uses ?? [])
-    for (const leases of outdated) this.#classified.delete(leases)
+    const ended = outdated.flatMap(
+      (leases) => this.#isolationCache.get(leases)?.groupReferences ?? [],
+    )
+    for (const leases of outdated) this.#isolationCache.delete(leases)
     this.#containers = containers
-    this.#areEarlierHostsChanged = false
+    this.#haveLegacyHostsChanged = false
     const isolations = containers.map(
-      (leases) => (this.#classified.get(leases) ?? this.#classifyOne(leases)).isolation,
+      (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
     )
     // Release the old address group references only after acquiring the new ones, so that a group that is still needed
     // keeps its addresses.
@@ -139,23 +141,25 @@ class Projects implements PolicySource {
   }
 
   identityOf(lease: Lease): string | undefined {
-    return isDescribed(lease) ? identityOf(lease) : undefined
+    return isMetadataComplete(lease) ? identityOf(lease) : undefined
   }
 
-  fill(): void {
+  updateGroups(): void {
     this.#members.flush()
   }
 
   problems(): Problem[] {
     // Report the nodes that do not isolate projects. Skip the report while the `isolate` setting is postponed until
     // all nodes are ready, because a separate problem already lists those nodes.
-    const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
-    const hasDns = this.#base.offered.names !== undefined
-    const { leftOut } = this.#list
+    const nodes = this.#base.staged.isWaiting('isolate')
+      ? []
+      : [...this.#nodesWithoutIsolation.values()].sort()
+    const hasDns = this.#base.featureViews.names !== undefined
+    const { omittedCount } = this.#list
     return [
       ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
-      ...(leftOut > 0 ? [{ code: 'members-left-out', names: leftOut } as const] : []),
-      ...(hasDns ? this.#collisions.all() : []).map(
+      ...(omittedCount > 0 ? [{ code: 'members-left-out', names: omittedCount } as const] : []),
+      ...(hasDns ? this.#collisions.findCollisions() : []).map(
         (each) => ({ code: 'names-collide', ...each }) as const,
       ),
     ]
@@ -165,52 +169,59 @@ class Projects implements PolicySource {
     return this.#members.find(withoutClusterDomain(name))
   }
 
-  #classifyOne(leases: ContainerLeases): Classified {
-    const uses: AddressGroupReference[] = []
+  #computeIsolation(leases: ContainerLeases): ComputedIsolation {
+    const groupReferences: AddressGroupReference[] = []
     const peerOf = (use: AddressGroupReference): PolicyPeer => {
-      uses.push(use)
+      groupReferences.push(use)
       return { kind: 'group', group: use.group }
     }
-    const isolation = isolationOf(leases, this.#earlier, {
-      project: (word, dnsWord) => peerOf(this.#members.useProject(word, dnsWord)),
-      named: (name) => peerOf(this.#members.useName(name)),
+    const isolation = isolationOf(leases, this.#legacyHosts, {
+      project: (word, dnsWord) => peerOf(this.#members.acquireProjectGroup(word, dnsWord)),
+      named: (name) => peerOf(this.#members.acquireNameGroup(name)),
     })
-    const classified = { isolation, uses }
-    this.#classified.set(leases, classified)
+    const classified = { isolation, groupReferences }
+    this.#isolationCache.set(leases, classified)
     return classified
   }
 
-  #listMembers(containers: readonly ContainerLeases[]): void {
-    if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
-      this.#firstLeases = undefined
+  #publishMembers(containers: readonly ContainerLeases[]): void {
+    if (
+      this.#initialLeaseFingerprint &&
+      this.#initialLeaseFingerprint !== fingerprintLeases(this.#base.ipam.view().leases())
+    )
+      this.#initialLeaseFingerprint = undefined
     const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
     // If a container was removed, publish with the highest priority (`stop`). Removals are urgent, because other hosts
     // keep accepting traffic from the container's address until they receive the updated list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
-    this.#update(this.#context.config.self, this.#list.current)
-    this.#collisions.ownLinesChanged(change)
+    this.#updateMemberList(this.#context.config.self, this.#list.current)
+    this.#collisions.applyLocalChanges(change)
   }
 
-  #update(node: NodeId, list: PagedList): void {
-    this.#collisions.pagesChanged(this.#members.update(node, list))
+  #updateMemberList(node: NodeId, list: PagedList): void {
+    this.#collisions.markPagesStale(this.#members.update(node, list))
   }
 }
 
-const leasesText = (leases: readonly Lease[]): string =>
+const fingerprintLeases = (leases: readonly Lease[]): string =>
   leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
 
-const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
+const allowPublishedPorts: AllowRule = {
+  peers: [{ kind: 'published' }],
+  ports: 'all',
+  by: 'its runtime',
+}
 const egress = unrestrictedPolicy('projects limit only who calls a container')
 
 function isolationOf(
   leases: ContainerLeases,
-  earlier: HostsRunningLegacyAgent,
-  groups: GroupPeers,
+  legacyHosts: HostsRunningLegacyAgent,
+  groups: PeerFactory,
 ): ContainerIsolation {
   const [lease] = leases
   const { workload = {} } = lease
   const name = lease.naming?.names[0] ?? lease.address.text
-  if (!leases.every(isDescribed)) {
+  if (!leases.every(isMetadataComplete)) {
     const ingress = { rules: [], reason: 'its runtime has not described it' }
     return { name, identity: undefined, ingress, egress }
   }
@@ -218,17 +229,19 @@ function isolationOf(
   const { labels: own = [], imageLabels = [] } = workload
   const ignored = imageLabels.map(([key]) => key)
   const facts = { name, identity: identityOf(lease), egress, ignored }
-  const rules: AllowRule[] = [published]
+  const rules: AllowRule[] = [allowPublishedPorts]
   if (project) {
     const peers = [groups.project(project, formatProjectForOlderAgents(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!formatProjectForOlderAgents(lease)) rules.push(...earlier.rules)
+    if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
   }
   // Honour the image's `starling.allow` label only if the container has no project. Image labels must never grant
   // access. A container without a project is open by default, so the label can only restrict it.
-  const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
+  const restrictingImageLabels = project
+    ? []
+    : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
-    own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],
+    own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
   )
   if ('mistake' in labels)
     return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
@@ -239,8 +252,8 @@ function isolationOf(
       routes,
       ingress: unrestrictedPolicy('it has no project, and no label starling.allow'),
     }
-  for (const { caller, ports } of allowed ?? [])
-    rules.push({ peers: [peerOf(caller, groups)], ports, by: 'its label starling.allow' })
+  for (const { client, ports } of allowed ?? [])
+    rules.push({ peers: [peerOf(client, groups)], ports, by: 'its label starling.allow' })
   const reason = project
     ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
     : 'it has the label starling.allow'
@@ -253,7 +266,7 @@ const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(leas
  * True if the runtime has supplied the container's metadata (`workload`), or if no metadata is expected. Knowing the
  * container's name does not count, because Docker may send the name before the labels.
  */
-function isDescribed(lease: ContainerLeases[0]): boolean {
+function isMetadataComplete(lease: ContainerLeases[0]): boolean {
   const { door } = lease.attachment
   return (
     lease.workload !== undefined ||
@@ -261,7 +274,7 @@ function isDescribed(lease: ContainerLeases[0]): boolean {
   )
 }
 
-function peerOf(caller: AllowedClient['caller'], peers: GroupPeers): PolicyPeer {
+function peerOf(caller: AllowedClient['client'], peers: PeerFactory): PolicyPeer {
   if (typeof caller === 'object')
     return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
   return caller === '*' ? { kind: 'anyone' } : peers.named(caller)

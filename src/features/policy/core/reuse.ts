@@ -25,7 +25,7 @@ interface Holder {
 }
 
 /** How long other hosts may need to learn that an address was released. */
-const spreadMs = { fullMesh: 2_000, large: 10_000 }
+const propagationMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
 /**
  * Used when a container's identity is unknown. (An identity is a key shared by all containers that the policies treat
@@ -43,11 +43,11 @@ export class AddressReuseGuard {
    * The addresses that were leased when the agent started. The first call to `update` checks which of them have been
    * released since, and empties this list.
    */
-  readonly #restored: string[]
+  readonly #leasedAtStartup: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
   /** The last wall-clock time at which the agent is known to have been running before its restart. */
-  #lastRunMs: number | undefined
+  #previousRunActiveAtMs: number | undefined
 
   /**
    * `identityOf` derives a container's policy identity from its lease alone. Containers have the same identity if
@@ -65,15 +65,17 @@ export class AddressReuseGuard {
     this.#holders = new Map(
       leases.map((lease) => [lease.address.text, { lease, identity: identityOf(lease) }]),
     )
-    this.#restored = [...this.#holders.keys()]
-    base.ipam.trackFormerHolders((address, rest) => this.#formerOf(address, rest))
+    this.#leasedAtStartup = [...this.#holders.keys()]
+    base.ipam.setPreviousHolderLookup((address, released) =>
+      this.#previousHolderOf(address, released),
+    )
   }
 
   /**
    * Records the time at which the agent first got in sync with the cluster. Safe to call repeatedly, and before the
    * agent is in sync.
    */
-  noticeSync(): void {
+  recordFirstSync(): void {
     if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
   }
 
@@ -84,7 +86,7 @@ export class AddressReuseGuard {
   update({ added, removed }: AddedAndRemovedItems<LocalContainer>): void {
     const { wallMs } = this.#context
     const ended = new Set([
-      ...this.#restored.splice(0),
+      ...this.#leasedAtStartup.splice(0),
       ...removed.flatMap(({ addresses }) => addresses.map(({ text }) => text)),
     ])
     for (const { leases, identity } of added) {
@@ -107,7 +109,7 @@ export class AddressReuseGuard {
       if (holder) this.#released.set(address, { ...holder, releasedAtMs: wallMs })
     }
     for (const [address, { releasedAtMs }] of this.#released)
-      if (this.#hasSpread(releasedAtMs)) this.#released.delete(address)
+      if (this.#hasPropagated(releasedAtMs)) this.#released.delete(address)
   }
 
   /**
@@ -115,36 +117,37 @@ export class AddressReuseGuard {
    * may be blocked until other hosts know that the previous container released it. Once the block ends, this method
    * clears `former`, the lease's record of the previous container.
    */
-  waitsUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
+  blockedUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
-    const untils = leases.flatMap(({ attachment, address, former }) => {
+    const deadlines = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []
-      if (former.identity !== identity && !this.#hasSpread(former.releasedAtMs))
-        return this.#spreadAt(former.releasedAtMs)
-      this.#base.ipam.describe(attachment, address, { former: undefined })
+      if (former.identity !== identity && !this.#hasPropagated(former.releasedAtMs))
+        return this.#propagatedAt(former.releasedAtMs)
+      this.#base.ipam.addLeaseDetails(attachment, address, { former: undefined })
       return []
     })
-    return untils.length > 0 ? Math.max(...untils) : undefined
+    return deadlines.length > 0 ? Math.max(...deadlines) : undefined
   }
 
-  #formerOf(
+  #previousHolderOf(
     address: Address,
-    rest: ReleasedAddress | undefined,
+    releasedAddress: ReleasedAddress | undefined,
   ): PreviousHolderOfAddress | undefined {
     const { wallMs } = this.#context
     const last = this.#holders.get(address.text)
     const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)
-    const { lease, releasedAtMs = 0 } = known ?? rest ?? {}
-    if (this.#hasSpread(releasedAtMs)) return undefined
+    const { lease, releasedAtMs = 0 } = known ?? releasedAddress ?? {}
+    if (this.#hasPropagated(releasedAtMs)) return undefined
     if (!lease) {
       const isReserved = this.#base.ipam.isReserved(address)
       return isReserved ? { identity: unknownContainerIdentity, releasedAtMs } : undefined
     }
-    if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
+    if (!known && releasedAtMs + this.#propagationMs < this.#lastActivityBeforeRestart())
+      return undefined
     // `lease` belongs to the address's last holder. Include the identity of the holder before that, too. If the
     // address changed hands twice in quick succession, other hosts may still give it the earlier holder's permissions.
     const earlier =
-      lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
+      lease.former && !this.#hasPropagated(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
     const [identity, another] = [...identities].flatMap((each) => each || [])
     return identity
@@ -152,40 +155,40 @@ export class AddressReuseGuard {
       : undefined
   }
 
-  #hasSpread(releasedAtMs: number): boolean {
-    return this.#spreadAt(releasedAtMs) <= this.#context.now
+  #hasPropagated(releasedAtMs: number): boolean {
+    return this.#propagatedAt(releasedAtMs) <= this.#context.now
   }
 
   /**
-   * Returns the time by which other hosts will have learned that an address was released. That is `#spreadMs` after
+   * Returns the time by which other hosts will have learned that an address was released. That is `#propagationMs` after
    * the release, or after this node synced with its peers, whichever is later. The sync matters after a restart,
    * because the previous run may not have published the release.
    */
-  #spreadAt(releasedAtMs: number): Millis {
+  #propagatedAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context
-    this.noticeSync()
+    this.recordFirstSync()
     if (this.#inSyncAt === undefined) return now + recheckMs
     // Convert the wall-clock release time to the monotonic clock. Ignore a time in the future (beyond 1 ms of
     // rounding), which means that the wall clock was set back.
     const releasedAt = releasedAtMs > wallMs + 1 ? 0 : Math.floor(now - (wallMs - releasedAtMs))
-    return Math.max(releasedAt, this.#inSyncAt) + this.#spreadMs
+    return Math.max(releasedAt, this.#inSyncAt) + this.#propagationMs
   }
 
-  #lastRunUntil(): number {
+  #lastActivityBeforeRestart(): number {
     const { now, wallMs, startedAt } = this.#context
     const ipam = this.#base.ipam.view()
-    this.#lastRunMs ??= [
+    this.#previousRunActiveAtMs ??= [
       ...ipam.leases().map(({ sinceMs }) => sinceMs),
       ...ipam.resting().map(({ releasedAtMs }) => releasedAtMs),
     ]
       .filter((ms) => ms < wallMs - (now - startedAt))
       .reduce((latest, ms) => Math.max(latest, ms), 0)
-    return this.#lastRunMs
+    return this.#previousRunActiveAtMs
   }
 
-  get #spreadMs(): Millis {
+  get #propagationMs(): Millis {
     const { cluster, lists } = this.#base
-    if (cluster.records.size <= fullMeshNodeLimit) return spreadMs.fullMesh
-    return Math.max(spreadMs.large, lists.stopDelayMsMax + spreadMs.fullMesh)
+    if (cluster.records.size <= fullMeshNodeLimit) return propagationMs.fullMesh
+    return Math.max(propagationMs.large, lists.stopAnnouncementDelayMsMax + propagationMs.fullMesh)
   }
 }

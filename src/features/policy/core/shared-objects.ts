@@ -26,7 +26,7 @@ export class SharedNftObjects implements NftTableObjects {
   readonly sets: NftTableObjects['sets'][number][] = []
   /** The chains in dependency order: if chain A jumps to chain B, then B comes first. */
   readonly chains: NftTableChain[] = []
-  readonly #byText = new Map<string, string>()
+  readonly #nameByContents = new Map<string, string>()
   readonly #names = new Set<string>()
   readonly #suffix: string
 
@@ -36,27 +36,27 @@ export class SharedNftObjects implements NftTableObjects {
   }
 
   /** Adds an nftables set, or reuses an identical one. Returns the set's name. */
-  set(kind: string, { type, elements, text, hash }: NftSetWithHash): string {
-    const known = this.#byText.get(text)
+  addSet(kind: string, { type, elements, text, hash }: NftSetWithHash): string {
+    const known = this.#nameByContents.get(text)
     if (known) return known
-    const name = this.#add(kind, text, hash)
+    const name = this.#allocateName(kind, text, hash)
     this.sets.push({ name, type, elements })
     return name
   }
 
   /** Adds a chain unless an equal chain exists, and returns its name. */
-  chain(kind: string, rules: readonly string[]): string {
+  addChain(kind: string, rules: readonly string[]): string {
     const text = rules.join('\n')
-    const known = this.#byText.get(text)
+    const known = this.#nameByContents.get(text)
     if (known) return known
-    const name = this.#add(kind, text, fnv1a(text))
+    const name = this.#allocateName(kind, text, fnv1a(text))
     this.chains.push({ name, rules })
     return name
   }
 
-  #add(kind: string, text: string, hash: number): string {
+  #allocateName(kind: string, text: string, hash: number): string {
     const name = allocateUniqueName(kind + this.#suffix, hash, this.#names)
-    this.#byText.set(text, name)
+    this.#nameByContents.set(text, name)
     return name
   }
 }

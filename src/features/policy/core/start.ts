@@ -24,7 +24,7 @@ export function decideContainerStart(
   lease: Lease,
   conntrackError: string | undefined,
 ): ContainerStartDecision {
-  const { containers, written, obstacle, source } = policy
+  const { containers, containersInKernel, obstacle, source } = policy
   if (policy.isStaged) return { isFinal: true }
   const hasLease = ({ leases }: LocalContainer): boolean =>
     leases.some(
@@ -32,40 +32,43 @@ export function decideContainerStart(
     )
   const atAddress = policy.containerAt(lease.address.text)
   const wanted = atAddress && hasLease(atAddress) ? atAddress : undefined
-  const unwritten = diffByIdentity(written ?? [], containers)
+  const unwritten = diffByIdentity(containersInKernel ?? [], containers)
   const inKernel =
     wanted && !unwritten.added.includes(wanted) ? wanted : unwritten.removed.find(hasLease)
-  const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
-  if (obstacle && !isOpen) {
+  const isUnrestricted = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
+  if (obstacle && !isUnrestricted) {
     const cause = formatEnforcementObstacle(obstacle.why, obstacle.error)
     const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
     // Refuse to start the container. For a Pod whose metadata has not arrived yet, the refusal is not final, because
     // the Pod may turn out to need no isolation.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
-  if (conntrackError && !isOpen)
-    return waiting(
+  if (conntrackError && !isUnrestricted)
+    return provisionalRefusal(
       `network policy cannot end the old connections of this address (${conntrackError}): run modprobe nf_conntrack_netlink`,
     )
-  if (obstacle && !written) return { isFinal: true }
-  if (!written) {
+  if (obstacle && !containersInKernel) return { isFinal: true }
+  if (!containersInKernel) {
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
-    return waiting(`the rules of network policy are not written yet: ${cause}`)
+    return provisionalRefusal(`the rules of network policy are not written yet: ${cause}`)
   }
   // For Docker, do not wait for the bridge port or the container's metadata. Docker provides them only after we have
   // answered its address request. Until they arrive, the container can only make outbound connections.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
-    return waiting(
+    return provisionalRefusal(
       `network policy cannot place the container: ${wanted?.ingress.reason ?? 'its lease is gone'}`,
     )
   const hasPort = wanted.leases.some(({ port }) => port)
   if (lease.mac !== '' && !hasPort)
-    return waiting(
+    return provisionalRefusal(
       "network policy finds the container on no port of starling's bridge: use the network of starling cni install",
     )
   const isWritten = inKernel?.identity !== undefined && inKernel.port?.name === wanted.port?.name
   return { isFinal: isWritten }
 }
 
-const waiting = (refusal: string): ContainerStartDecision => ({ isFinal: false, refusal })
+const provisionalRefusal = (refusal: string): ContainerStartDecision => ({
+  isFinal: false,
+  refusal,
+})

@@ -22,11 +22,11 @@ export function servicesCommand(
   return callAndPrint(options, 'Services', request, ({ services: all }) =>
     all.length === 0
       ? 'no container has the label starling.address: see docs/guides/services.md'
-      : all.flatMap(linesOf).join('\n'),
+      : all.flatMap(formatService).join('\n'),
   )
 }
 
-function linesOf({ name, addresses, containers, lan }: ServiceInfo): string[] {
+function formatService({ name, addresses, containers, lan }: ServiceInfo): string[] {
   const row = (word: string, isGood: boolean, text: string) =>
     wrapText(colourize(isGood ? 'green' : 'yellow', `  ${word.padEnd(11)}`), text)
   return [

@@ -34,18 +34,19 @@ export interface BackendSet {
  * with more backends gets its own chain instead. The number is limited because the kernel searches its list of maps
  * linearly on each change to the table.
  */
-const mapsMax = 32
+const maxBackendMaps = 32
 
 export function createBackendSet(address: Address, targets: readonly Address[]): BackendSet {
-  const { family: v, value } = address
-  if (targets.length > mapsMax) {
+  const { family, value } = address
+  if (targets.length > maxBackendMaps) {
     const chain = {
-      name: `large${v}_${value.toString(16)}`,
+      name: `large${family}_${value.toString(16)}`,
       rules: loadBalancingDnatRules(targets),
     }
     return { address, targets, verdict: `goto ${chain.name}`, elements: [], chain }
   }
-  const verdict = targets.length > 0 ? `goto ${pickChain(v, targets.length)}` : 'goto refuse'
+  const verdict =
+    targets.length > 0 ? `goto ${pickChainName(family, targets.length)}` : 'goto refuse'
   return {
     address,
     targets,
@@ -56,65 +57,68 @@ export function createBackendSet(address: Address, targets: readonly Address[]):
 
 export function buildBackendNftObjects(
   backendSets: readonly BackendSet[],
-  v: Family,
+  family: Family,
 ): NftTableObjects {
-  const blocks = blocksOfBackendSets(backendSets, v)
-  const counts = [...new Set(blocks.flatMap((block) => block.counts))].sort((a, b) => a - b)
-  const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(v, at, []))
+  const shards = buildBackendShards(backendSets, family)
+  const counts = [...new Set(shards.flatMap((block) => block.counts))].sort((a, b) => a - b)
+  const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(family, at, []))
   const lookups = maps.map(
-    ({ name }) => `dnat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} daddr map @${name}`,
+    ({ name }) =>
+      `dnat ${nftFamilyKeyword[family]} to ${nftFamilyKeyword[family]} daddr map @${name}`,
   )
   return {
-    sets: [serviceMap(v, []), ...maps],
+    sets: [serviceMap(family, []), ...maps],
     chains: counts.map((count) => ({
-      name: pickChain(v, count),
-      rules: draw(lookups.slice(0, count)),
+      name: pickChainName(family, count),
+      rules: randomChoiceRules(lookups.slice(0, count)),
     })),
-    parts: blocks.map(({ part }) => part),
+    parts: shards.map(({ part }) => part),
   }
 }
 
-const blocksOfBackendSets = memoizeInShards(
+const buildBackendShards = memoizeInShards(
   ({ address }: BackendSet) => address.text,
-  (backendSets, v: Family) => {
+  (backendSets, family: Family) => {
     const counts = [...new Set(backendSets.map(({ elements }) => elements.length).filter(Boolean))]
     const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) =>
       backendMap(
-        v,
+        family,
         at,
         backendSets.flatMap(({ elements }) => elements[at] ?? []),
       ),
     )
     const chains = backendSets.flatMap(({ chain }) => chain ?? [])
-    return { counts, part: { sets: [serviceMap(v, backendSets), ...maps], chains } }
+    return { counts, part: { sets: [serviceMap(family, backendSets), ...maps], chains } }
   },
 )
 
-const serviceMap = (v: Family, backendSets: readonly BackendSet[]) => ({
-  name: `services${v}`,
-  type: `type ipv${v}_addr : verdict`,
+const serviceMap = (family: Family, backendSets: readonly BackendSet[]) => ({
+  name: `services${family}`,
+  type: `type ipv${family}_addr : verdict`,
   elements: backendSets.map(({ address, verdict }) => `${address.text} : ${verdict}`),
 })
 
-const backendMap = (v: Family, position: number, elements: readonly string[]) => ({
-  name: `backends${v}_${position}`,
-  type: `type ipv${v}_addr : ipv${v}_addr`,
+const backendMap = (family: Family, position: number, elements: readonly string[]) => ({
+  name: `backends${family}_${position}`,
+  type: `type ipv${family}_addr : ipv${family}_addr`,
   elements,
 })
 
 export const loadBalancingDnatRules = (targets: readonly Address[]): string[] =>
-  draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
+  randomChoiceRules(
+    targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`),
+  )
 
 /**
  * Builds nftables rules that run one of the statements at random, with equal probability. For three statements, the
  * rules match with probability 1/3, then 1/2, then always. The final catch-all rule runs `statements[0]`. That is safe
  * because it selects the first backend, which every non-empty service has.
  */
-const draw = (statements: readonly string[]): string[] =>
+const randomChoiceRules = (statements: readonly string[]): string[] =>
   statements
     .map((statement, at) =>
       at === 0 ? statement : `numgen random mod ${at + 1} == 0 ${statement}`,
     )
     .reverse()
 
-const pickChain = (v: Family, count: number): string => `pick${v}_${count}`
+const pickChainName = (family: Family, count: number): string => `pick${family}_${count}`

@@ -19,19 +19,19 @@ export interface BackendsOfServiceAddress {
   /**
    * The addresses of all of the service's backends, ready or not. Existing connections to these addresses are kept.
    */
-  readonly living: ReadonlySet<bigint>
+  readonly allBackendAddresses: ReadonlySet<bigint>
 }
 
-type Placed = ServiceContainer & { readonly node: NodeId }
+type ContainerOnNode = ServiceContainer & { readonly node: NodeId }
 
 /** How long to keep existing connections after their backend's host goes down, in case the host returns. */
-const lostMs = 15_000
+const hostDownGraceMs = 15_000
 
 export class ServiceBackends {
   /** Increases whenever a backend is removed or stops being ready. */
-  removals = 0
+  removalCount = 0
   /** The services without a ready container. */
-  readonly unready = new Set<string>()
+  readonly unreadyServices = new Set<string>()
   readonly #context: AgentContext
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -68,7 +68,7 @@ export class ServiceBackends {
   }
 
   /** Returns the services that have an address and this DNS name. */
-  named(dnsName: string): Service[] {
+  findByDnsName(dnsName: string): Service[] {
     const services = this.#byDnsName.get(dnsName)
     return services ? [...services].flatMap((each) => this.#directory.get(each) ?? []) : []
   }
@@ -80,25 +80,26 @@ export class ServiceBackends {
   checkNodes(): Millis {
     const { cluster, liveness } = this.#base
     const before = this.#nodeFingerprints
-    let againAt = Number.POSITIVE_INFINITY
+    let nextCheckAt = Number.POSITIVE_INFINITY
     this.#nodeFingerprints = new Map()
     for (const node of this.#directory.nodes) {
-      const lostAt = this.#lostAt(node)
+      const lostAt = this.#graceEndsAt(node)
       const holders = cluster.records
         .record(node)
         ?.claims.map(({ prefix }) => cluster.holder(prefix)?.origin === node && prefix.text)
-      const standing = [
-        isHostGone(liveness.of(node)),
+      const fingerprint = [
+        isHostGone(liveness.stateOf(node)),
         lostAt <= this.#context.now,
         holders,
-        families.map((family) => this.#isCutOff(node, family)),
-        cluster.keepers.isEmpty,
+        families.map((family) => this.#isUnreachable(node, family)),
+        cluster.keptAddressOwners.isEmpty,
       ].join()
-      if (standing !== before.get(node) || !cluster.keepers.isEmpty) this.#directory.touch(node)
-      if (lostAt > this.#context.now) againAt = Math.min(againAt, lostAt)
-      this.#nodeFingerprints.set(node, standing)
+      if (fingerprint !== before.get(node) || !cluster.keptAddressOwners.isEmpty)
+        this.#directory.markStale(node)
+      if (lostAt > this.#context.now) nextCheckAt = Math.min(nextCheckAt, lostAt)
+      this.#nodeFingerprints.set(node, fingerprint)
     }
-    return againAt
+    return nextCheckAt
   }
 
   /** Recomputes the backends of these services. Returns true if any backend set has changed. */
@@ -109,22 +110,23 @@ export class ServiceBackends {
         name,
         service,
         before: this.#byService.get(name) ?? [],
-        after: service ? this.#servedOf(service) : [],
+        after: service ? this.#computeBackends(service) : [],
       }
     })
     // Remove the old index entries of all services before adding any new ones, because an address may have moved from
     // one service to another.
-    for (const { before } of changes) for (const each of before) this.#index(each, -1)
+    for (const { before } of changes) for (const each of before) this.#updateIndexes(each, -1)
     let hasChanged = false
     for (const { name, service, before, after } of changes) {
-      for (const each of after) this.#index(each, 1)
+      for (const each of after) this.#updateIndexes(each, 1)
       if (after.length > 0) this.#byService.set(name, after)
       else this.#byService.delete(name)
       if (service && after.every(({ backendSet }) => backendSet.targets.length === 0))
-        this.unready.add(name)
-      else this.unready.delete(name)
-      if (before.some((each) => hasLost(each, this.at(each.backendSet.address)))) this.removals += 1
-      hasChanged ||= textOf(before) !== textOf(after)
+        this.unreadyServices.add(name)
+      else this.unreadyServices.delete(name)
+      if (before.some((each) => hasLostBackend(each, this.at(each.backendSet.address))))
+        this.removalCount += 1
+      hasChanged ||= fingerprintBackends(before) !== fingerprintBackends(after)
     }
     return hasChanged
   }
@@ -133,10 +135,10 @@ export class ServiceBackends {
    * Returns the service's containers, marking them as not ready if our probes do not reach their host. If that would
    * leave no ready container, the probes are ignored.
    */
-  containersOf(service: Service): Placed[] {
-    const all = this.#listedIn(service)
+  containersOf(service: Service): ContainerOnNode[] {
+    const all = this.#publishedContainersOf(service)
     const isUsable = (node: NodeId, { address, unready }: Backend) =>
-      !unready && !this.#isCutOff(node, address.family)
+      !unready && !this.#isUnreachable(node, address.family)
     const served = families.filter((v) =>
       all.some(({ node, backends }) =>
         backends.some((each) => each.address.family === v && isUsable(node, each)),
@@ -153,7 +155,7 @@ export class ServiceBackends {
     }))
   }
 
-  #isCutOff(node: NodeId, family: Family): boolean {
+  #isUnreachable(node: NodeId, family: Family): boolean {
     const path = this.#base.paths.get(node, family)
     return path !== undefined && (path.isSilent || (!path.current && !path.isUndecided))
   }
@@ -162,9 +164,9 @@ export class ServiceBackends {
    * Returns the containers that nodes have published for the service. An address is ignored unless it belongs to the
    * node that published it. Containers on a host that is down are marked as not ready.
    */
-  #listedIn({ listings }: Service): Placed[] {
+  #publishedContainersOf({ listings }: Service): ContainerOnNode[] {
     const { cluster, liveness } = this.#base
-    const isDown = (node: NodeId) => isHostGone(liveness.of(node))
+    const isDown = (node: NodeId) => isHostGone(liveness.stateOf(node))
     const ownerOf = (address: Address) => {
       const subnet = cluster.subnetOf(address)
       return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, isDown)
@@ -180,9 +182,9 @@ export class ServiceBackends {
     )
   }
 
-  #servedOf(service: Service): BackendsOfServiceAddress[] {
+  #computeBackends(service: Service): BackendsOfServiceAddress[] {
     const containers = this.containersOf(service).filter(
-      ({ node }) => this.#lostAt(node) > this.#context.now,
+      ({ node }) => this.#graceEndsAt(node) > this.#context.now,
     )
     return service.claims.map(({ address }) => {
       const all = containers
@@ -192,21 +194,23 @@ export class ServiceBackends {
       const ready = new Map(
         all.flatMap((each) => (each.unready ? [] : [[each.address.text, each.address]])),
       )
-      const living = new Set(all.map((each) => each.address.value))
+      const allBackendAddresses = new Set(all.map((each) => each.address.value))
       return {
         service: service.name,
         backendSet: createBackendSet(address, [...ready.values()]),
-        living,
+        allBackendAddresses,
       }
     })
   }
 
-  #lostAt(node: NodeId): Millis {
-    const missed = this.#base.liveness.missed.get(node)
-    return missed && isHostGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
+  #graceEndsAt(node: NodeId): Millis {
+    const missed = this.#base.liveness.outages.get(node)
+    return missed && isHostGone(missed.state)
+      ? missed.since + hostDownGraceMs
+      : Number.POSITIVE_INFINITY
   }
 
-  #index(served: BackendsOfServiceAddress, change: 1 | -1): void {
+  #updateIndexes(served: BackendsOfServiceAddress, change: 1 | -1): void {
     const { address } = served.backendSet
     const dnsName = dnsNameOf(served.service)
     const named = this.#byDnsName.get(dnsName) ?? new Set()
@@ -226,18 +230,18 @@ export class ServiceBackends {
   }
 }
 
-function hasLost(
+function hasLostBackend(
   before: BackendsOfServiceAddress,
   after: BackendsOfServiceAddress | undefined,
 ): boolean {
   const ready = new Set(after?.backendSet.targets.map(({ value }) => value))
   return (
     before.backendSet.targets.some(({ value }) => !ready.has(value)) ||
-    [...before.living].some((value) => !after?.living.has(value))
+    [...before.allBackendAddresses].some((value) => !after?.allBackendAddresses.has(value))
   )
 }
 
-const textOf = (all: readonly BackendsOfServiceAddress[]): string =>
+const fingerprintBackends = (all: readonly BackendsOfServiceAddress[]): string =>
   all
     .map(
       ({ backendSet }) =>

@@ -17,7 +17,7 @@ export class ContainerObservations {
    * Tells whether a container's TCP port is open, and whether the container has vanished from the bridge. This object
    * is replaced after each port check or read of the bridge, which invalidates the cached results that depend on it.
    */
-  findings = this.#createFindings()
+  checkResults = this.#createCheckResults()
   bridge: ObservedBridgeState
   readonly #context: AgentContext
   /**
@@ -38,19 +38,19 @@ export class ContainerObservations {
       .flatMap(({ address, unready }) => (unready ? [] : address))
   }
 
-  bridgeRead(bridge: ObservedBridgeState): void {
+  handleBridgeRead(bridge: ObservedBridgeState): void {
     this.bridge = bridge
-    this.findings = this.#createFindings()
+    this.checkResults = this.#createCheckResults()
   }
 
-  portsChecked(open: ReadonlyMap<string, boolean>): void {
+  handlePortsChecked(open: ReadonlyMap<string, boolean>): void {
     this.#openPorts = open
-    this.findings = this.#createFindings()
+    this.checkResults = this.#createCheckResults()
   }
 
-  #createFindings(): ContainerCheckResults {
+  #createCheckResults(): ContainerCheckResults {
     return {
-      isOpen: (lease, port) =>
+      isPortOpen: (lease, port) =>
         this.#openPorts.get(tcpReadinessCheckOf(lease, port).key) ??
         (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),
       isAbandoned: (lease) => this.#predatesStart(lease) && this.bridge.absent.includes(lease.mac),

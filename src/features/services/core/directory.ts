@@ -24,14 +24,14 @@ export interface Service {
   readonly listings: readonly (readonly [NodeId, ServiceListing])[]
 }
 
-interface Rival extends ServiceAddressClaim {
+interface CompetingClaim extends ServiceAddressClaim {
   readonly service: string
   readonly hasContainers: boolean
 }
 
 /** The services that claim one address, and which of them owns it. */
-interface Contest {
-  readonly rivals: readonly Rival[]
+interface ClaimsOnAddress {
+  readonly rivals: readonly CompetingClaim[]
   readonly owner: string | undefined
 }
 
@@ -39,7 +39,7 @@ interface Contest {
  * The parsed lines that one node publishes about one service: one for the service itself, and one per container. If
  * the service's line is missing, the container lines are ignored.
  */
-interface Lines {
+interface ParsedServiceLines {
   service?: ServiceListing | undefined
   /** The service's containers, by their key in the node's published service list, such as `web/shop,172.16.8.2`. */
   readonly containers: Map<string, ServiceContainer>
@@ -48,18 +48,18 @@ interface Lines {
 export class ServiceDirectory {
   readonly #isUsable: (address: Address) => boolean
   /** What each node has published about each service, indexed by node and then by service. */
-  readonly #byNode = new Map<NodeId, Map<string, Lines>>()
+  readonly #byNode = new Map<NodeId, Map<string, ParsedServiceLines>>()
   readonly #byService = new Map<string, Map<NodeId, ServiceListing>>()
-  /** Maps each service IP address to the services that claim it. May contain outdated entries until `settle` runs. */
+  /** Maps each service IP address to the services that claim it. May contain outdated entries until `reevaluateStale` runs. */
   readonly #claimants = new Map<string, Set<string>>()
-  readonly #claimed = new Map<string, Set<string>>()
+  readonly #addressesByService = new Map<string, Set<string>>()
   readonly #services = new Map<string, Service>()
-  readonly #stale = new Set<string>()
+  readonly #staleServices = new Set<string>()
   /**
    * Caches which services compete for each address, and which one wins. This is costly to compute, because thousands
    * of services may claim one address.
    */
-  readonly #contests = new Map<string, Contest>()
+  readonly #claimsByAddress = new Map<string, ClaimsOnAddress>()
 
   /**
    * `isUsable` says whether a given address may be assigned to a service. The address must be inside a pool, and
@@ -92,25 +92,25 @@ export class ServiceDirectory {
       .filter((listing) => listing !== undefined)
   }
 
-  forgetsOf(name: string): number {
+  forgetCutoffOf(name: string): number {
     const listings = [...(this.#byService.get(name)?.values() ?? [])]
-    return Math.max(0, ...listings.map(({ forgets }) => forgets))
+    return Math.max(0, ...listings.map(({ forgetCutoff }) => forgetCutoff))
   }
 
   /** Returns the claims of all services that want this address, including the services that did not get it. */
-  claimsOn(address: Address): readonly Rival[] {
-    return this.#contestFor(address).rivals
+  claimsOn(address: Address): readonly CompetingClaim[] {
+    return this.#resolveClaimsOn(address).rivals
   }
 
   ownerOf(address: Address): string | undefined {
-    return this.#contestFor(address).owner
+    return this.#resolveClaimsOn(address).owner
   }
 
   update(node: NodeId, { added, removed }: LineDiff): void {
-    this.#contests.clear()
-    const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
-    const changed = new Map<string, Lines>()
-    const linesFor = (key: string): Lines => {
+    this.#claimsByAddress.clear()
+    const byService = this.#byNode.get(node) ?? new Map<string, ParsedServiceLines>()
+    const changed = new Map<string, ParsedServiceLines>()
+    const linesFor = (key: string): ParsedServiceLines => {
       const service = parseServiceIdFromKey(key)
       const lines = changed.get(service) ?? byService.get(service) ?? { containers: new Map() }
       changed.set(service, lines)
@@ -138,43 +138,43 @@ export class ServiceDirectory {
         const listings = this.#byService.get(name) ?? new Map<NodeId, ServiceListing>()
         this.#byService.set(service.service, listings.set(node, listing))
       } else this.#byService.get(name)?.delete(node)
-      this.#stale.add(service?.service ?? name)
+      this.#staleServices.add(service?.service ?? name)
     }
     if (byService.size > 0) this.#byNode.set(node, byService)
     else this.#byNode.delete(node)
   }
 
   /** Marks the services of `node` for re-evaluation, or all services if it is omitted. */
-  touch(node?: NodeId): void {
+  markStale(node?: NodeId): void {
     const names = node
       ? this.listingsOf(node).map(({ service }) => service)
       : this.#byService.keys()
-    for (const name of names) this.#stale.add(name)
+    for (const name of names) this.#staleServices.add(name)
   }
 
   /** Re-evaluates the services that are marked as stale. Returns the names of those that may have changed. */
-  settle(): string[] {
-    const concerned = new Set(this.#stale)
-    for (const text of new Set([...this.#stale].flatMap((name) => this.#reindex(name)))) {
-      this.#contests.delete(text)
-      for (const other of this.#claimants.get(text) ?? []) concerned.add(other)
+  reevaluateStale(): string[] {
+    const affected = new Set(this.#staleServices)
+    for (const text of new Set([...this.#staleServices].flatMap((name) => this.#reindex(name)))) {
+      this.#claimsByAddress.delete(text)
+      for (const other of this.#claimants.get(text) ?? []) affected.add(other)
     }
-    this.#stale.clear()
-    for (const name of concerned) {
-      const listings = this.#listingsOf(name).sort(([a], [b]) => compareStrings(a, b))
+    this.#staleServices.clear()
+    for (const name of affected) {
+      const listings = this.#activeListingsOf(name).sort(([a], [b]) => compareStrings(a, b))
       if (listings.length === 0) this.#services.delete(name)
-      else this.#services.set(name, { name, claims: this.#claimsOf(name), listings })
+      else this.#services.set(name, { name, claims: this.#chooseAddresses(name), listings })
     }
-    return [...concerned]
+    return [...affected]
   }
 
   /** Updates the index of a service's address claims. Returns the addresses that it claimed before or claims now. */
   #reindex(name: string): string[] {
-    const before = this.#claimed.get(name) ?? new Set<string>()
-    const after = new Set(this.#rivalsOf(name).map(({ address }) => address.text))
+    const before = this.#addressesByService.get(name) ?? new Set<string>()
+    const after = new Set(this.#allClaimsOf(name).map(({ address }) => address.text))
     if (this.#byService.get(name)?.size === 0) this.#byService.delete(name)
-    if (after.size > 0) this.#claimed.set(name, after)
-    else this.#claimed.delete(name)
+    if (after.size > 0) this.#addressesByService.set(name, after)
+    else this.#addressesByService.delete(name)
     const all = [...new Set([...before, ...after])]
     for (const text of all) {
       const claimants = this.#claimants.get(text) ?? new Set()
@@ -186,14 +186,14 @@ export class ServiceDirectory {
     return all
   }
 
-  #contestFor({ text }: Address): Contest {
-    const known = this.#contests.get(text)
+  #resolveClaimsOn({ text }: Address): ClaimsOnAddress {
+    const known = this.#claimsByAddress.get(text)
     if (known) return known
     const rivals = [...(this.#claimants.get(text) ?? [])].flatMap((service) =>
-      this.#rivalsOf(service).filter(({ address }) => address.text === text),
+      this.#allClaimsOf(service).filter(({ address }) => address.text === text),
     )
     const contest = { rivals, owner: winnerOf(rivals) }
-    if (rivals.length > 1) this.#contests.set(text, contest)
+    if (rivals.length > 1) this.#claimsByAddress.set(text, contest)
     return contest
   }
 
@@ -201,11 +201,11 @@ export class ServiceDirectory {
    * Chooses the service's IPv4 and IPv6 addresses. An address that is pinned by a running container's label wins.
    * Otherwise the address that was claimed first wins.
    */
-  #claimsOf(name: string): ServiceAddressClaim[] {
+  #chooseAddresses(name: string): ServiceAddressClaim[] {
     const isOwned = ({ address }: ServiceAddressClaim) =>
       this.#isUsable(address) &&
       (this.#claimants.get(address.text)?.size === 1 || this.ownerOf(address) === name)
-    const best = this.#rivalsOf(name).sort(
+    const best = this.#allClaimsOf(name).sort(
       (a, b) =>
         Number(b.isPinned) - Number(a.isPinned) ||
         a.since - b.since ||
@@ -216,8 +216,8 @@ export class ServiceDirectory {
     )
   }
 
-  #rivalsOf(service: string): Rival[] {
-    const listings = this.#listingsOf(service).map(([, listing]) => listing)
+  #allClaimsOf(service: string): CompetingClaim[] {
+    const listings = this.#activeListingsOf(service).map(([, listing]) => listing)
     const hasContainers = listings.some(({ containers }) => containers.length > 0)
     return listings.flatMap(({ claims, containers }) =>
       claims.map((claim) => ({
@@ -229,10 +229,10 @@ export class ServiceDirectory {
     )
   }
 
-  #listingsOf(name: string): [NodeId, ServiceListing][] {
-    const forgets = this.forgetsOf(name)
+  #activeListingsOf(name: string): [NodeId, ServiceListing][] {
+    const forgets = this.forgetCutoffOf(name)
     return [...(this.#byService.get(name) ?? [])].filter(
-      ([, { containers, until }]) => containers.length > 0 || until > forgets,
+      ([, { containers, expiresAt }]) => containers.length > 0 || expiresAt > forgets,
     )
   }
 }
@@ -242,12 +242,12 @@ export class ServiceDirectory {
  * explicitly requests the address in a label, rivals without containers are ignored. This lets a renamed service take
  * over the address from its old name.
  */
-function winnerOf(rivals: readonly Rival[]): string | undefined {
+function winnerOf(rivals: readonly CompetingClaim[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))
-  const counts = ({ hasContainers, service }: Rival) =>
+  const isEligible = ({ hasContainers, service }: CompetingClaim) =>
     hasContainers || pinning.size === 0 || (pinning.size === 1 && pinning.has(service))
   return rivals
-    .filter(counts)
+    .filter(isEligible)
     .sort((a, b) => a.since - b.since || compareStrings(a.service, b.service))[0]?.service
 }
 

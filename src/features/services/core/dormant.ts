@@ -38,24 +38,25 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createFeatureCore: FeaturePartFactory = (context, base) => new Dormant(context, base)
+export const createFeatureCore: FeaturePartFactory = (context, base) =>
+  new LazyServicesLoader(context, base)
 
-class Dormant implements FeaturePart {
+class LazyServicesLoader implements FeaturePart {
   readonly view: FeaturePart['view']
   readonly #context: AgentContext
   readonly #base: Base
-  #part: FeaturePart | undefined
+  #loadedFeature: FeaturePart | undefined
   #isNeeded = false
-  #checked: readonly ContainerLeases[] = []
+  #checkedContainers: readonly ContainerLeases[] = []
 
   constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
-    const loaded = () => this.#part?.view.services
+    const loaded = () => this.#loadedFeature?.view.services
     this.view = {
       needsServices: () => this.#isNeeded,
-      translationOf: (address) => this.#part?.view.translationOf?.(address),
-      localServices: () => this.#part?.view.localServices?.(),
+      translationOf: (address) => this.#loadedFeature?.view.translationOf?.(address),
+      localServices: () => this.#loadedFeature?.view.localServices?.(),
       services: {
         get revision() {
           return loaded()?.revision ?? 0
@@ -70,60 +71,60 @@ class Dormant implements FeaturePart {
       },
     }
     for (const table of [servicesTable, lanAddressTable])
-      base.kernel.keepTable(
+      base.kernel.maintainTable(
         nftTableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
     // Load the feature if this node published services before it restarted. Only the loaded feature can update or
     // withdraw them.
-    if (base.lists.own(servicesListDefinition).current.size > 0) this.#need()
+    if (base.lists.openOwnList(servicesListDefinition).current.size > 0) this.#requestLoad()
     this.flush()
   }
 
   get isPending(): boolean {
-    return this.#part?.isPending ?? false
+    return this.#loadedFeature?.isPending ?? false
   }
 
   handle(event: FeatureEvent): void {
     if (event.type === 'services-loaded')
-      this.#part ??= event.createFeatureCore(this.#context, this.#base)
-    else this.#part?.handle(event)
+      this.#loadedFeature ??= event.createFeatureCore(this.#context, this.#base)
+    else this.#loadedFeature?.handle(event)
   }
 
-  changed(change: RecordChange): void {
+  handleRecordChange(change: RecordChange): void {
     const record = recordUnlessTombstone(change.after)
     if (
       findListVersionHeader(record, servicesListDefinition.name)?.root ||
       readListFromLegacyField(record, servicesListDefinition)
     )
-      this.#need()
-    this.#part?.changed(change)
+      this.#requestLoad()
+    this.#loadedFeature?.handleRecordChange(change)
   }
 
-  touched(): void {
-    this.#part?.touched()
+  handleTopologyChange(): void {
+    this.#loadedFeature?.handleTopologyChange()
   }
 
-  pathsChanged(): void {
-    this.#part?.pathsChanged?.()
+  handlePathChange(): void {
+    this.#loadedFeature?.handlePathChange?.()
   }
 
-  conditionsChanged(): void {
-    this.#part?.conditionsChanged?.()
+  handleConditionsChange(): void {
+    this.#loadedFeature?.handleConditionsChange?.()
   }
 
   flush(): void {
     const { ipam } = this.#base
-    this.#part?.flush()
+    this.#loadedFeature?.flush()
     if (this.#isNeeded) return
-    const leases = diffByIdentity(this.#checked, ipam.containers).added.flat()
-    this.#checked = ipam.containers
-    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#need()
+    const leases = diffByIdentity(this.#checkedContainers, ipam.containers).added.flat()
+    this.#checkedContainers = ipam.containers
+    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#requestLoad()
   }
 
-  #need(): void {
+  #requestLoad(): void {
     if (this.#isNeeded) return
     this.#isNeeded = true
-    this.#base.kernel.holdReservedRoutes()
+    this.#base.kernel.retainReservedRoutes()
     this.#context.emitToFeatures({ type: 'load-services' })
     this.#context.note({ code: 'services-found' })
   }

@@ -58,7 +58,7 @@ export class ServiceEffectEmitter {
   readonly #context: AgentContext
   readonly #ruleset: ServiceRuleset
   readonly #lan: LanAddressPlanner
-  readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
+  readonly #lastEmitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
   constructor(context: AgentContext, ruleset: ServiceRuleset, lan: LanAddressPlanner) {
     this.#context = context
@@ -66,44 +66,44 @@ export class ServiceEffectEmitter {
     this.#lan = lan
   }
 
-  followContainers(containers: readonly LocalServiceContainer[]): void {
-    const { isPending, written } = this.#ruleset
+  emitContainerEffects(containers: readonly LocalServiceContainer[]): void {
+    const { isPending, installed } = this.#ruleset
     // Postpone TCP readiness checks until the nftables rules are written. One of the rules hides the checks from
     // applications, by dropping the final ACK of each check's handshake. Without it, every check would show up as a
     // connection.
     const checks = (isPending ? [] : containers)
-      .filter(({ labels }) => labels.check > 0)
+      .filter(({ labels }) => labels.checkPort > 0)
       .flatMap(({ leases, labels }) =>
-        leases.map((lease) => tcpReadinessCheckOf(lease, labels.check)),
+        leases.map((lease) => tcpReadinessCheckOf(lease, labels.checkPort)),
       )
     const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
     this.#emitIfChanged({ type: 'check-ports', checks })
     this.#emitIfChanged({ type: 'configure-bridge-ports', macs })
     this.#emitIfChanged({
       type: 'check-lan-answers',
-      checks: written ? this.#lan.answerChecks : [],
+      checks: installed ? this.#lan.reachabilityChecks : [],
     })
   }
 
   runElections(): void {
-    const { isAway, written } = this.#ruleset
-    const contests = this.#lan.contests(isAway ? undefined : (written?.lan ?? []))
+    const { isUnavailable, installed } = this.#ruleset
+    const contests = this.#lan.electionInputs(isUnavailable ? undefined : (installed?.lan ?? []))
     this.#emitIfChanged({ type: 'run-elections', contests })
   }
 
   removeStaleFlows(): void {
-    const { written } = this.#ruleset
-    if (!written) return
+    const { installed } = this.#ruleset
+    if (!installed) return
     this.#context.emitToFeatures({
       type: 'remove-stale-flows',
-      coverage: written.coverage,
-      isStale: (family, flow) => this.#ruleset.isStale(family, flow),
+      coverage: installed.coverageRevision,
+      isStale: (family, flow) => this.#ruleset.isFlowStale(family, flow),
     })
   }
 
   #emitIfChanged(effect: ServiceEffect): void {
-    if (isEqual(effect, this.#emitted.get(effect.type))) return
-    this.#emitted.set(effect.type, effect)
+    if (isEqual(effect, this.#lastEmitted.get(effect.type))) return
+    this.#lastEmitted.set(effect.type, effect)
     this.#context.emitToFeatures(effect)
   }
 }

@@ -20,9 +20,9 @@ export interface ParsedServiceLabels {
    * The service addresses that the labels request: at most one for IPv4 and one for IPv6. If none is requested for an
    * IP version, that address is chosen automatically.
    */
-  readonly pinned: readonly Address[]
+  readonly pinnedAddresses: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
-  readonly check: number
+  readonly checkPort: number
   readonly lan: readonly LanAddressWithPorts[]
 }
 
@@ -31,7 +31,7 @@ export interface LanAddressWithPorts {
   readonly ports: readonly PortRange[]
 }
 
-const entriesMax = 64
+const maxEntriesPerLabel = 64
 
 /**
  * Parses a container's service labels. Returns undefined if it belongs to no service, or an error message that
@@ -47,7 +47,8 @@ export function parseServiceLabels(
   const values = new Map(labels)
   const read = <T>(key: string, parse: (entries: string[]) => T | string): T | string => {
     const entries = splitLabelValue(values.get(key) ?? '')
-    if (entries.length > entriesMax) return `${key} has more than ${entriesMax} entries: use ranges`
+    if (entries.length > maxEntriesPerLabel)
+      return `${key} has more than ${maxEntriesPerLabel} entries: use ranges`
     const parsed = values.has(key) && entries.length === 0 ? undefined : parse(entries)
     if (parsed === undefined) return `${key} is empty: give it a value, or remove it`
     return typeof parsed === 'string'
@@ -58,12 +59,12 @@ export function parseServiceLabels(
     return values.has('starling.check')
       ? 'starling.check needs a service: add starling.address=auto'
       : undefined
-  const pinned = read('starling.address', (entries) => parsePinned(entries, pools))
-  if (typeof pinned === 'string') return pinned
-  const check = read('starling.check', parseCheck)
-  if (typeof check === 'string') return check
+  const pinnedAddresses = read('starling.address', (entries) => parsePinned(entries, pools))
+  if (typeof pinnedAddresses === 'string') return pinnedAddresses
+  const checkPort = read('starling.check', parseCheck)
+  if (typeof checkPort === 'string') return checkPort
   const lan = read('starling.lan', parseLan)
-  return typeof lan === 'string' ? lan : { pinned, check, lan }
+  return typeof lan === 'string' ? lan : { pinnedAddresses, checkPort, lan }
 }
 
 /** Returns an error message if the container has a `starling.` label that no feature knows. */
@@ -126,13 +127,14 @@ function parseCheck([entry, another]: readonly string[]): number | string {
 }
 
 function parseLan(entries: readonly string[]): LanAddressWithPorts[] | string {
-  const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
+  const syntaxHint =
+    'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
   const all: { address: Address; ports: PortRange[] }[] = []
   for (const entry of entries) {
     const [host, portText] = isPortOrPortRange(entry) ? [undefined, entry] : splitHostAndPort(entry)
     const address = host === undefined ? all.at(-1)?.address : parseAddress(host)
     if (!address || portText === undefined || isUnroutable(address) || isLinkLocal(address))
-      return form
+      return syntaxHint
     const port = parsePortRange(portText)
     if (typeof port === 'string') return port
     if (address.text !== all.at(-1)?.address.text) all.push({ address, ports: [] })

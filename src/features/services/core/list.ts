@@ -23,8 +23,8 @@ const bytesMax = 12_288
 export const servicesListDefinition: ReplicatedListDefinition = {
   name: 'services',
   bytesMax,
-  toText,
-  fromText,
+  toLegacyString: encodeLegacyList,
+  fromLegacyString: decodeLegacyList,
 }
 
 /**
@@ -33,7 +33,7 @@ export const servicesListDefinition: ReplicatedListDefinition = {
  */
 export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
-interface Service {
+interface ServiceLines {
   readonly line: string
   /**
    * The published line of each of the service's containers, without the leading key (such as `web/shop,172.16.8.2`).
@@ -45,9 +45,9 @@ interface Service {
  * Encodes this node's list of services as the size-limited string that older agents read. If the list does not fit,
  * every service is capped at the same number of containers, so that a large service cannot crowd out the rest.
  */
-function toText(lines: readonly string[]): ListAsSingleString {
+function encodeLegacyList(lines: readonly string[]): ListAsSingleString {
   const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfListLine(line)))
-  const all = [...byService].map(([name, own]): Service => {
+  const all = [...byService].map(([name, own]): ServiceLines => {
     const containers = own.flatMap((line) =>
       keyOfListLine(line) === name ? [] : line.slice(keyOfListLine(line).length + 1),
     )
@@ -61,24 +61,24 @@ function toText(lines: readonly string[]): ListAsSingleString {
   const serving = all.filter(({ containers }) => containers.length > 0)
   const idle = all.filter(({ containers }) => containers.length === 0)
   const ordered = [...serving, ...idle.reverse()]
-  const count = containersMaxOf(serving)
+  const count = maxContainersThatFit(serving)
   const fitting = truncateLinesToLimit(
-    ordered.map((service) => textLine(service, count)),
+    ordered.map((service) => formatLegacyLine(service, count)),
     bytesMax,
   )
-  const isCut = ({ containers }: Service, at: number) =>
+  const isTruncated = ({ containers }: ServiceLines, at: number) =>
     containers.length > (at < fitting.length ? count : 0)
-  return { text: fitting.join('\n'), leftOut: serving.filter(isCut).length }
+  return { text: fitting.join('\n'), omittedCount: serving.filter(isTruncated).length }
 }
 
 const isReady = (container: string): boolean => / \+[^ ,]+( |$)/.test(container)
 
-const textLine = ({ line, containers }: Service, count: number): string =>
+const formatLegacyLine = ({ line, containers }: ServiceLines, count: number): string =>
   [line, ...containers.slice(0, count)].join(' ')
 
-function containersMaxOf(services: readonly Service[]): number {
+function maxContainersThatFit(services: readonly ServiceLines[]): number {
   const fits = (count: number) =>
-    services.reduce((sum, each) => sum + textLine(each, count).length + 1, -1) <= bytesMax
+    services.reduce((sum, each) => sum + formatLegacyLine(each, count).length + 1, -1) <= bytesMax
   let low = 1
   let high = Math.max(1, ...services.map(({ containers }) => containers.length))
   if (fits(high)) return high
@@ -94,7 +94,7 @@ function containersMaxOf(services: readonly Service[]): number {
  * Converts an older agent's service list, which is a single string, into lines of the current format. If a service
  * appears twice, its first line is used.
  */
-function fromText(text: string): string[] {
+function decodeLegacyList(text: string): string[] {
   const byService = Map.groupBy(splitPageIntoLines(text), keyOfListLine)
   return [...byService].flatMap(([service, [line = '']]) => {
     if (parseServiceIdFromKey(service) !== service) return []

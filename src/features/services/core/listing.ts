@@ -22,12 +22,12 @@ export interface ServiceListing {
    * The time at which the node's entry for this service expires. While the service has containers on the node, this is
    * 0 and the entry does not expire.
    */
-  readonly until: number
+  readonly expiresAt: number
   /**
    * A cutoff time, set by `starling services --forget`. Nodes keep listing a service for a while after its containers
    * are gone. If one of those leftover listings expires at or before the cutoff, all nodes ignore it.
    */
-  readonly forgets: number
+  readonly forgetCutoff: number
 }
 
 export interface ServiceAddressClaim {
@@ -114,7 +114,7 @@ export const graceSecondsForEmptyService = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>
-  Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
+  Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.expiresAt - b.expiresAt
 
 export const emptyServiceListing = (service: string): ServiceListing => ({
   service,
@@ -122,8 +122,8 @@ export const emptyServiceListing = (service: string): ServiceListing => ({
   containers: [],
   lan: [],
   requests: [],
-  until: 0,
-  forgets: 0,
+  expiresAt: 0,
+  forgetCutoff: 0,
 })
 
 /** Formats what a node publishes about one service: a line for the service, followed by one line per container. */
@@ -139,7 +139,14 @@ const containerLine = (service: string, { name, backends }: ServiceContainer): s
     ...backends.map(({ address, unready }) => `+${address.text}${unready ? `,${unready}` : ''}`),
   ].join(' ')
 
-const serviceLine = ({ service, claims, lan, requests, until, forgets }: ServiceListing): string =>
+const serviceLine = ({
+  service,
+  claims,
+  lan,
+  requests,
+  expiresAt,
+  forgetCutoff,
+}: ServiceListing): string =>
   [
     service,
     ...claims.map(
@@ -151,9 +158,9 @@ const serviceLine = ({ service, claims, lan, requests, until, forgets }: Service
         ...(tenure ? [tenure.since, tenure.host.text, Number(tenure.wasCutOff)] : []),
       ].join(),
     ),
-    ...requests.map(requestWord),
-    ...(until > 0 ? [`~${until}`] : []),
-    ...(forgets > 0 ? [`!${forgets}`] : []),
+    ...requests.map(formatLanRequest),
+    ...(expiresAt > 0 ? [`~${expiresAt}`] : []),
+    ...(forgetCutoff > 0 ? [`!${forgetCutoff}`] : []),
   ].join(' ')
 
 /**
@@ -166,24 +173,24 @@ export function parseServiceLine(line: string): ServiceListing | undefined {
   const claims: ServiceAddressClaim[] = []
   const lan: OfferToHoldLanAddress[] = []
   const requests: LanAddressRequest[] = []
-  let until = 0
-  let forgets = 0
+  let expiresAt = 0
+  let forgetCutoff = 0
   for (const word of words) {
     const mark = word[0]
     const [first = '', second = '', third = '', fourth] = word.slice(1).split(',', 4)
-    if (mark === '~') until = timeOf(first)
-    if (mark === '!') forgets = timeOf(first)
+    if (mark === '~') expiresAt = parseTimestamp(first)
+    if (mark === '!') forgetCutoff = parseTimestamp(first)
     const address = parseAddress(first)
     if (!address) continue
     const isClaim = mark === '@' || mark === '='
     if (isClaim && !claims.some((each) => each.address.family === address.family))
-      claims.push({ address, since: timeOf(second), isPinned: mark === '=' })
-    if (mark === '&') requests.push(requestIn(word, address))
+      claims.push({ address, since: parseTimestamp(second), isPinned: mark === '=' })
+    if (mark === '&') requests.push(parseLanRequest(word, address))
     const host = parseAddress(third)
-    const tenure = host && { since: timeOf(second), host, wasCutOff: fourth === '1' }
+    const tenure = host && { since: parseTimestamp(second), host, wasCutOff: fourth === '1' }
     if (mark === '^') lan.push({ address, tenure })
   }
-  return { service, claims, containers: [], lan, requests, until, forgets }
+  return { service, claims, containers: [], lan, requests, expiresAt, forgetCutoff }
 }
 
 export function parseContainerLine(line: string): ServiceContainer {
@@ -197,28 +204,28 @@ export function parseContainerLine(line: string): ServiceContainer {
   return { name: name.slice(0, 200), backends }
 }
 
-function requestWord(request: LanAddressRequest): string {
+function formatLanRequest(request: LanAddressRequest): string {
   const { address, since, behind, ports, mac, takenAt, stranger } = request
   const portTexts = ports.map(formatPortWithProtocol).join('+')
   return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
 }
 
-function requestIn(word: string, address: Address): LanAddressRequest {
+function parseLanRequest(word: string, address: Address): LanAddressRequest {
   const [, since = '', behind = '', ports = '', mac = '', takenAt = '', stranger = ''] = word.split(
     ',',
     7,
   )
   return {
     address,
-    since: timeOf(since),
-    behind: timeOf(behind),
+    since: parseTimestamp(since),
+    behind: parseTimestamp(behind),
     ports: ports
       .split('+', portsMax)
       .map(parsePortRange)
       .filter((port) => typeof port === 'object'),
-    mac: macOf(mac),
-    takenAt: timeOf(takenAt),
-    stranger: macOf(stranger),
+    mac: macOrEmpty(mac),
+    takenAt: parseTimestamp(takenAt),
+    stranger: macOrEmpty(stranger),
   }
 }
 
@@ -226,6 +233,7 @@ function requestIn(word: string, address: Address): LanAddressRequest {
 const portsMax = 128
 const wordsMax = 16
 
-const macOf = (text: string): string => (/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(text) ? text : '')
+const macOrEmpty = (text: string): string =>
+  /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(text) ? text : ''
 
-const timeOf = (text: string): number => (/^\d{1,12}$/.test(text) ? Number(text) : 0)
+const parseTimestamp = (text: string): number => (/^\d{1,12}$/.test(text) ? Number(text) : 0)

@@ -35,7 +35,7 @@ export class LocalLoadBalancingRules {
   readonly #base: Base
   readonly #directory: ServiceDirectory
   readonly #byService = new Map<string, readonly LocalLoadBalancingRule[]>()
-  #hostText = ''
+  #hostFingerprint = ''
 
   constructor(base: Base, directory: ServiceDirectory) {
     this.#base = base
@@ -44,22 +44,27 @@ export class LocalLoadBalancingRules {
 
   /**
    * Recomputes which connections to services must go to a backend on this host, because network policy may reject them
-   * elsewhere. `reviewed` lists the services whose addresses, containers or access rules may have changed.
+   * elsewhere. `changedServices` lists the services whose addresses, containers or access rules may have changed.
    */
   update(
-    containersOf: ReadonlyMap<string, readonly LocalServiceContainer[]>,
-    reviewed: readonly string[],
+    containersByService: ReadonlyMap<string, readonly LocalServiceContainer[]>,
+    changedServices: readonly string[],
   ): void {
-    const { offered, kernel, own } = this.#base
-    if (!offered.admittedPorts) return
-    const hostText = [...kernel.subnets, ...own.underlay.nextHops].map(({ text }) => text).join()
-    const names = hostText === this.#hostText ? reviewed : [...reviewed, ...containersOf.keys()]
-    this.#hostText = hostText
+    const { featureViews, kernel, own } = this.#base
+    if (!featureViews.admittedPorts) return
+    const hostFingerprint = [...kernel.subnets, ...own.underlay.nextHops]
+      .map(({ text }) => text)
+      .join()
+    const names =
+      hostFingerprint === this.#hostFingerprint
+        ? changedServices
+        : [...changedServices, ...containersByService.keys()]
+    this.#hostFingerprint = hostFingerprint
     let isChanged = false
     for (const name of names) {
-      const containers = containersOf.get(name) ?? []
+      const containers = containersByService.get(name) ?? []
       const calls = (this.#directory.get(name)?.claims ?? []).flatMap(({ address }) =>
-        this.#callsTo(address, readyAddresses(containers, address.family)),
+        this.#rulesForAddress(address, readyAddresses(containers, address.family)),
       )
       if (isEqual(calls, this.#byService.get(name) ?? [])) continue
       isChanged = true
@@ -69,20 +74,21 @@ export class LocalLoadBalancingRules {
     if (isChanged) this.all = fastFlatMap(this.#byService.values(), (calls) => calls)
   }
 
-  #callsTo(address: Address, targets: readonly Address[]): LocalLoadBalancingRule[] {
-    const { offered, kernel, own } = this.#base
-    const { admittedPorts } = offered
-    const isHere = ({ family }: Pick<Address, 'family'>) => family === address.family
+  #rulesForAddress(address: Address, targets: readonly Address[]): LocalLoadBalancingRule[] {
+    const { featureViews, kernel, own } = this.#base
+    const { admittedPorts } = featureViews
+    const isSameFamily = ({ family }: Pick<Address, 'family'>) => family === address.family
     const [server] = targets
-    const subnet = kernel.subnets.find(isHere)
+    const subnet = kernel.subnets.find(isSameFamily)
     if (!admittedPorts || !server || !subnet) return []
-    const node = own.underlay.nextHops.find(isHere)
-    const ofHost = admittedPorts({ server, peer: gatewayOf(subnet), node })
+    const node = own.underlay.nextHops.find(isSameFamily)
+    const portsOpenToHost = admittedPorts({ server, peer: gatewayOf(subnet), node })
     const calls = targets.flatMap((self): LocalLoadBalancingRule | [] => {
       const except = admittedPorts({ server: self, peer: self })
       return except === 'all' ? [] : { caller: self, address, except, targets: [self] }
     })
-    if (ofHost !== 'all') calls.push({ caller: 'host', address, except: ofHost, targets })
+    if (portsOpenToHost !== 'all')
+      calls.push({ caller: 'host', address, except: portsOpenToHost, targets })
     return calls
   }
 }

@@ -38,7 +38,7 @@ export class ServiceLookup implements ServicesView {
 
   addressesOf(name: string): Address[] {
     return this.#deps.backends
-      .named(name)
+      .findByDnsName(name)
       .flatMap(({ claims }) => claims.map(({ address }) => address))
   }
 
@@ -52,6 +52,6 @@ export class ServiceLookup implements ServicesView {
   }
 
   *all(): Generator<ServiceView> {
-    for (const service of this.#deps.directory.all()) yield this.#deps.views.of(service)
+    for (const service of this.#deps.directory.all()) yield this.#deps.views.build(service)
   }
 }

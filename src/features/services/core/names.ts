@@ -30,34 +30,39 @@ export class ServiceNameResolver {
    * 4. a service outside any project whose name merely looks like `service.project`.
    */
   answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
-    const services = this.#backends.named(name)
+    const services = this.#backends.findByDnsName(name)
     if (services.length === 0) return undefined
-    const genuine = services.filter((service) => !isImitation(service.name))
+    const genuine = services.filter((service) => !mimicsProjectService(service.name))
     const running = genuine.filter((service) => hasContainers(service))
-    if (running.length > 0) return { addresses: addressesOf(running), isFirm: true }
-    const containers = this.#containersOutside(services, name, turn)
-    if (containers.length > 0) return { addresses: containers, isFirm: false }
-    return { addresses: addressesOf(genuine.length > 0 ? genuine : services), isFirm: false }
+    if (running.length > 0) return { addresses: addressesOf(running), takesPrecedence: true }
+    const containers = this.#resolveNonMembers(services, name, turn)
+    if (containers.length > 0) return { addresses: containers, takesPrecedence: false }
+    return {
+      addresses: addressesOf(genuine.length > 0 ? genuine : services),
+      takesPrecedence: false,
+    }
   }
 
   problems(containers: readonly LocalServiceContainer[]): Problem[] {
-    if (!this.#base.offered.names) return []
-    return imitationsIn(containers).flatMap(({ name: container, service }): Problem | [] => {
-      const name = dnsNameOf(service)
-      const services = this.#backends.named(name)
-      const isTaken =
-        services.some((each) => !isImitation(each.name)) ||
-        (services.length > 0 && this.#containersOutside(services, name).length > 0)
-      return isTaken ? { code: 'service-name-taken', container, name } : []
-    })
+    if (!this.#base.featureViews.names) return []
+    return containersMimickingProjects(containers).flatMap(
+      ({ name: container, service }): Problem | [] => {
+        const name = dnsNameOf(service)
+        const services = this.#backends.findByDnsName(name)
+        const isTaken =
+          services.some((each) => !mimicsProjectService(each.name)) ||
+          (services.length > 0 && this.#resolveNonMembers(services, name).length > 0)
+        return isTaken ? { code: 'service-name-taken', container, name } : []
+      },
+    )
   }
 
-  #containersOutside(services: readonly Service[], name: string, turn = 0): Address[] {
+  #resolveNonMembers(services: readonly Service[], name: string, turn = 0): Address[] {
     const members = services
       .flatMap(({ listings }) => listings)
       .flatMap(([, { containers }]) => containers)
       .flatMap(({ backends }) => backends.map(({ address }) => address))
-    const named = this.#base.offered.names?.resolve({ name, project: '' }, turn) ?? []
+    const named = this.#base.featureViews.names?.resolve({ name, project: '' }, turn) ?? []
     return named.filter((address) => !includesAddress(members, address))
   }
 }
@@ -66,10 +71,11 @@ export class ServiceNameResolver {
  * True for a service that has no project but has a dot in its name. For example, a service called `db.shop` could be
  * mistaken for the service `db` of the project `shop`.
  */
-const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
+const mimicsProjectService = (service: string): boolean =>
+  service.includes('.') && !service.includes('/')
 
-const imitationsIn = memoized((containers: readonly LocalServiceContainer[]) =>
-  containers.filter(({ service }) => isImitation(service)),
+const containersMimickingProjects = memoized((containers: readonly LocalServiceContainer[]) =>
+  containers.filter(({ service }) => mimicsProjectService(service)),
 )
 
 const hasContainers = ({ listings }: Service): boolean =>

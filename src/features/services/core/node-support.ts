@@ -34,7 +34,7 @@ export class NodesThatSupportServices {
       (node) =>
         node < this.#context.config.self &&
         !this.#withoutListSince.has(node) &&
-        !isNodeDown(liveness.of(node)),
+        !isNodeDown(liveness.stateOf(node)),
     )
   }
 
@@ -55,7 +55,7 @@ export class NodesThatSupportServices {
     const nodes: string[] = []
     for (const [node, since] of this.#withoutListSince) {
       if (this.#context.now < since + gracePeriodMs) recheck.dueBy(since + gracePeriodMs)
-      else if (!isNodeDown(liveness.of(node))) nodes.push(cluster.records.nameOf(node))
+      else if (!isNodeDown(liveness.stateOf(node))) nodes.push(cluster.records.nameOf(node))
     }
     return nodes.length > 0 ? { code: 'services-unsupported', nodes: nodes.sort() } : undefined
   }

@@ -43,11 +43,11 @@ export interface PoolAndIsolationSettings {
    * - Network policy temporarily blocks a container that reuses a recently released address. The container does not
    *   count as ready until the block ends.
    */
-  readonly isolates: boolean
+  readonly isPolicyEnabled: boolean
 }
 
 export interface ContainerCheckResults {
-  isOpen(lease: Lease, port: number): boolean
+  isPortOpen(lease: Lease, port: number): boolean
   /** True if the lease's container no longer exists, as happens after a power cut. */
   isAbandoned(lease: Lease): boolean
 }
@@ -55,12 +55,12 @@ export interface ContainerCheckResults {
 /** Two addresses of one container: the first on another network, the second on the starling network. */
 export type SecondaryAndPrimaryAddress = readonly [otherAddress: Address, own: Address]
 
-interface Evaluated {
+interface EvaluatedContainer {
   container?: LocalServiceContainer
   readonly problem?: Problem
   readonly otherAddresses: readonly SecondaryAndPrimaryAddress[]
   /** The observations from which the container's readiness was computed. */
-  findings?: ContainerCheckResults
+  checkResults?: ContainerCheckResults
 }
 
 export interface ServiceContainersAndProblems {
@@ -72,11 +72,13 @@ export interface ServiceContainersAndProblems {
 
 export class LocalServiceContainers {
   readonly #settings: PoolAndIsolationSettings
-  readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
-  #last:
+  readonly #evaluateCached = memoized((leases: ContainerLeases) =>
+    evaluateContainer(leases, this.#settings),
+  )
+  #lastEvaluation:
     | {
         all: readonly ContainerLeases[]
-        findings: ContainerCheckResults
+        checkResults: ContainerCheckResults
         result: ServiceContainersAndProblems
       }
     | undefined
@@ -87,44 +89,48 @@ export class LocalServiceContainers {
 
   /**
    * Finds which of this host's containers belong to services, and any problems with them. Each container's readiness
-   * is cached, so pass a new `findings` object to have it recomputed.
+   * is cached, so pass a new `checkResults` object to have it recomputed.
    */
   evaluate(
     all: readonly ContainerLeases[],
-    findings: ContainerCheckResults,
+    checkResults: ContainerCheckResults,
   ): ServiceContainersAndProblems {
-    if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
+    if (this.#lastEvaluation?.all === all && this.#lastEvaluation.checkResults === checkResults)
+      return this.#lastEvaluation.result
     const containers: LocalServiceContainer[] = []
     const problems: Problem[] = []
     const otherAddresses: SecondaryAndPrimaryAddress[] = []
     for (const leases of containersOldestFirst(all)) {
-      const known = this.#evaluated(leases)
-      if (known.container && known.findings !== findings) {
-        known.container = this.#withReadiness(known.container, findings)
-        known.findings = findings
+      const known = this.#evaluateCached(leases)
+      if (known.container && known.checkResults !== checkResults) {
+        known.container = this.#withReadiness(known.container, checkResults)
+        known.checkResults = checkResults
       }
       if (known.container) containers.push(known.container)
       if (known.problem) problems.push(known.problem)
       for (const otherAddress of known.otherAddresses) otherAddresses.push(otherAddress)
     }
-    this.#last = { all, findings, result: { containers, problems, otherAddresses } }
-    return this.#last.result
+    this.#lastEvaluation = { all, checkResults, result: { containers, problems, otherAddresses } }
+    return this.#lastEvaluation.result
   }
 
   #withReadiness(
     container: LocalServiceContainer,
-    findings: ContainerCheckResults,
+    checkResults: ContainerCheckResults,
   ): LocalServiceContainer {
     const { labels, leases } = container
     const backends = leases.map((lease) => ({
       address: lease.address,
-      unready: whyUnready(lease, { ...this.#settings, labels }, findings),
+      unready: whyUnready(lease, { ...this.#settings, labels }, checkResults),
     }))
     return isEqual(backends, container.backends) ? container : { ...container, backends }
   }
 }
 
-function evaluated(all: ContainerLeases, settings: PoolAndIsolationSettings): Evaluated {
+function evaluateContainer(
+  all: ContainerLeases,
+  settings: PoolAndIsolationSettings,
+): EvaluatedContainer {
   const otherAddresses = otherAddressesOf(all, settings)
   const leases = all.filter(
     ({ workload }) => mayBeServiceBackend(workload) && workload?.state !== 'one-off',
@@ -133,19 +139,19 @@ function evaluated(all: ContainerLeases, settings: PoolAndIsolationSettings): Ev
   if (!first) return { otherAddresses }
   const { workload = {}, naming, address } = first
   const name = naming?.names[0] ?? address.text
-  const wrong = (mistake: string): Evaluated => ({
+  const labelError = (mistake: string): EvaluatedContainer => ({
     otherAddresses,
     problem: { code: 'service-label-wrong', container: name, mistake },
   })
-  const unknown = settings.isolates ? undefined : describeUnknownLabel(workload)
-  if (unknown) return wrong(unknown)
+  const unknown = settings.isPolicyEnabled ? undefined : describeUnknownLabel(workload)
+  if (unknown) return labelError(unknown)
   const labels = parseServiceLabels(workload, settings.pools)
-  if (typeof labels === 'string') return wrong(labels)
+  if (typeof labels === 'string') return labelError(labels)
   if (!labels) return { otherAddresses }
   const service = serviceIdOf(workload)
   if (service === '' || service.length > serviceIdLengthMax) {
     const fix = service ? 'a shorter one' : 'one'
-    return wrong(`starling.address needs a name for the service: give the container ${fix}`)
+    return labelError(`starling.address needs a name for the service: give the container ${fix}`)
   }
   return { otherAddresses, container: { name, service, labels, leases, backends: [] } }
 }
@@ -175,12 +181,12 @@ export const tcpReadinessCheckOf = (
 
 const otherAddressesOf = (
   leases: readonly Lease[],
-  { isolates }: PoolAndIsolationSettings,
+  { isPolicyEnabled }: PoolAndIsolationSettings,
 ): SecondaryAndPrimaryAddress[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // A container may also have addresses on other networks (`sideAddresses`). With network policy on, leave them out
     // until the container's anti-spoofing rules are in place.
-    (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
+    (isPolicyEnabled && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
       .map((otherAddress): SecondaryAndPrimaryAddress => [otherAddress, address]),
@@ -188,12 +194,15 @@ const otherAddressesOf = (
 
 function whyUnready(
   lease: Lease,
-  { isolates, labels: { check } }: { isolates: boolean; labels: ParsedServiceLabels },
-  findings: ContainerCheckResults,
+  {
+    isPolicyEnabled,
+    labels: { checkPort },
+  }: { isPolicyEnabled: boolean; labels: ParsedServiceLabels },
+  checkResults: ContainerCheckResults,
 ): string | undefined {
-  if (findings.isAbandoned(lease)) return 'ended'
+  if (checkResults.isAbandoned(lease)) return 'ended'
   if (lease.workload?.state) return lease.workload.state
-  if (isolates && lease.former) return 'reused'
-  const isOpen = check === 0 || findings.isOpen(lease, check)
-  return isOpen ? undefined : `port-${check}`
+  if (isPolicyEnabled && lease.former) return 'reused'
+  const isOpen = checkPort === 0 || checkResults.isPortOpen(lease, checkPort)
+  return isOpen ? undefined : `port-${checkPort}`
 }

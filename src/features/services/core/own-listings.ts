@@ -26,12 +26,12 @@ import {
 import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
 
-const keptSeconds = 24 * 3_600
+const retentionSeconds = 24 * 3_600
 /**
  * A node keeps remembering a service after the service's last container is gone. This limits the number of such
  * services per node.
  */
-const rememberedMax = 100
+const maxEmptyServices = 100
 
 export interface LocalServicePublisherDeps {
   readonly base: Base
@@ -39,32 +39,32 @@ export interface LocalServicePublisherDeps {
   readonly list: PublishedContainerList
   readonly ranges: ServiceAddressRanges
   /** Brings the service directory up to date, by re-evaluating the services that have changed. */
-  settle(): void
+  refreshDirectory(): void
   /** Returns the subnets that contain at least one service's address. */
-  inUse(): Prefix[]
+  subnetsInUse(): Prefix[]
 }
 
-type LanWordsOf = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
+type LanFieldsLookup = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
 
 export class LocalServicePublisher {
   /** This host's containers by service id, oldest first. */
-  readonly byService = new Map<string, readonly LocalServiceContainer[]>()
+  readonly containersByService = new Map<string, readonly LocalServiceContainer[]>()
   readonly #context: AgentContext
   readonly #deps: LocalServicePublisherDeps
   readonly #listings: Map<string, ServiceListing>
   /** The services whose published state the next update must recompute. */
-  readonly #stale = new Set<string>()
+  readonly #staleServices = new Set<string>()
   /**
    * The services that have LAN addresses. Their published state depends on what happens on the LAN, so every update
-   * recomputes it, even if the service is not in `#stale`.
+   * recomputes it, even if the service is not in `#staleServices`.
    */
-  readonly #onLan = new Set<string>()
+  readonly #servicesOnLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()
   #containers: readonly LocalServiceContainer[] = []
   #isChanged = false
   /**
    * The recent peak in the number of services that have containers on this host. This node remembers at most
-   * `rememberedMax` services beyond that peak.
+   * `maxEmptyServices` services beyond that peak.
    */
   #peak: { readonly services: number; readonly at: Millis }
 
@@ -74,8 +74,8 @@ export class LocalServicePublisher {
     const stored = deps.directory.listingsOf(context.config.self)
     this.#listings = new Map(stored.map((listing) => [listing.service, listing]))
     const served = stored.filter(({ containers }) => containers.length > 0).length
-    this.#peak = { services: Math.max(served, stored.length - rememberedMax), at: context.now }
-    this.touchAll()
+    this.#peak = { services: Math.max(served, stored.length - maxEmptyServices), at: context.now }
+    this.markAllStale()
   }
 
   has(service: string): boolean {
@@ -86,71 +86,73 @@ export class LocalServicePublisher {
    * Makes the next `update` recompute what this node publishes about `services`. Returns true if this node publishes
    * any of them.
    */
-  touch(services: readonly string[]): boolean {
+  markStale(services: readonly string[]): boolean {
     const own = services.filter((service) => this.has(service))
-    for (const service of own) this.#stale.add(service)
+    for (const service of own) this.#staleServices.add(service)
     return own.length > 0
   }
 
-  touchAll(): void {
-    this.touch([...this.#listings.keys()])
+  markAllStale(): void {
+    this.markStale([...this.#listings.keys()])
   }
 
   /** Takes over a service's addresses from a node that has left, so that they are not forgotten. */
-  inherit({ service, claims, until }: ServiceListing): void {
+  inherit({ service, claims, expiresAt }: ServiceListing): void {
     if (!this.has(service) && claims.length > 0)
-      this.#set({ ...emptyServiceListing(service), claims, until })
+      this.#set({ ...emptyServiceListing(service), claims, expiresAt })
   }
 
   forget(service: string): void {
     const listings = this.#deps.directory.get(service)?.listings ?? []
-    const forgets = Math.max(0, ...listings.map(([, { until }]) => until))
-    this.#set({ ...emptyServiceListing(service), forgets })
+    const forgetCutoff = Math.max(0, ...listings.map(([, { expiresAt }]) => expiresAt))
+    this.#set({ ...emptyServiceListing(service), forgetCutoff })
   }
 
   /**
    * Recomputes what this node publishes about its services. A service is recomputed only if its containers have
-   * changed, or if `touch` was called for it.
+   * changed, or if `markStale` was called for it.
    */
   update(
     containers: readonly LocalServiceContainer[],
-    lanOf: LanWordsOf,
+    lanFieldsOf: LanFieldsLookup,
   ): { reviewed: string[]; refusals: Problem[] } {
-    const { byService } = this
-    this.#regroup(containers)
-    for (const service of new Set([...this.#stale, ...this.#onLan])) {
-      const own = byService.get(service)
+    const { containersByService } = this
+    this.#regroupContainers(containers)
+    for (const service of new Set([...this.#staleServices, ...this.#servicesOnLan])) {
+      const own = containersByService.get(service)
       const old = this.#listings.get(service)
-      this.#onLan.delete(service)
-      if (own) this.#serve(old ?? emptyServiceListing(service), own, lanOf)
-      else if (old) this.#remember(old)
+      this.#servicesOnLan.delete(service)
+      if (own) this.#updateActiveListing(old ?? emptyServiceListing(service), own, lanFieldsOf)
+      else if (old) this.#updateEmptyListing(old)
     }
-    this.#forgetOldest(byService.size)
+    this.#forgetOldest(containersByService.size)
     // Update the service directory before choosing addresses. If several services claim one address, the winner
     // depends on which of them currently have containers.
-    this.#settle()
+    this.#flushToDirectory()
     const chosen = new Set<string>()
-    for (const service of this.#stale) {
+    for (const service of this.#staleServices) {
       const listing = this.#listings.get(service)
-      if (!listing || listing.containers.length + listing.until === 0) continue
+      if (!listing || listing.containers.length + listing.expiresAt === 0) continue
       const claims = this.#context.config.pools.flatMap(
-        (pool) => this.#claimOf(listing, { pool, own: byService.get(service), chosen }) ?? [],
+        (pool) =>
+          this.#chooseClaim(listing, { pool, own: containersByService.get(service), chosen }) ?? [],
       )
       if (!isEqual(claims, listing.claims)) this.#set({ ...listing, claims })
     }
-    this.#settle()
-    for (const service of this.#stale) {
-      const problems = byService.get(service)?.flatMap((each) => this.#problemsOf(each)) ?? []
+    this.#flushToDirectory()
+    for (const service of this.#staleServices) {
+      const problems =
+        containersByService.get(service)?.flatMap((each) => this.#problemsOf(each)) ?? []
       if (problems.length > 0) this.#problems.set(service, problems)
       else this.#problems.delete(service)
     }
-    const reviewed = [...this.#stale]
-    this.#stale.clear()
+    const reviewed = [...this.#staleServices]
+    this.#staleServices.clear()
     const refusals = this.#deps.base.lists.isInSync ? [...this.#problems.values()].flat() : []
     return { reviewed, refusals }
   }
 
-  #regroup(containers: readonly LocalServiceContainer[]): void {
+  #regroupContainers(containers: readonly LocalServiceContainer[]): void {
     const { added, removed } = diffByIdentity(this.#containers, containers)
     const changed = new Set([...added, ...removed].map(({ service }) => service))
     this.#containers = containers
@@ -159,84 +161,91 @@ export class LocalServicePublisher {
     const byService = Map.groupBy(concerned, ({ service }) => service)
     for (const service of changed) {
       const own = byService.get(service)
-      if (own) this.byService.set(service, own)
-      else this.byService.delete(service)
-      this.#stale.add(service)
+      if (own) this.containersByService.set(service, own)
+      else this.containersByService.delete(service)
+      this.#staleServices.add(service)
     }
   }
 
-  #serve(old: ServiceListing, own: readonly LocalServiceContainer[], lanOf: LanWordsOf): void {
+  #updateActiveListing(
+    old: ServiceListing,
+    own: readonly LocalServiceContainer[],
+    lanFieldsOf: LanFieldsLookup,
+  ): void {
     const { service } = old
     const isOnLan = old.requests.length > 0 || own.some(({ labels }) => labels.lan.length > 0)
-    if (isOnLan) this.#onLan.add(service)
+    if (isOnLan) this.#servicesOnLan.add(service)
     if (isOnLan || own !== old.containers)
-      this.#set({ ...old, containers: own, ...lanOf(service), until: 0 })
+      this.#set({ ...old, containers: own, ...lanFieldsOf(service), expiresAt: 0 })
   }
 
-  #remember(old: ServiceListing): void {
-    const idle = this.#idle(old)
+  #updateEmptyListing(old: ServiceListing): void {
+    const idle = this.#listingWithoutContainers(old)
     if (idle) this.#set(idle)
     else this.#delete(old.service)
   }
 
   #set(listing: ServiceListing): void {
     this.#listings.set(listing.service, listing)
-    this.#stale.add(listing.service)
+    this.#staleServices.add(listing.service)
     this.#isChanged = true
   }
 
   #delete(service: string): void {
     this.#listings.delete(service)
-    this.#stale.add(service)
+    this.#staleServices.add(service)
     this.#isChanged = true
   }
 
   /**
-   * Limits how many services this node remembers, by dropping the oldest ones that have no containers. `served` is the
+   * Limits how many services this node remembers, by dropping the oldest ones that have no containers. `runningCount` is the
    * number of services running now.
    *
-   * The limit is `rememberedMax` plus the highest recent value of `served`. Using the current value instead could drop
+   * The limit is `maxEmptyServices` plus the highest recent value of `runningCount`. Using the current value instead could drop
    * services when all containers stop at once.
    */
-  #forgetOldest(served: number): void {
+  #forgetOldest(runningCount: number): void {
     const { now } = this.#context
-    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * graceSecondsForEmptyService)
-      this.#peak = { services: served, at: now }
-    const excess = this.#listings.size - this.#peak.services - rememberedMax
+    if (
+      runningCount >= this.#peak.services ||
+      now > this.#peak.at + 1_000 * graceSecondsForEmptyService
+    )
+      this.#peak = { services: runningCount, at: now }
+    const excess = this.#listings.size - this.#peak.services - maxEmptyServices
     if (excess <= 0) return
     const idle = [...this.#listings.values()].filter(({ containers }) => containers.length === 0)
-    const endOf = ({ until, forgets }: ServiceListing) => Math.max(until, forgets)
+    const endOf = ({ expiresAt, forgetCutoff }: ServiceListing) => Math.max(expiresAt, forgetCutoff)
     for (const { service } of idle.sort((a, b) => endOf(a) - endOf(b)).slice(0, excess))
       this.#delete(service)
   }
 
-  #idle(old: ServiceListing): ServiceListing | undefined {
-    const now = this.#seconds
-    const { service, forgets } = old
+  #listingWithoutContainers(old: ServiceListing): ServiceListing | undefined {
+    const now = this.#nowSeconds
+    const { service, forgetCutoff } = old
     const hadContainers = old.containers.length > 0
     if (!hadContainers && old.claims.length === 0)
-      return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
+      return forgetCutoff > now && forgetCutoff < now + 2 * retentionSeconds ? old : undefined
     const { directory } = this.#deps
     // Choose when this node's entry for the service expires. The expiry must be later than the cutoff set with
     // `services --forget`, or other nodes would ignore the entry. If the old expiry is too far in the future, replace
     // it: the clock may have been set back.
-    const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
-    const until =
-      hadContainers || old.until === 0 || old.until > fresh + graceSecondsForEmptyService
+    const fresh = Math.max(now + retentionSeconds, directory.forgetCutoffOf(service) + 1)
+    const expiresAt =
+      hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + graceSecondsForEmptyService
         ? fresh
-        : old.until
+        : old.expiresAt
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
-    const isOver = until <= now || until <= directory.forgetsOf(service)
-    const isInGrace = this.#isInGrace(until)
+    const isExpired = expiresAt <= now || expiresAt <= directory.forgetCutoffOf(service)
+    const isInGrace = this.#isInGrace(expiresAt)
     // The service has no containers left on this host. Stop publishing it in either of two cases:
-    // - Its listing has expired (`isOver`).
+    // - Its listing has expired (`isExpired`).
     // - Other nodes still run it (`isServed`), and the grace period for container restarts has ended. Those nodes keep
     //   the service's address reserved.
-    if (isOver || (isServed && !isInGrace)) return undefined
-    return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
+    if (isExpired || (isServed && !isInGrace)) return undefined
+    return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], expiresAt }
   }
 
-  #claimOf(
+  #chooseClaim(
     { service, claims }: ServiceListing,
     {
       pool,
@@ -244,26 +253,27 @@ export class LocalServicePublisher {
       chosen,
     }: { pool: Pool; own: readonly LocalServiceContainer[] | undefined; chosen: Set<string> },
   ): ServiceAddressClaim | undefined {
-    const { directory, ranges, inUse } = this.#deps
-    const isHere = ({ family }: Address) => family === pool.prefix.family
-    const old = claims.find(({ address }) => isHere(address))
-    const present = directory.get(service)?.claims.find(({ address }) => isHere(address))
-    const pinned = own?.flatMap(({ labels }) => labels.pinned).find(isHere)
+    const { directory, ranges, subnetsInUse } = this.#deps
+    const isPoolFamily = ({ family }: Address) => family === pool.prefix.family
+    const old = claims.find(({ address }) => isPoolFamily(address))
+    const present = directory.get(service)?.claims.find(({ address }) => isPoolFamily(address))
+    const pinned = own?.flatMap(({ labels }) => labels.pinnedAddresses).find(isPoolFamily)
     if (!this.#deps.base.lists.isInSync) return old
     if (pinned) {
       const same = [present, old].find((claim) => claim?.address.text === pinned.text)
       // The oldest claim on an address wins, so give a new claim a later timestamp than all competing ones, even if
       // clocks are skewed.
       const rivals = [...directory.claimsOn(pinned), ...(present ? [present] : [])]
-      const since = same?.since ?? Math.max(this.#seconds, ...rivals.map((each) => each.since + 1))
-      return { address: pinned, since, isPinned: !this.#mustWait(service, pinned) }
+      const since =
+        same?.since ?? Math.max(this.#nowSeconds, ...rivals.map((each) => each.since + 1))
+      return { address: pinned, since, isPinned: !this.#mustWaitForOwner(service, pinned) }
     }
     if (present || !own)
       return present ? { address: present.address, since: present.since, isPinned: false } : old
     const isTaken = (each: Address) => chosen.has(each.text) || directory.claimsOn(each).length > 0
-    const address = ranges.choose(pool, service, { inUse: inUse(), isTaken })
+    const address = ranges.chooseAddress(pool, service, { inUse: subnetsInUse(), isTaken })
     if (address) chosen.add(address.text)
-    return address && { address, since: this.#seconds, isPinned: false }
+    return address && { address, since: this.#nowSeconds, isPinned: false }
   }
 
   /**
@@ -272,7 +282,7 @@ export class LocalServicePublisher {
    * - A new service may take the address at once, because it is probably the owner under a new name.
    * - A service that was refused the address earlier keeps waiting for as long as the owner may just be restarting.
    */
-  #mustWait(service: string, address: Address): boolean {
+  #mustWaitForOwner(service: string, address: Address): boolean {
     const { directory } = this.#deps
     const owner = directory.ownerOf(address) ?? service
     if (owner === service) return false
@@ -282,19 +292,19 @@ export class LocalServicePublisher {
       .flatMap(([, { claims }]) => claims)
       .filter((claim) => claim.address.text === address.text)
     const wasRefused = own.length > 0 && own.every(({ isPinned }) => !isPinned)
-    return wasRefused && this.#isBeingReplaced(owner)
+    return wasRefused && this.#mayBeRestarting(owner)
   }
 
-  #isBeingReplaced(service: string): boolean {
+  #mayBeRestarting(service: string): boolean {
     const listings = this.#deps.directory.get(service)?.listings.map(([, each]) => each) ?? []
     return (
       listings.every(({ containers }) => containers.length === 0) &&
-      listings.some(({ until }) => this.#isInGrace(until))
+      listings.some(({ expiresAt }) => this.#isInGrace(expiresAt))
     )
   }
 
   #isInGrace(until: number): boolean {
-    return until >= this.#seconds + keptSeconds - graceSecondsForEmptyService
+    return until >= this.#nowSeconds + retentionSeconds - graceSecondsForEmptyService
   }
 
   #problemsOf({ name: container, service, labels }: LocalServiceContainer): Problem[] {
@@ -302,10 +312,10 @@ export class LocalServicePublisher {
     const { claims = [] } = directory.get(service) ?? {}
     return this.#context.config.pools.flatMap(({ prefix: pool }): Problem | [] => {
       const present = claims.find(({ address }) => address.family === pool.family)?.address
-      const pinned = labels.pinned.find(({ family }) => family === pool.family)
+      const pinned = labels.pinnedAddresses.find(({ family }) => family === pool.family)
       if (present && (pinned ?? present).text === present.text) return []
       const subnet = pinned && base.cluster.subnetOf(pinned)
-      const holder = subnet && ranges.holderOf(subnet)
+      const holder = subnet && ranges.holderNameOf(subnet)
       const owner = pinned && directory.ownerOf(pinned)
       const cause = !pinned
         ? `${pool.text} has no subnet left that no host uses`
@@ -313,7 +323,7 @@ export class LocalServicePublisher {
           ? `it lies in the subnet of ${holder}`
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
-            : this.#isBeingReplaced(owner)
+            : this.#mayBeRestarting(owner)
               ? explainWhyAddressIsReserved(owner)
               : `the service ${serviceDisplayName(owner)} has it`
       const asked = pinned?.text ?? 'auto'
@@ -327,17 +337,17 @@ export class LocalServicePublisher {
     })
   }
 
-  #settle(): void {
+  #flushToDirectory(): void {
     const { directory, list } = this.#deps
     if (this.#isChanged) {
       const lines = fastFlatMap(this.#listings.values(), formatListingLines)
       directory.update(this.#context.config.self, list.set(lines))
     }
     this.#isChanged = false
-    this.#deps.settle()
+    this.#deps.refreshDirectory()
   }
 
-  get #seconds(): number {
+  get #nowSeconds(): number {
     return Math.floor(this.#context.wallMs / 1_000)
   }
 }

@@ -20,12 +20,15 @@ const triesPerBlock = 64
  * The search for a free service address goes through the pool in equal-sized blocks. It gives up after this many
  * blocks, because an IPv6 pool has too many to try them all.
  */
-const blocksMax = 1_024
+const maxBlocksToSearch = 1_024
 
 export class ServiceAddressRanges {
   readonly #context: AgentContext
   readonly #base: Base
-  readonly #evaluated = new Map<string, { readonly subnet: Prefix; readonly isUsable: boolean }>()
+  readonly #usabilityCache = new Map<
+    string,
+    { readonly subnet: Prefix; readonly isUsable: boolean }
+  >()
 
   constructor(context: AgentContext, base: Base) {
     this.#context = context
@@ -39,8 +42,9 @@ export class ServiceAddressRanges {
   readonly isUsable = (requested: Address): boolean => {
     const subnet = this.#base.cluster.subnetOf(requested)
     if (!subnet) return false
-    const isUsable = this.holderOf(subnet) === undefined
-    if (!this.#evaluated.has(subnet.text)) this.#evaluated.set(subnet.text, { subnet, isUsable })
+    const isUsable = this.holderNameOf(subnet) === undefined
+    if (!this.#usabilityCache.has(subnet.text))
+      this.#usabilityCache.set(subnet.text, { subnet, isUsable })
     return isUsable
   }
 
@@ -49,16 +53,18 @@ export class ServiceAddressRanges {
    * subnet that contains a service address.
    */
   haveChanged(): boolean {
-    const evaluated = [...this.#evaluated.values()]
+    const evaluated = [...this.#usabilityCache.values()]
     const isOutdated =
       evaluated.length > this.#context.config.limits.routes ||
-      evaluated.some(({ subnet, isUsable }) => isUsable !== (this.holderOf(subnet) === undefined))
-    if (isOutdated) this.#evaluated.clear()
+      evaluated.some(
+        ({ subnet, isUsable }) => isUsable !== (this.holderNameOf(subnet) === undefined),
+      )
+    if (isOutdated) this.#usabilityCache.clear()
     return isOutdated
   }
 
   /** Returns the name of the node that has a confirmed claim on the subnet. */
-  holderOf(subnet: Prefix): string | undefined {
+  holderNameOf(subnet: Prefix): string | undefined {
     const { cluster } = this.#base
     const holder = cluster.holder(subnet)
     return holder?.claim.state === 'confirmed' ? cluster.records.nameOf(holder.origin) : undefined
@@ -69,10 +75,10 @@ export class ServiceAddressRanges {
    * so the result has the whole block around each subnet where possible. A subnet is left out if it overlaps this
    * host's other networks or routes.
    */
-  covering(subnets: readonly Prefix[]): Prefix[] {
+  rangesCovering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config
     const ranges = pools.flatMap((pool) => {
-      const own = this.#ownUses(pool)
+      const own = this.#prefixesUsedLocally(pool)
       const isFree = (range: Prefix) => !own.some((each) => overlaps(each, range))
       const found: Prefix[] = []
       for (const subnet of subnets.filter((each) => contains(pool.prefix, each))) {
@@ -94,7 +100,7 @@ export class ServiceAddressRanges {
    * Hosts claim subnets from the bottom of the pool, so services use the highest free block to stay out of their way.
    * A hash of the service's name picks the address within that block, so all nodes choose the same address.
    */
-  choose(
+  chooseAddress(
     pool: Pool,
     service: string,
     { inUse, isTaken }: { inUse: readonly Prefix[]; isTaken(candidate: Address): boolean },
@@ -106,10 +112,10 @@ export class ServiceAddressRanges {
     const excluded = cluster.records
       .records()
       .flatMap(({ exclusions }) => exclusionsThatApplyToAnyPool([pool], exclusions))
-    const own = this.#ownUses(pool)
+    const own = this.#prefixesUsedLocally(pool)
     for (const length of new Set([blockLengthOf(pool), pool.subnetLength])) {
       let last = pool.prefix.last
-      for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
+      for (let count = 0; count < maxBlocksToSearch && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
         // Avoid the ranges that nodes have asked others not to claim (`excluded`). A block that already holds service
         // addresses is an exception: nodes exclude it only to keep host subnets out, so new services may use it.
@@ -131,13 +137,13 @@ export class ServiceAddressRanges {
    * Returns the parts of the pool that this host already uses. That includes its own networks and subnets, any
    * prefixes that nodes announce, and routes to individual remote containers.
    */
-  #ownUses({ prefix: pool }: Pool): Prefix[] {
+  #prefixesUsedLocally({ prefix: pool }: Pool): Prefix[] {
     const { kernel, own } = this.#base
     return [
       ...kernel.localNetworks(pool),
       ...kernel.additionalRoutes,
       ...kernel.subnets,
-      ...own.extras,
+      ...own.extraPrefixes,
     ].filter((each) => overlaps(each, pool) && !contains(each, pool))
   }
 }

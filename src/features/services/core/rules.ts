@@ -21,8 +21,8 @@ export interface ServiceRuleInputs {
   /**
    * The floating LAN addresses that this host may hold. The rules for an address apply only while the host holds it.
    */
-  readonly lan: readonly LanLayout[]
-  readonly localCalls: readonly LocalLoadBalancingRule[]
+  readonly lan: readonly LanAddressRuleInputs[]
+  readonly localBalancingRules: readonly LocalLoadBalancingRule[]
   /** The addresses of this host's containers that belong to services, ready or not. */
   readonly backends: readonly Address[]
   readonly otherAddresses: readonly (readonly [otherAddress: Address, own: Address])[]
@@ -32,7 +32,7 @@ export interface ServiceRuleInputs {
   readonly mac: string
 }
 
-interface LanLayout {
+interface LanAddressRuleInputs {
   readonly address: Address
   readonly forwards: readonly LanPortForward[]
   readonly isHeld: boolean
@@ -41,12 +41,12 @@ interface LanLayout {
 /** The DSCP value that marks the packets of the agent's TCP readiness checks. RFC 2474 reserves it for local use. */
 export const dscpOfReadinessChecks = 0x37
 
-export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
-  const ofFamilies = layout.families.map((v) => familyOf(layout, v))
-  const chain = (name: keyof Rules, base: string, as: string = name): NftTableChain => ({
+export function buildServiceRules(inputs: ServiceRuleInputs): NftTableContents {
+  const perFamily = inputs.families.map((family) => buildFamilyRules(inputs, family))
+  const chain = (name: keyof RulesByChain, base: string, as: string = name): NftTableChain => ({
     name: as,
     base: `type ${base}`,
-    rules: ofFamilies.flatMap(({ rules }) => rules[name]),
+    rules: perFamily.flatMap(({ rules }) => rules[name]),
   })
   const chains: NftTableChain[] = [
     // Reject TCP with a reset, because ICMP errors are rate-limited. Drop invalid packets, because a reset could kill a
@@ -55,7 +55,7 @@ export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
       name: 'refuse',
       rules: ['ct state invalid drop', 'meta l4proto tcp reject with tcp reset', 'reject'],
     },
-    ...ofFamilies.flatMap((each) => each.chains),
+    ...perFamily.flatMap((each) => each.chains),
     ...['prerouting', 'output'].flatMap((hook) => [
       // Priority -105 runs the service DNAT rules before the DNAT rules for published ports. The order matters,
       // because the first NAT rule that matches a flow wins.
@@ -68,54 +68,57 @@ export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
     chain('leaving', 'filter hook output priority -310'),
   ]
   return {
-    sets: ofFamilies.flatMap(({ sets }) => sets),
+    sets: perFamily.flatMap(({ sets }) => sets),
     chains: chains.filter(({ rules }) => rules.length > 0),
-    parts: ofFamilies.flatMap((each) => each.parts ?? []),
-    frames: framesOf(layout),
+    parts: perFamily.flatMap((each) => each.parts ?? []),
+    frames: buildBridgeRules(inputs),
     marker: /vmap @services[46]$/m,
-    bridge: layout.bridge,
+    bridge: inputs.bridge,
   }
 }
 
-const icmpWords = {
+const icmpKeywords = {
   4: { icmp: 'icmp', redirect: 'redirect', noWay: 'net-unreachable, host-unreachable' },
   6: { icmp: 'icmpv6', redirect: 'nd-redirect', noWay: 'no-route, addr-unreachable' },
 } as const
 
-type Rules = Record<
+type RulesByChain = Record<
   'destination' | 'refusal' | 'source' | 'errors' | 'arriving' | 'leaving',
   string[]
 >
 
-function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rules: Rules } {
-  const isHere = ({ address }: { address: Address }) => address.family === v
-  const backendSets = layout.backendSets.filter(isHere)
-  const lan = layout.lan.filter(isHere)
+function buildFamilyRules(
+  inputs: ServiceRuleInputs,
+  v: Family,
+): NftTableObjects & { rules: RulesByChain } {
+  const isSameFamily = ({ address }: { address: Address }) => address.family === v
+  const backendSets = inputs.backendSets.filter(isSameFamily)
+  const lan = inputs.lan.filter(isSameFamily)
   const type = `ipv${v}_addr`
   const to = `${nftFamilyKeyword[v]} daddr`
   const from = `${nftFamilyKeyword[v]} saddr`
-  const backends = layout.backends.filter(({ family }) => family === v)
+  const backends = inputs.backends.filter(({ family }) => family === v)
   const otherAddresses = new Map(
-    layout.otherAddresses.flatMap(([otherAddress, own]) =>
+    inputs.otherAddresses.flatMap(([otherAddress, own]) =>
       otherAddress.family === v ? [[otherAddress.text, own.text]] : [],
     ),
   )
-  const serving = new Set(otherAddresses.size > 0 ? textsIn(v, backends) : [])
-  const sideHairpins = [...otherAddresses].flatMap((pair) =>
+  const serving = new Set(otherAddresses.size > 0 ? addressStringsOfFamily(v, backends) : [])
+  const secondaryHairpins = [...otherAddresses].flatMap((pair) =>
     serving.has(pair[1]) ? pair.join(' . ') : [],
   )
-  const calls = blocksOfCalls(layout.localCalls.filter(isHere), v)
+  const localRuleShards = buildLocalRuleShards(inputs.localBalancingRules.filter(isSameFamily), v)
   const set = (name: string, key: string, elements: readonly string[]) => ({
     name: `${name}${v}`,
     type: key,
     elements,
   })
-  const drawing = buildBackendNftObjects(backendSets, v)
+  const backendObjects = buildBackendNftObjects(backendSets, v)
   const sets = [
-    set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
-    ...drawing.sets,
-    hairpinSet(v, sideHairpins),
-    hostCallMap(v, []),
+    set('ranges', `type ${type}; flags interval`, addressStringsOfFamily(v, inputs.ranges)),
+    ...backendObjects.sets,
+    hairpinSet(v, secondaryHairpins),
+    hostToLocalBackendMap(v, []),
     set(
       'sides',
       `type ${type} : ${type}`,
@@ -127,10 +130,10 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
       lan.map(({ address }) => address.text),
     ),
   ]
-  const local = { name: `local${v}`, rules: calls.flatMap(({ rules }) => rules) }
-  const hasHostCalls = calls.some(({ part }) => part.sets[0]?.elements.length)
+  const local = { name: `local${v}`, rules: localRuleShards.flatMap(({ rules }) => rules) }
+  const hasHostCalls = localRuleShards.some(({ part }) => part.sets[0]?.elements.length)
   const ifLan = <T>(...all: T[]): T[] => (lan.length > 0 ? all : [])
-  const { icmp, redirect, noWay } = icmpWords[v]
+  const { icmp, redirect, noWay } = icmpKeywords[v]
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
@@ -143,12 +146,12 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
       // Masquerade connections from this host to a service's LAN address that the host itself holds. Otherwise their
       // source would be the service's address, because the kernel uses a local destination as the source too.
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
-      ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
-        `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
+      ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((destinationSet) => [
+        `ct original ${to} ${destinationSet} ${from} . ${to} @hairpin${v} masquerade`,
         // A container on two networks may send to a service through its non-starling network, if its default route is
         // there. Rewrite the source to the container's starling address. Otherwise the reply could return directly
         // over the non-starling network, and the DNAT would never be reversed.
-        `ct status dnat ct original ${to} ${called} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
+        `ct status dnat ct original ${to} ${destinationSet} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],
     // Drop ICMP unreachable errors for connections that are not established yet. If a backend's host has died, the
@@ -158,36 +161,36 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
     ],
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
     leaving: [
-      ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
+      ...(backends.length > 0 ? [`oifname "${inputs.bridge}" ${icmp} type ${redirect} drop`] : []),
       // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
       // application never sees the connection.
-      `${nftFamilyKeyword[v]} dscp ${dscpOfReadinessChecks} oifname "${layout.bridge}" tcp flags == ack drop`,
+      `${nftFamilyKeyword[v]} dscp ${dscpOfReadinessChecks} oifname "${inputs.bridge}" tcp flags == ack drop`,
     ],
   }
   return {
     sets,
-    chains: [...drawing.chains, local, ...ifLan(...lanChains(lan, v))],
+    chains: [...backendObjects.chains, local, ...ifLan(...lanChains(lan, v))],
     parts: [
-      ...(drawing.parts ?? []),
-      ...blocksOfHairpins(backends, v),
-      ...calls.map(({ part }) => part),
+      ...(backendObjects.parts ?? []),
+      ...buildHairpinShards(backends, v),
+      ...localRuleShards.map(({ part }) => part),
     ],
     rules,
   }
 }
 
-const hairpinSet = (v: Family, elements: readonly string[]) => ({
-  name: `hairpin${v}`,
-  type: `type ipv${v}_addr . ipv${v}_addr`,
+const hairpinSet = (family: Family, elements: readonly string[]) => ({
+  name: `hairpin${family}`,
+  type: `type ipv${family}_addr . ipv${family}_addr`,
   elements,
 })
 
-const blocksOfHairpins = memoizeInShards(
+const buildHairpinShards = memoizeInShards(
   ({ text }: Address) => text,
-  (backends, v: Family): NftTableObjects => ({
+  (backends, family: Family): NftTableObjects => ({
     sets: [
       hairpinSet(
-        v,
+        family,
         backends.map(({ text }) => `${text} . ${text}`),
       ),
     ],
@@ -195,9 +198,9 @@ const blocksOfHairpins = memoizeInShards(
   }),
 )
 
-const hostCallMap = (v: Family, calls: readonly LocalLoadBalancingRule[]) => ({
-  name: `host_calls${v}`,
-  type: `type ipv${v}_addr : ipv${v}_addr`,
+const hostToLocalBackendMap = (family: Family, calls: readonly LocalLoadBalancingRule[]) => ({
+  name: `host_calls${family}`,
+  type: `type ipv${family}_addr : ipv${family}_addr`,
   elements: calls.map(({ address, targets }) => `${address.text} : ${targets[0]?.text}`),
 })
 
@@ -206,30 +209,33 @@ const hostCallMap = (v: Family, calls: readonly LocalLoadBalancingRule[]) => ({
  * and there is only one local backend. That case uses an nftables map entry instead of a rule, because a map lookup
  * takes constant time.
  */
-const blocksOfCalls = memoizeInShards(
+const buildLocalRuleShards = memoizeInShards(
   ({ address }: LocalLoadBalancingRule) => address.text,
-  (calls, v: Family) => {
-    const isUsual = ({ caller, except, targets }: LocalLoadBalancingRule) =>
+  (calls, family: Family) => {
+    const fitsInMap = ({ caller, except, targets }: LocalLoadBalancingRule) =>
       caller === 'host' && except.length === 0 && targets.length === 1
     return {
-      part: { sets: [hostCallMap(v, calls.filter(isUsual))], chains: [] },
-      rules: calls.filter((call) => !isUsual(call)).flatMap(localRules),
+      part: { sets: [hostToLocalBackendMap(family, calls.filter(fitsInMap))], chains: [] },
+      rules: calls.filter((call) => !fitsInMap(call)).flatMap(localRules),
     }
   },
 )
 
-function lanChains(lan: readonly LanLayout[], v: Family): NftTableChain[] {
+function lanChains(lan: readonly LanAddressRuleInputs[], family: Family): NftTableChain[] {
   const forwards = lan
     .flatMap(({ address, forwards: all }) => all.map((forward) => ({ ...forward, address })))
-    .map((forward, at) => ({ ...forward, name: `lan${v}_${at}` }))
+    .map((forward, at) => ({ ...forward, name: `lan${family}_${at}` }))
   const rules = forwards.flatMap(({ address, ports, name }) =>
     ports.map(
-      (port) => `${nftFamilyKeyword[v]} daddr ${address.text} ${portMatch(port)} goto ${name}`,
+      (port) => `${nftFamilyKeyword[family]} daddr ${address.text} ${portMatch(port)} goto ${name}`,
     ),
   )
   return [
     ...forwards.map(({ name, targets }) => ({ name, rules: loadBalancingDnatRules(targets) })),
-    { name: `lan${v}`, rules: [...rules, `meta l4proto != ${icmpWords[v].icmp} goto refuse`] },
+    {
+      name: `lan${family}`,
+      rules: [...rules, `meta l4proto != ${icmpKeywords[family].icmp} goto refuse`],
+    },
   ]
 }
 
@@ -248,22 +254,27 @@ const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatP
  * Builds bridge rules that make the host route, rather than bridge, traffic between a backend and other local
  * containers. A directly bridged reply would bypass reverse NAT. The rules work with or without br_netfilter.
  */
-function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): NftTableObjects {
+function buildBridgeRules({
+  families,
+  backends,
+  subnets,
+  mac,
+}: ServiceRuleInputs): NftTableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
-  const rules = subnets.flatMap(({ family: v, text }) =>
+  const rules = subnets.flatMap(({ family, text }) =>
     [
       ['saddr', 'daddr'],
       ['daddr', 'saddr'],
     ].map(
       ([own, other]) =>
-        `meta pkttype other ${nftFamilyKeyword[v]} ${own} @backends${v} ${nftFamilyKeyword[v]} ${other} ${text} goto to_host`,
+        `meta pkttype other ${nftFamilyKeyword[family]} ${own} @backends${family} ${nftFamilyKeyword[family]} ${other} ${text} goto to_host`,
     ),
   )
   return {
-    sets: families.map((v) => ({
-      name: `backends${v}`,
-      type: `type ipv${v}_addr`,
-      elements: textsIn(v, backends),
+    sets: families.map((family) => ({
+      name: `backends${family}`,
+      type: `type ipv${family}_addr`,
+      elements: addressStringsOfFamily(family, backends),
     })),
     chains: [
       {
@@ -279,5 +290,5 @@ function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): NftT
   }
 }
 
-const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
+const addressStringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
   all.filter(({ family }) => family === v).map(({ text }) => text)

@@ -58,7 +58,7 @@ declare module '../../../core/view.ts' {
 
 interface LocalServices {
   /** The display names of the services that have containers on this host. */
-  readonly titles: ReadonlySet<string>
+  readonly displayNames: ReadonlySet<string>
   /** The LAN addresses that this host holds for services. */
   readonly lanAddresses: readonly Address[]
 }
@@ -71,12 +71,12 @@ export const servicesFeatureFactory =
 /**
  * The minimum interval between reviews (recomputations of the service state), so that changes are handled in batches.
  */
-const spacingMs = 10
+const minReviewIntervalMs = 10
 /**
  * How often the service state is recomputed even without an event. No event signals a change to the host's other
  * routes, or the expiry of a service that has no containers.
  */
-const reviewMs = 30_000
+const periodicReviewMs = 30_000
 
 class Services implements FeaturePart {
   readonly view: FeaturePart['view']
@@ -86,8 +86,8 @@ class Services implements FeaturePart {
   readonly #ranges: ServiceAddressRanges
   readonly #directory: ServiceDirectory
   readonly #backends: ServiceBackends
-  readonly #own: LocalServicePublisher
-  readonly #calls: LocalLoadBalancingRules
+  readonly #publisher: LocalServicePublisher
+  readonly #localBalancing: LocalLoadBalancingRules
   readonly #lan: LanAddressPlanner
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
@@ -96,19 +96,19 @@ class Services implements FeaturePart {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #support: NodesThatSupportServices
+  readonly #nodeSupport: NodesThatSupportServices
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly SecondaryAndPrimaryAddress[] = []
-  #reviewed = {
+  #lastReview = {
     at: Number.NEGATIVE_INFINITY,
     leases: [] as readonly ContainerLeases[],
     isKernelKnown: false,
   }
   #isStale = { own: true, nodes: true }
-  #nodesDueAt: Millis = Number.POSITIVE_INFINITY
-  #ownDueAt: Millis = 0
-  #expiryAt: Millis = Number.POSITIVE_INFINITY
+  #nextNodeCheckAt: Millis = Number.POSITIVE_INFINITY
+  #nextPeriodicReviewAt: Millis = 0
+  #nextLanExpiryAt: Millis = Number.POSITIVE_INFINITY
 
   constructor(
     context: AgentContext,
@@ -119,21 +119,21 @@ class Services implements FeaturePart {
     this.#context = context
     this.#base = base
     const pools = context.config.pools.map(({ prefix }) => prefix)
-    this.#ownContainers = new LocalServiceContainers({ pools, isolates: facts.isolates })
+    this.#ownContainers = new LocalServiceContainers({ pools, isPolicyEnabled: facts.isolates })
     const ranges = new ServiceAddressRanges(context, base)
     const directory = new ServiceDirectory(ranges.isUsable)
-    const list = base.lists.own(servicesListDefinition)
+    const list = base.lists.openOwnList(servicesListDefinition)
     // Publish this node's list of services even when it is empty. The list's presence tells other nodes that this node
     // supports services.
-    list.isShownEmpty = true
+    list.isPublishedWhenEmpty = true
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new NodesThatSupportServices(context, base)
+    this.#nodeSupport = new NodesThatSupportServices(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
     this.#backends = new ServiceBackends(context, base, directory)
-    this.#calls = new LocalLoadBalancingRules(base, directory)
+    this.#localBalancing = new LocalLoadBalancingRules(base, directory)
     this.#lan = new LanAddressPlanner(context, base, directory)
     this.#views = new ServiceViewBuilder({
       base,
@@ -142,15 +142,17 @@ class Services implements FeaturePart {
       requests: this.#lan.requests,
     })
     this.#names = new ServiceNameResolver(base, this.#backends)
-    this.#own = new LocalServicePublisher(context, {
+    this.#publisher = new LocalServicePublisher(context, {
       base,
       directory,
       list,
       ranges,
-      settle: () => this.#settle(),
-      inUse: () => this.#backends.subnets,
+      refreshDirectory: () => this.#reevaluateStaleServices(),
+      subnetsInUse: () => this.#backends.subnets,
     })
-    this.#ruleset = new ServiceRuleset(context, base, this.#backends, () => this.#rulesApplied())
+    this.#ruleset = new ServiceRuleset(context, base, this.#backends, () =>
+      this.#handleRulesApplied(),
+    )
     this.#effects = new ServiceEffectEmitter(context, this.#ruleset, this.#lan)
     this.#lookup = new ServiceLookup({
       directory,
@@ -162,12 +164,12 @@ class Services implements FeaturePart {
       services: this.#lookup,
       translationOf: (address) => this.#views.translationOf(address),
       localServices: () => ({
-        titles: new Set(this.#containers.map(({ service }) => serviceDisplayName(service))),
-        lanAddresses: this.#lan.held.map(({ address }) => address),
+        displayNames: new Set(this.#containers.map(({ service }) => serviceDisplayName(service))),
+        lanAddresses: this.#lan.heldAddresses.map(({ address }) => address),
       }),
     }
-    this.#timer = context.timer('services', () => this.#review())
-    base.lists.follow(servicesListDefinition, (change) => this.#listChanged(change))
+    this.#timer = context.createTimer('services', () => this.#review())
+    base.lists.subscribe(servicesListDefinition, (change) => this.#handleListChange(change))
     this.#review()
     context.wake('record')
   }
@@ -177,8 +179,8 @@ class Services implements FeaturePart {
   }
 
   handle(event: FeatureEvent): void {
-    if (event.type === 'bridge-read') this.#observations.bridgeRead(event)
-    else if (event.type === 'ports-checked') this.#observations.portsChecked(event.open)
+    if (event.type === 'bridge-read') this.#observations.handleBridgeRead(event)
+    else if (event.type === 'ports-checked') this.#observations.handlePortsChecked(event.open)
     else if (
       event.type === 'lan-elected' ||
       event.type === 'lan-read' ||
@@ -187,43 +189,43 @@ class Services implements FeaturePart {
       this.#lan.handle(event)
     else if (event.type === 'service-forgotten') {
       for (const { name } of this.#directory.all())
-        if (serviceDisplayName(name) === event.name) this.#own.forget(name)
+        if (serviceDisplayName(name) === event.name) this.#publisher.forget(name)
     } else return
-    this.#reviewSoon('own')
+    this.#scheduleReview('own')
   }
 
-  changed({ node, after }: RecordChange): void {
-    this.#support.update(node, recordUnlessTombstone(after))
-    this.#reviewSoon()
+  handleRecordChange({ node, after }: RecordChange): void {
+    this.#nodeSupport.update(node, recordUnlessTombstone(after))
+    this.#scheduleReview()
   }
 
-  touched(): void {
-    this.#reviewSoon('nodes')
+  handleTopologyChange(): void {
+    this.#scheduleReview('nodes')
   }
 
-  pathsChanged(): void {
-    this.#reviewSoon('nodes')
+  handlePathChange(): void {
+    this.#scheduleReview('nodes')
   }
 
-  conditionsChanged(): void {
-    this.#ownDueAt = 0
-    this.#reviewSoon('own')
+  handleConditionsChange(): void {
+    this.#nextPeriodicReviewAt = 0
+    this.#scheduleReview('own')
     // If this node has left the cluster, run the elections now so that it releases its floating LAN addresses. This
-    // cannot wait for `#reviewSoon`, because the agent may exit first.
+    // cannot wait for `#scheduleReview`, because the agent may exit first.
     if (this.#base.kernel.isPurged) this.#runElections()
   }
 
   flush(): void {
-    if (this.#base.ipam.containers !== this.#reviewed.leases) this.#reviewSoon('own')
+    if (this.#base.ipam.containers !== this.#lastReview.leases) this.#scheduleReview('own')
     if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 
-  #listChanged({ node, before, after }: ReplicatedListChange): void {
-    const hasEnded = !this.#base.cluster.records.record(node)
-    const orphans = hasEnded ? this.#directory.listingsOf(node) : []
+  #handleListChange({ node, before, after }: ReplicatedListChange): void {
+    const hasNodeLeft = !this.#base.cluster.records.record(node)
+    const orphans = hasNodeLeft ? this.#directory.listingsOf(node) : []
     this.#directory.update(node, diffListLines(before, after))
     if (orphans.length > 0) this.#inherit(orphans)
-    this.#reviewSoon()
+    this.#scheduleReview()
   }
 
   /**
@@ -231,21 +233,21 @@ class Services implements FeaturePart {
    * with the lowest id does this.
    */
   #inherit(listings: readonly ServiceListing[]): void {
-    if (!this.#support.hasLowestId) return
-    this.#settle()
+    if (!this.#nodeSupport.hasLowestId) return
+    this.#reevaluateStaleServices()
     for (const listing of listings)
-      if (!this.#directory.get(listing.service)) this.#own.inherit(listing)
+      if (!this.#directory.get(listing.service)) this.#publisher.inherit(listing)
     this.#isStale.own = true
   }
 
-  #reviewSoon(stale?: 'own' | 'nodes'): void {
+  #scheduleReview(stale?: 'own' | 'nodes'): void {
     if (stale) this.#isStale[stale] = true
-    this.#timer.dueBy(Math.max(this.#context.now, this.#reviewed.at + spacingMs))
+    this.#timer.dueBy(Math.max(this.#context.now, this.#lastReview.at + minReviewIntervalMs))
   }
 
-  #rulesApplied(): void {
+  #handleRulesApplied(): void {
     this.#effects.removeStaleFlows()
-    this.#effects.followContainers(this.#containers)
+    this.#effects.emitContainerEffects(this.#containers)
     this.#runElections()
   }
 
@@ -254,33 +256,34 @@ class Services implements FeaturePart {
    * election would release the addresses that the host kept across the agent's restart.
    */
   #runElections(): void {
-    if (this.#reviewed.isKernelKnown) this.#effects.runElections()
+    if (this.#lastReview.isKernelKnown) this.#effects.runElections()
   }
 
   #review(): void {
     const { now } = this.#context
     const { ipam, kernel, lists } = this.#base
-    if (this.#isStale.nodes || now >= this.#nodesDueAt) {
-      this.#nodesDueAt = this.#backends.checkNodes()
-      if (this.#ranges.haveChanged()) this.#directory.touch()
+    if (this.#isStale.nodes || now >= this.#nextNodeCheckAt) {
+      this.#nextNodeCheckAt = this.#backends.checkNodes()
+      if (this.#ranges.haveChanged()) this.#directory.markStale()
     }
-    this.#settle()
-    if (now >= this.#ownDueAt) {
-      this.#own.touchAll()
+    this.#reevaluateStaleServices()
+    if (now >= this.#nextPeriodicReviewAt) {
+      this.#publisher.markAllStale()
       this.#isStale.own = true
-      this.#ownDueAt = now + reviewMs
+      this.#nextPeriodicReviewAt = now + periodicReviewMs
     }
-    if (this.#isStale.own || (this.#lan.isRequested && this.#lan.review())) this.#reviewOwn()
-    if (now >= this.#expiryAt) this.#lookup.invalidate()
-    this.#expiryAt = this.#lan.requests.expiryAt
+    if (this.#isStale.own || (this.#lan.hasLocalRequests && this.#lan.updatePlans()))
+      this.#reviewLocalServices()
+    if (now >= this.#nextLanExpiryAt) this.#lookup.invalidate()
+    this.#nextLanExpiryAt = this.#lan.requests.nextExpiryAt
     this.#isStale = { own: false, nodes: false }
-    this.#reviewed = {
+    this.#lastReview = {
       at: now,
       leases: ipam.containers,
       isKernelKnown: this.#context.isMet('kernel'),
     }
     const { subnets } = this.#backends
-    const ranges = this.#ranges.covering(subnets)
+    const ranges = this.#ranges.rangesCovering(subnets)
     const uncovered = subnets.filter(
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
@@ -293,62 +296,64 @@ class Services implements FeaturePart {
     this.#ruleset.update({
       ranges,
       backends,
-      lan: this.#lan.layout,
+      lan: this.#lan.ruleInputs,
       formerlyHeld: this.#lan.formerlyHeld,
-      localCalls: this.#calls.all,
+      localBalancingRules: this.#localBalancing.all,
       otherAddresses: this.#otherAddresses,
       subnets: kernel.subnets,
       mac: this.#observations.bridge.mac,
     })
-    if (!this.#ruleset.isLayoutPending) this.#effects.followContainers(this.#containers)
+    if (!this.#ruleset.isLocalChangePending) this.#effects.emitContainerEffects(this.#containers)
     this.#runElections()
-    this.#timer.dueAt(Math.min(this.#ownDueAt, this.#nodesDueAt, this.#expiryAt))
-    if (lists.isInSync) this.#report(uncovered)
+    this.#timer.dueAt(
+      Math.min(this.#nextPeriodicReviewAt, this.#nextNodeCheckAt, this.#nextLanExpiryAt),
+    )
+    if (lists.isInSync) this.#reportProblems(uncovered)
   }
 
-  #settle(): void {
-    const names = this.#directory.settle()
+  #reevaluateStaleServices(): void {
+    const names = this.#directory.reevaluateStale()
     if (names.length === 0) return
     this.#lookup.invalidate()
-    if (this.#backends.update(names)) this.#ruleset.backendSetsChanged()
-    for (const name of names) this.#lan.requests.indexed(name)
-    if (this.#own.touch(names)) this.#isStale.own = true
+    if (this.#backends.update(names)) this.#ruleset.handleBackendsChanged()
+    for (const name of names) this.#lan.requests.reindexService(name)
+    if (this.#publisher.markStale(names)) this.#isStale.own = true
   }
 
-  #reviewOwn(): void {
+  #reviewLocalServices(): void {
     const { containers, problems, otherAddresses } = this.#ownContainers.evaluate(
       this.#base.ipam.containers,
-      this.#observations.findings,
+      this.#observations.checkResults,
     )
-    const { removals } = this.#backends
+    const { removalCount } = this.#backends
     this.#containers = containers
     this.#otherAddresses = otherAddresses
     // Stop here until both the stored leases and the kernel's network state have been read. After a restart, this
     // node's published list of services stays unchanged in the meantime.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
-    this.#lan.review(containers)
-    const { reviewed, refusals } = this.#own.update(containers, this.#lan.listingFieldsOf)
-    this.#calls.update(this.#own.byService, reviewed)
-    this.#context.report('services/containers', ...problems, ...refusals)
+    this.#lan.updatePlans(containers)
+    const { reviewed, refusals } = this.#publisher.update(containers, this.#lan.listingFieldsOf)
+    this.#localBalancing.update(this.#publisher.containersByService, reviewed)
+    this.#context.reportProblems('services/containers', ...problems, ...refusals)
     // If a backend was removed, publish this node's service list at the highest priority (`stop`). Otherwise the
     // removal would wait behind rate-limited updates about new containers.
-    const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
+    const isUrgent = this.#backends.removalCount > removalCount || this.#lan.hasLocalRequests
     this.#list.publish(isUrgent ? 'stop' : 'start')
   }
 
-  #report(uncovered: readonly Prefix[]): void {
-    const { leftOut } = this.#list
-    this.#context.report(
+  #reportProblems(uncovered: readonly Prefix[]): void {
+    const { omittedCount } = this.#list
+    this.#context.reportProblems(
       'services',
-      ...this.#views.unready(),
+      ...this.#views.unreadyProblems(),
       ...this.#lan.problems,
       ...this.#names.problems(this.#containers),
       uncovered.length > 0 && {
         code: 'services-shadowed',
         subnets: uncovered.map(({ text }) => text).sort(),
       },
-      this.#directory.size > 0 && this.#support.problem(this.#timer),
-      leftOut > 0 && { code: 'services-left-out', services: leftOut },
+      this.#directory.size > 0 && this.#nodeSupport.problem(this.#timer),
+      omittedCount > 0 && { code: 'services-left-out', services: omittedCount },
     )
   }
 }

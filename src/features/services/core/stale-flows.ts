@@ -16,7 +16,7 @@ export interface ConntrackFlow {
   readonly original: Readonly<Record<'from' | 'to', bigint>>
   readonly reply: Readonly<Record<'from' | 'to', bigint>>
   readonly protocol: number
-  readonly isAnswered: boolean
+  readonly hasSeenReply: boolean
 }
 
 type FamilyFlow = ConntrackFlow & { readonly family: Family }
@@ -31,40 +31,48 @@ const connectionProtocols = [6, 132]
  */
 export function isFlowStale(
   flow: FamilyFlow,
-  layout: LocalServiceRuleInputs,
-  served: BackendsOfServiceAddress | undefined,
+  inputs: LocalServiceRuleInputs,
+  serviceBackends: BackendsOfServiceAddress | undefined,
 ): boolean {
   const { family, original, reply } = flow
-  const isCalled = isAt(family, original.to)
-  if (isInRanges(layout.ranges, { family, value: original.to }))
+  const isDestination = matchesAddress(family, original.to)
+  if (isInRanges(inputs.ranges, { family, value: original.to }))
     return (
-      !served?.living.has(reply.from) ||
-      mustMove(flow, layout, localTargets(flow, layout) ?? served.backendSet.targets)
+      !serviceBackends?.allBackendAddresses.has(reply.from) ||
+      needsRetranslation(
+        flow,
+        inputs,
+        requiredLocalBackends(flow, inputs) ?? serviceBackends.backendSet.targets,
+      )
     )
-  const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
+  const held = inputs.lan.find(({ address, isHeld }) => isHeld && isDestination(address))
   // This flow was not translated by NAT. If its destination is a service's LAN address that this host holds, the flow
   // must have begun before the host took the address. It is therefore stale.
   if (reply.from === original.to) return held !== undefined
-  if (!held && !layout.formerlyHeld.some(isCalled)) return false
+  if (!held && !inputs.formerlyHeld.some(isDestination)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
-  return !layout.backends.some(isAt(family, reply.from)) || mustMove(flow, layout, targets)
+  return (
+    !inputs.backends.some(matchesAddress(family, reply.from)) ||
+    needsRetranslation(flow, inputs, targets)
+  )
 }
 
-function mustMove(
+function needsRetranslation(
   flow: FamilyFlow,
   { otherAddresses }: LocalServiceRuleInputs,
   targets: readonly Address[],
 ): boolean {
-  const { family, original, reply, protocol, isAnswered } = flow
-  if (isAnswered && connectionProtocols.includes(protocol)) return false
-  const isCaller = isAt(family, original.from)
+  const { family, original, reply, protocol, hasSeenReply } = flow
+  if (hasSeenReply && connectionProtocols.includes(protocol)) return false
+  const isSource = matchesAddress(family, original.from)
   const [, own] =
-    (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
+    (hasSeenReply ? undefined : otherAddresses.find(([otherAddress]) => isSource(otherAddress))) ??
+    []
   // A container sent this flow from its address on a non-starling network. SNAT should have changed the source to its
   // starling address (`own`), but the flow began before the SNAT rule existed. Report the flow as stale, so that its
   // conntrack entry is deleted and the rule applies to the next packet.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
-  return !targets.some(isAt(family, reply.from))
+  return !targets.some(matchesAddress(family, reply.from))
 }
 
 /**
@@ -74,20 +82,22 @@ function mustMove(
  * This helps to find stuck flows. A flow that began before the local backends existed may still go to a remote
  * backend, whose network policy rejects it.
  */
-function localTargets(
-  { family, original, isAnswered }: FamilyFlow,
-  { localCalls, subnets }: LocalServiceRuleInputs,
+function requiredLocalBackends(
+  { family, original, hasSeenReply }: FamilyFlow,
+  { localBalancingRules, subnets }: LocalServiceRuleInputs,
 ): readonly Address[] | undefined {
-  if (isAnswered) return undefined
-  return localCalls.find(
+  if (hasSeenReply) return undefined
+  return localBalancingRules.find(
     ({ caller, address, except }) =>
       except.length === 0 &&
-      isAt(family, original.to)(address) &&
-      (caller === 'host' ? subnets.map(gatewayOf) : [caller]).some(isAt(family, original.from)),
+      matchesAddress(family, original.to)(address) &&
+      (caller === 'host' ? subnets.map(gatewayOf) : [caller]).some(
+        matchesAddress(family, original.from),
+      ),
   )?.targets
 }
 
-const isAt =
+const matchesAddress =
   (family: Family, value: bigint) =>
   (address: Address): boolean =>
     address.family === family && address.value === value

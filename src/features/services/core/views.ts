@@ -19,7 +19,7 @@ import {
 } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
-const reasons = new Map([
+const notReadyMessages = new Map([
   ['unread', 'its labels have not been read yet'],
   ['starting', 'its health check has not passed yet'],
   ['unhealthy', 'its health check fails'],
@@ -31,7 +31,7 @@ const reasons = new Map([
   ['host-down', 'its host is down'],
 ])
 
-const unreadyShown = 5
+const maxUnreadyReported = 5
 
 interface ServiceViewBuilderDeps {
   readonly base: Base
@@ -41,14 +41,14 @@ interface ServiceViewBuilderDeps {
 }
 
 export class ServiceViewBuilder {
-  readonly #sources: ServiceViewBuilderDeps
+  readonly #deps: ServiceViewBuilderDeps
 
-  constructor(sources: ServiceViewBuilderDeps) {
-    this.#sources = sources
+  constructor(deps: ServiceViewBuilderDeps) {
+    this.#deps = deps
   }
 
-  of(service: Service): ServiceView {
-    const { backends, base } = this.#sources
+  build(service: Service): ServiceView {
+    const { backends, base } = this.#deps
     const { cluster } = base
     const offers = service.listings.flatMap(([node, { lan }]) =>
       lan.map((offer) => ({ ...offer, node })),
@@ -60,49 +60,49 @@ export class ServiceViewBuilder {
         name,
         node,
         nodeName: cluster.records.nameOf(node),
-        reason: reasonOf(all),
+        reason: describeNotReady(all),
         addresses: all.map(({ address }) => address.text),
         ready: all.some(({ unready }) => !unready),
       })),
       lan: [...Map.groupBy(offers, ({ address }) => address.text)].map(([address, all]) => ({
         address,
-        holders: this.#holdersAmong(all).map((node) => cluster.records.nameOf(node)),
+        holders: this.#likelyHolders(all).map((node) => cluster.records.nameOf(node)),
       })),
     }
   }
 
-  unready(): Problem[] {
-    const { backends, directory } = this.#sources
-    const names = [...backends.unready].sort()
-    const shown = names.slice(0, unreadyShown).flatMap((name) => directory.get(name) ?? [])
+  unreadyProblems(): Problem[] {
+    const { backends, directory } = this.#deps
+    const names = [...backends.unreadyServices].sort()
+    const shown = names.slice(0, maxUnreadyReported).flatMap((name) => directory.get(name) ?? [])
     return shown.map((service, at) => {
-      const view = this.of(service)
+      const view = this.build(service)
       return {
         code: 'service-unready',
         service: view.name,
         cause: whyUnready(view),
         isEmpty: view.containers.length === 0,
-        others: at === unreadyShown - 1 ? names.length - unreadyShown : 0,
+        others: at === maxUnreadyReported - 1 ? names.length - maxUnreadyReported : 0,
       }
     })
   }
 
   translationOf(address: Address): DnatExplanation | undefined {
-    const { backends, directory, requests } = this.#sources
+    const { backends, directory, requests } = this.#deps
     const served = backends.at(address)
     const service = served && directory.get(served.service)
-    if (service) return translation(this.of(service), served.backendSet.targets)
+    if (service) return explainDnat(this.build(service), served.backendSet.targets)
     const offers = (requests.byAddress().get(address.text) ?? []).flatMap(
       ({ offer, node, service: name }) =>
-        offer && !requests.isAway(node) ? { ...offer, node, name } : [],
+        offer && !requests.hasLostLanAddresses(node) ? { ...offer, node, name } : [],
     )
-    const holders = this.#holdersAmong(offers)
+    const holders = this.#likelyHolders(offers)
     const services = [...new Set(offers.map(({ name }) => name))].flatMap(
       (name) => directory.get(name) ?? [],
     )
     const all = services.map((each) => {
       const there = backends.containersOf(each).filter(({ node }) => holders.includes(node))
-      return translation(this.of(each), readyAddresses(there, address.family), 'LAN ')
+      return explainDnat(this.build(each), readyAddresses(there, address.family), 'LAN ')
     })
     const text = all.map((each) => each.text).join('; and ')
     return all[0] && { ...all[0], text, targets: all.flatMap(({ targets }) => targets) }
@@ -112,10 +112,10 @@ export class ServiceViewBuilder {
    * Returns the nodes that most likely hold a LAN address. If several nodes claim to hold it, prefer live nodes that a
    * LAN client has actually reached at the address. The other claims are probably outdated.
    */
-  #holdersAmong(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
-    const { base, requests } = this.#sources
-    const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
-    const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')
+  #likelyHolders(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
+    const { base, requests } = this.#deps
+    const all = offers.filter(({ node, tenure }) => tenure && !requests.hasLostLanAddresses(node))
+    const alive = all.filter(({ node }) => base.liveness.stateOf(node) === 'alive')
     const confirmed = alive.filter(({ tenure }) => tenure && isConfirmedOwnerOfLanAddress(tenure))
     return ([confirmed, alive].find(({ length }) => length > 0) ?? all).map(({ node }) => node)
   }
@@ -132,24 +132,28 @@ function whyUnready({ containers, addresses }: ServiceView): string {
   return `no container is ready: ${formatShortList(each)}`
 }
 
-function translation(view: ServiceView, targets: readonly Address[], place = ''): DnatExplanation {
+function explainDnat(
+  view: ServiceView,
+  targets: readonly Address[],
+  addressKind = '',
+): DnatExplanation {
   const where =
     targets.length > 0
       ? `which leads to ${formatCountedNoun(targets.length, 'ready container')}: ${formatShortList(targets.map(({ text }) => text))}`
       : `which refuses connections, because ${whyUnready(view)}`
   return {
-    text: `the ${place}address of the service ${view.name}, ${where}`,
+    text: `the ${addressKind}address of the service ${view.name}, ${where}`,
     targets,
     fix: `starling services ${quoteShellWord(view.name)} shows its containers`,
   }
 }
 
-function reasonOf(backends: readonly Backend[]): string {
+function describeNotReady(backends: readonly Backend[]): string {
   const [first, ...others] = backends.filter(({ unready }) => unready)
   if (!first?.unready) return ''
   const port = /^port-(\d+)$/.exec(first.unready)?.[1]
   const reason = port
     ? `it accepts no connections on port ${port}`
-    : (reasons.get(first.unready) ?? first.unready)
+    : (notReadyMessages.get(first.unready) ?? first.unready)
   return others.length + 1 < backends.length ? `${reason} over IPv${first.address.family}` : reason
 }

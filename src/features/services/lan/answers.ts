@@ -10,20 +10,20 @@ import { runRepeatedly } from '../../../ports/clock.ts'
 import type { LanReachabilityCheck } from '../core/lan/lan.ts'
 import { probeTcpPort } from '../tcp-probe.ts'
 
-const pauseMs = 5_000
+const checkIntervalMs = 5_000
 
 export function startLanReachabilityChecks(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
-  closing: AbortSignal,
+  closeSignal: AbortSignal,
 ): { update(checks: readonly LanReachabilityCheck[]): void; stop(): Promise<void> } {
   let wanted: readonly LanReachabilityCheck[] = []
   let reported: readonly Address[] = []
   const { stop } = runRepeatedly(clock, async () => {
-    const dropped = await findUnanswering(wanted, closing)
-    if (!closing.aborted && !isEqual(dropped, reported))
+    const dropped = await findUnreachableFromLan(wanted, closeSignal)
+    if (!closeSignal.aborted && !isEqual(dropped, reported))
       deliver({ type: 'lan-answers-checked', dropped })
     reported = dropped
-    return pauseMs
+    return checkIntervalMs
   })
   return {
     update(checks) {
@@ -33,17 +33,17 @@ export function startLanReachabilityChecks(
   }
 }
 
-async function findUnanswering(
+async function findUnreachableFromLan(
   checks: readonly LanReachabilityCheck[],
-  closing: AbortSignal,
+  closeSignal: AbortSignal,
 ): Promise<Address[]> {
   const found = checks.map(async (check) => {
     const { address, port } = check
-    const isSilent = async () => (await probeTcpPort(check, closing)).answer === 'none'
+    const isSilent = async () => (await probeTcpPort(check, closeSignal)).answer === 'none'
     if (!(await isSilent())) return []
     // The probe from the host's LAN address got no reply, but the container may simply have exited. Check that it is
     // alive by probing it from the host's bridge address.
-    const { answer } = await probeTcpPort({ address, port }, closing)
+    const { answer } = await probeTcpPort({ address, port }, closeSignal)
     return (answer === 'accepted' || answer === 'refused') && (await isSilent()) ? [address] : []
   })
   return (await Promise.all(found)).flat()

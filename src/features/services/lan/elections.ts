@@ -12,10 +12,10 @@ import type { KernelAdapterForLanAddresses } from './kernel.ts'
 
 interface ElectionDeps {
   readonly kernel: KernelAdapterForLanAddresses
-  guarded(subject: string, task: () => Promise<void>): () => Promise<void>
+  guardTask(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 
-interface Running {
+interface RunningElection {
   readonly address: Address
   readonly election: LanAddressElection
   /** This host's bid to hold the LAN address, as last passed to `election.step`. */
@@ -28,21 +28,21 @@ interface Running {
   hasFailed: boolean
 }
 
-const stepMs = 25
+const stepIntervalMs = 25
 /** How often to poll the host's route gateways and interface MAC addresses, whose changes trigger no event. */
-const readMs = 30_000
+const lanPollIntervalMs = 30_000
 
 export function runLanAddressElections(
-  { operator, clock, deliver, wallMs, log }: DaemonContext,
-  { kernel, guarded }: ElectionDeps,
-): { update(contests: readonly InputForLanAddressElection[]): void; close(): Promise<void> } {
-  const running = new Map<string, Running>()
+  { agentControl, clock, deliver, wallMs, log }: DaemonContext,
+  { kernel, guardTask }: ElectionDeps,
+): { update(inputs: readonly InputForLanAddressElection[]): void; close(): Promise<void> } {
+  const running = new Map<string, RunningElection>()
   let contests: readonly InputForLanAddressElection[] = []
   let reported: unknown
-  let read = { places: '', at: 0 }
-  let stepping: ReturnType<typeof runRepeatedly> | undefined
+  let lastLanRead = { places: '', at: 0 }
+  let stepLoop: ReturnType<typeof runRepeatedly> | undefined
 
-  const report = (): void => {
+  const reportOutcomes = (): void => {
     const now = clock.now()
     const outcomes = [...running].map(
       ([text, { election }]) => [text, election.outcome(now)] as const,
@@ -51,35 +51,36 @@ export function runLanAddressElections(
     reported = outcomes
   }
 
-  const readLan = guarded('read the interfaces and gateways of the LAN', async () => {
+  const readLan = guardTask('read the interfaces and gateways of the LAN', async () => {
     const addresses = [...running.values()].map(({ address }) => address)
-    deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
+    deliver({ type: 'lan-read', ...(await kernel.readInterfaceInfo(addresses)) })
   })
 
-  const advance = async (
-    one: Running,
+  const stepElection = async (
+    state: RunningElection,
     candidacy: CandidateForLanAddress | undefined,
   ): Promise<void> => {
-    const { address, election, observedAt } = one
+    const { address, election, observedAt } = state
     const now = clock.now()
-    if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
+    if (now < election.nextStepAt && isEqual(candidacy, state.candidacy)) return
     const { tenure } = election.outcome(now)
     const isMuted = tenure !== undefined && !isConfirmedOwnerOfLanAddress(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
-    one.candidacy = candidacy
-    one.observedAt = now
-    const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
-    if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
-    if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
+    state.candidacy = candidacy
+    state.observedAt = now
+    const actions = election.step(candidacy, state.hasFailed ? undefined : observation, clock.now())
+    if (actions.includes('release')) log.info(`released the LAN address ${address.text}`)
+    if (actions.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
     // Report the election result before adding the address to the interface. Otherwise the core would see the new
     // address and assume that the operator had configured it.
-    report()
-    one.hasFailed = true
-    for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })
-    one.hasFailed = false
+    reportOutcomes()
+    state.hasFailed = true
+    for (const action of actions)
+      await kernel.perform(action, { address, ifindex: election.ifindex })
+    state.hasFailed = false
   }
 
-  const step = guarded('hold a LAN address', async () => {
+  const stepAllElections = guardTask('hold a LAN address', async () => {
     const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
@@ -95,33 +96,36 @@ export function runLanAddressElections(
     const places = all
       .map(({ address, candidacy }) => `${address.text} ${candidacy?.ifindex}`)
       .join()
-    if (places !== '' && (places !== read.places || now >= read.at + readMs)) {
-      read = { places, at: now }
+    if (
+      places !== '' &&
+      (places !== lastLanRead.places || now >= lastLanRead.at + lanPollIntervalMs)
+    ) {
+      lastLanRead = { places, at: now }
       void readLan()
     }
     for (const [text, one] of running) {
       const contest = all.find(({ address }) => address.text === text)
-      await advance(one, contest?.candidacy)
+      await stepElection(one, contest?.candidacy)
       if (!contest) running.delete(text)
     }
-    report()
+    reportOutcomes()
   })
 
   return {
     update(latest) {
       contests = latest
-      stepping ??= runRepeatedly(clock, async () => {
-        await step()
-        if (running.size > 0 || contests.length > 0) return stepMs
-        stepping = undefined
+      stepLoop ??= runRepeatedly(clock, async () => {
+        await stepAllElections()
+        if (running.size > 0 || contests.length > 0) return stepIntervalMs
+        stepLoop = undefined
         return undefined
       })
     },
     async close() {
-      await stepping?.stop()
+      await stepLoop?.stop()
       // If the node has left the cluster, run the elections once more to release the LAN addresses that it holds for
       // services. If the agent is only stopping, the host keeps those addresses.
-      if (operator.view().phase === 'left') await step()
+      if (agentControl.view().phase === 'left') await stepAllElections()
     },
   }
 }

@@ -58,9 +58,9 @@ interface Neighbour {
  * The NTF_USE flag, which makes the kernel resolve a neighbour as if a packet were waiting. It is shifted by 16 bits
  * because `ndm_flags` follows `ndm_state` in the last 32-bit word of `struct ndmsg`.
  */
-const useWord = 1 << 16
+const ntfUseFlag = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
-const tickMs = 10
+const ageToleranceMs = 10
 
 export class KernelAdapterForLanAddresses {
   readonly #deps: LanKernelDeps
@@ -70,7 +70,7 @@ export class KernelAdapterForLanAddresses {
     this.#deps = deps
   }
 
-  async read(addresses: readonly Address[]): Promise<LanInterfaceInfo> {
+  async readInterfaceInfo(addresses: readonly Address[]): Promise<LanInterfaceInfo> {
     const { socket } = this.#deps
     const gateways = new Set<Address>()
     for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {
@@ -80,8 +80,10 @@ export class KernelAdapterForLanAddresses {
         (message) => {
           const route = decodeRouteMessage(message)
           if (route?.family !== family) return
-          const places = [route.gatewayAt, ...offsetsOfMultipathGateways(route)].filter(Boolean)
-          const values = places.map((at) => readAddressValue(message.data, family, at))
+          const gatewayOffsets = [route.gatewayOffset, ...offsetsOfMultipathGateways(route)].filter(
+            Boolean,
+          )
+          const values = gatewayOffsets.map((at) => readAddressValue(message.data, family, at))
           for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
         },
       )
@@ -108,17 +110,17 @@ export class KernelAdapterForLanAddresses {
         table,
         set: nameOfMacAddressSet(kind, address),
       })
-      const ageMsMax = clock.now() - since + tickMs
-      return all.flatMap(({ key, leftMs }) =>
-        macAddressTtlMs - leftMs <= ageMsMax ? formatMac(key) : [],
+      const ageMsMax = clock.now() - since + ageToleranceMs
+      return all.flatMap(({ key, expiresInMs }) =>
+        macAddressTtlMs - expiresInMs <= ageMsMax ? formatMac(key) : [],
       )
     }
     const family = address.family === 4 ? 'arp' : 'inet'
     try {
-      let isCalled = false
+      let isUsedByClient = false
       for (const each of isMuted ? new Set([family, 'inet'] as const) : [])
-        isCalled ||= (await macsIn(each, 'callers')).length > 0
-      return { claims: await macsIn(family, 'claims'), isCalled }
+        isUsedByClient ||= (await macsIn(each, 'callers')).length > 0
+      return { claimingMacs: await macsIn(family, 'claims'), isUsedByClient }
     } catch (thrown) {
       if (errorCodeOf(thrown) === 'ENOENT') return undefined
       throw thrown
@@ -128,7 +130,7 @@ export class KernelAdapterForLanAddresses {
   async perform(move: ActionOnLanAddress, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
-      return this.#solicit({ address: placeholderAddressForProbe(address, move), ifindex })
+      return this.#sendSolicitation({ address: placeholderAddressForProbe(address, move), ifindex })
     const length = addressBits(address.family)
     const own = {
       ...address,
@@ -140,11 +142,11 @@ export class KernelAdapterForLanAddresses {
     } as const
     if (move === 'release')
       return socket.request((writer) => encodeAddressChange(writer, 'remove', own))
-    if (await this.#comesFirst({ address, ifindex }))
+    if (await this.#precedesHostAddress({ address, ifindex }))
       await socket.requestEach(['remove', 'add'] as const, (writer, action) =>
         encodeAddressChange(writer, action, own),
       )
-    await socket.perform(address.text, (writer) => encodeAddressChange(writer, 'add', own))
+    await socket.requestOrThrow(address.text, (writer) => encodeAddressChange(writer, 'add', own))
   }
 
   async close(): Promise<void> {
@@ -158,7 +160,7 @@ export class KernelAdapterForLanAddresses {
    * This order arises if a DHCP client re-adds the host's address, or if a version 0.2.0 agent added the service's
    * address with scope `link`.
    */
-  async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
+  async #precedesHostAddress({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false
     const all = await dumpObjects(
       this.#deps.socket,
@@ -166,21 +168,21 @@ export class KernelAdapterForLanAddresses {
       (message) => {
         const facts = decodeAddressMessage(message)
         if (facts?.ifindex !== ifindex) return undefined
-        return { ...facts, value: readAddressValue(message.data, 4, facts.addressAt) }
+        return { ...facts, value: readAddressValue(message.data, 4, facts.addressOffset) }
       },
     )
-    const place = all.findIndex(({ value }) => value === address.value)
-    const ofHost = all.findIndex(
+    const serviceIndex = all.findIndex(({ value }) => value === address.value)
+    const hostIndex = all.findIndex(
       ({ length, scope }) => length < 32 && scope === rt.routeScope.universe,
     )
-    return place >= 0 && place < ofHost
+    return serviceIndex >= 0 && serviceIndex < hostIndex
   }
 
   /**
    * Makes the kernel send one ARP request or neighbour solicitation. The neighbour entry that triggers it is deleted in
    * the same netlink batch, so that the kernel does not retry.
    */
-  async #solicit(neighbour: Neighbour): Promise<void> {
+  async #sendSolicitation(neighbour: Neighbour): Promise<void> {
     let failure: string | undefined
     await this.#deps.socket.requestEach(
       ['use', 'remove'],
@@ -198,6 +200,6 @@ export class KernelAdapterForLanAddresses {
 
 function writeSolicitation(writer: MessageWriter, { address, ifindex }: Neighbour): void {
   writer.begin(rt.messageType.newNeighbour, rt.messageFlag.create)
-  writer.header(address.family, ifindex, useWord)
+  writer.header(address.family, ifindex, ntfUseFlag)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
 }

@@ -47,15 +47,18 @@ async function startNode(t: TestContext, options: Libp2pOptions = {}) {
 }
 
 function gateWith(limits: Partial<ConnectionGateLimits>, clock = new FakeClock()): ConnectionGate {
-  const knows = () => true
-  const accounts = new RateLimitersByPeer({
+  const isKnownNode = () => true
+  const rateLimiters = new RateLimitersByPeer({
     clock,
-    knows,
-    joins: () => false,
+    isKnownNode,
+    isJoining: () => false,
     nodesMax: 8,
     report() {},
   })
-  return new ConnectionGate({ clock, accounts, knows }, { ...connectionGateLimits, ...limits })
+  return new ConnectionGate(
+    { clock, rateLimiters, knows: isKnownNode },
+    { ...connectionGateLimits, ...limits },
+  )
 }
 
 test('the gate closes a connection whose handshake exceeds the byte limit', async (t) => {
@@ -68,7 +71,7 @@ test('the gate closes a connection whose handshake exceeds the byte limit', asyn
 
 test('the gate stops reading from a peer that exceeds its byte rate, and resumes later', async (t) => {
   const clock = new FakeClock()
-  const gate = gateWith({ bytes: { burst: 10_000, perMinute: 10_000 } }, clock)
+  const gate = gateWith({ readRate: { burst: 10_000, perMinute: 10_000 } }, clock)
   let isPaused = () => false
   const connectionGater: ConnectionGater = {
     ...gate,

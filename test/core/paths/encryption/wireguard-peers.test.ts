@@ -19,11 +19,12 @@ const found: WireguardDevicePeer = { ...common, endpoint: learned, receivedBytes
 function endpointsWritten(
   ...rounds: readonly [Partial<WireguardPeer>, Partial<WireguardDevicePeer>][]
 ) {
-  const changes = new WireguardPeerPlanner()
-  assert.deepEqual(changes.take([wanted], [found]), [])
+  const peerPlanner = new WireguardPeerPlanner()
+  assert.deepEqual(peerPlanner.planChanges([wanted], [found]), [])
   return rounds.map(
     ([desired, actual]) =>
-      changes.take([{ ...wanted, ...desired }], [{ ...found, ...actual }]).at(-1)?.endpoint,
+      peerPlanner.planChanges([{ ...wanted, ...desired }], [{ ...found, ...actual }]).at(-1)
+        ?.endpoint,
   )
 }
 
@@ -76,7 +77,7 @@ describe("a peer's endpoint", () => {
 
 describe('a prefix', () => {
   it('goes without a change to its peer', () => {
-    const [moved, removed, ...rest] = new WireguardPeerPlanner().take(
+    const [moved, removed, ...rest] = new WireguardPeerPlanner().planChanges(
       [wanted],
       [{ ...found, allowed: [subnet, extra] }],
     )
@@ -86,7 +87,7 @@ describe('a prefix', () => {
   })
 
   it('reaches its new peer before the old one goes', () => {
-    const changes = new WireguardPeerPlanner().take([{ ...wanted, publicKey: 'b' }], [found])
+    const changes = new WireguardPeerPlanner().planChanges([{ ...wanted, publicKey: 'b' }], [found])
     assert.deepEqual(
       changes.map(({ publicKey, added }) => [publicKey, added]),
       [

@@ -38,7 +38,7 @@ const uplink = lookupOf({
 const near: PacketTraceContext = {
   from: addressOf('172.16.0.9'),
   to: addressOf('172.16.4.7'),
-  ends: { from: true, to: false },
+  isOnThisHost: { from: true, to: false },
   subnet: '',
   isRouted: true,
   back: lookupOf({}),
@@ -53,7 +53,7 @@ const near: PacketTraceContext = {
 /** The receiver's host. */
 const far: PacketTraceContext = {
   ...near,
-  ends: { from: false, to: true },
+  isOnThisHost: { from: false, to: true },
   subnet: '172.16.4.0/22',
   back: uplink,
   ahead: lookupOf({}),
@@ -90,8 +90,8 @@ describe('a host on the path', () => {
   })
 
   it('forwards nothing between two containers on its bridge, or for packets that it sends itself', () => {
-    const ends = { from: true, to: true }
-    assert.deepEqual(words({ ...far, ends, back: lookupOf({}) }), [
+    const isOnThisHost = { from: true, to: true }
+    assert.deepEqual(words({ ...far, isOnThisHost, back: lookupOf({}) }), [
       'subnet ok',
       'route ok',
       'lease ok',
@@ -217,7 +217,7 @@ describe('a host on the path', () => {
     ],
     [
       'addresses that are not its own',
-      { ...near, ends: { from: false, to: false } },
+      { ...near, isOnThisHost: { from: false, to: false } },
       'subnet',
       'wrong',
       /neither/,

@@ -38,7 +38,7 @@ async function assertDropped(
 }
 
 async function problemsOf(machine: IsolatedMachine): Promise<string> {
-  const { problems } = JSON.parse((await machine.attempt('starling status --json')).stdout)
+  const { problems } = JSON.parse((await machine.tryScript('starling status --json')).stdout)
   return problems
     .map(({ code, message }: Record<string, string>) => `${code} ${message}`)
     .join('\n')

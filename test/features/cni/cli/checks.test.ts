@@ -12,7 +12,13 @@ import { doctorFactsOfHealthyHost } from '../../../cli/doctor/facts.ts'
 const sound = (): CniFacts => ({
   ...doctorFactsOfHealthyHost(),
   cniConfDir: '',
-  cni: knownFact({ files: [], ours: [], unread: [], versions: [], plugin: 'unknown' }),
+  cni: knownFact({
+    files: [],
+    starlingFiles: [],
+    unreadableFiles: [],
+    versions: [],
+    plugin: 'unknown',
+  }),
 })
 
 const cases: readonly DoctorCase<CniFacts>[] = [
@@ -23,8 +29,8 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/00-a.conf', '/c/10-starling.conflist'],
-        ours: ['/c/10-starling.conflist'],
-        unread: [],
+        starlingFiles: ['/c/10-starling.conflist'],
+        unreadableFiles: [],
         versions: ['1.0.0'],
         plugin: 'same',
       }),
@@ -37,8 +43,8 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/1'],
-        ours: [],
-        unread: [{ path: '/c/1', why: 'it is not JSON: line 1, column 5' }],
+        starlingFiles: [],
+        unreadableFiles: [{ path: '/c/1', why: 'it is not JSON: line 1, column 5' }],
         versions: [],
         plugin: 'unknown',
       }),
@@ -53,10 +59,10 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/10-starling.conflist'],
-        ours: ['/c/10-starling.conflist'],
-        unread: [],
+        starlingFiles: ['/c/10-starling.conflist'],
+        unreadableFiles: [],
         versions: [],
-        lack: 'no bridge',
+        noVersionsReason: 'no bridge',
         plugin: 'unknown',
       }),
     },
@@ -68,8 +74,8 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
+        starlingFiles: ['/c/1'],
+        unreadableFiles: [],
         versions: ['1.0.0'],
         plugin: 'absent',
       }),
@@ -82,8 +88,8 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
+        starlingFiles: ['/c/1'],
+        unreadableFiles: [],
         versions: ['1.0.0'],
         plugin: 'other',
       }),
@@ -96,8 +102,8 @@ const cases: readonly DoctorCase<CniFacts>[] = [
     {
       cni: knownFact({
         files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
+        starlingFiles: ['/c/1'],
+        unreadableFiles: [],
         versions: ['1.0.0'],
         plugin: 'same',
       }),

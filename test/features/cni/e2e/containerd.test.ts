@@ -31,7 +31,7 @@ test('containers of two containerds ping each other, and disappear with their le
       const lease = await until(`${host.name} leases`, async () => (await fetchLeases(host))[0])
       assert.deepEqual([lease.id, lease.network], ['default-web', 'starling'])
       await until('the container runs', () => containerd.pidOf('web'))
-      containers.push(await containerd.join('web', lease.address))
+      containers.push(await containerd.startEchoServer('web', lease.address))
     }
     const [from, to] = containers
     assert.ok(from && to)
@@ -54,14 +54,14 @@ test('a new container with the name of one that nobody deleted gets its own leas
     // With --detach, ctr never calls DEL.
     assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
     const [former] = await fetchLeases(host)
-    await containerd.drop('db')
+    await containerd.removeContainer('db')
     assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
     const [lease, ...more] = await fetchLeases(host)
     assert.deepEqual(more, [])
     assert.equal(lease?.address, former?.address)
-    const container = await containerd.join('db', lease?.address ?? '')
+    const container = await containerd.startEchoServer('db', lease?.address ?? '')
     assert.equal((await container.ping(await gatewayOf(host), 1)).sent, 1)
-    await containerd.drop('db')
+    await containerd.removeContainer('db')
   }))
 
 test("lost leases are adopted from CNI's cache", () =>
@@ -73,14 +73,14 @@ test("lost leases are adopted from CNI's cache", () =>
       assert.equal(await waitForExit(containerd.run('web', '--detach')), 0)
     const [kept = ''] = await addressesLeasedTo(h1, 'default-web')
     const [remote = ''] = await addressesLeasedTo(h2, 'default-web')
-    const web = await one.join('web', kept)
-    const far = await two.join('web', remote)
+    const web = await one.startEchoServer('web', kept)
+    const far = await two.startEchoServer('web', remote)
     assert.equal(await h1.stopAgent(), 'SIGTERM')
     for (const name of ['leases', 'leases-wal'])
       await rm(join(h1.directory, 'state', name), { force: true })
-    const after = h1.lines.length
+    const after = h1.logLines.length
     await h1.startAgent(['--seed', h2.address])
-    await h1.note('in-sync', { after })
+    await h1.waitForNote('in-sync', { after })
 
     assert.notEqual(await waitForExit(one.run('refused', '--rm')), 0)
     assert.match((await fetchProblems(h1)).get('leases-unreadable') ?? '', /starling ip adopt/)
@@ -96,8 +96,8 @@ test("lost leases are adopted from CNI's cache", () =>
     assert.equal(await waitForExit(one.run('next', '--detach')), 0)
     const [next = ''] = await addressesLeasedTo(h1, 'default-next')
     assert.notEqual(next, kept)
-    assert.equal((await web.ping(await one.join('next', next))).received, 3)
+    assert.equal((await web.ping(await one.startEchoServer('next', next))).received, 3)
   }))
 
 const gatewayOf = async (host: LabHost): Promise<string> =>
-  (await host.ask('Status')).claims[0]?.gateway ?? ''
+  (await host.callApi('Status')).claims[0]?.gateway ?? ''

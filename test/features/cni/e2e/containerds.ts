@@ -20,8 +20,8 @@ export async function withContainerdHosts(
       await waitUntilReady(hosts)
       for (const [index, host] of hosts.entries()) {
         const { binDir, confDir } = containerds[index] as LabContainerd
-        const places = ['--bin-dir', binDir, '--conf-dir', confDir]
-        const { exitCode, stderr } = await host.cliInside('cni', 'install', ...places)
+        const directoryFlags = ['--bin-dir', binDir, '--conf-dir', confDir]
+        const { exitCode, stderr } = await host.cliInNamespace('cni', 'install', ...directoryFlags)
         assert.equal(exitCode, 0, stderr)
       }
       await use(hosts, containerds)

@@ -52,15 +52,15 @@ function suite(): void {
       await containerd.ctr('task', 'pause', 'paused')
       assert.equal((await host.cli('ip', 'allocate', 'by-hand')).exitCode, 0)
       await allocateByGrpc(host, 'by-grpc')
-      await containerd.drop('dropped')
+      await containerd.removeContainer('dropped')
       await freed(host, 'default-dropped')
       // Another container is looked for as often and found missing, so the others were checked as well.
       await start('later')
-      await containerd.drop('later')
+      await containerd.removeContainer('later')
       await freed(host, 'default-later')
       assert.deepEqual(await idsOn(host), ['by-grpc', 'by-hand', 'default-paused', 'default-runs'])
       await containerd.ctr('task', 'resume', 'paused')
-      for (const id of ['runs', 'paused']) await containerd.drop(id)
+      for (const id of ['runs', 'paused']) await containerd.removeContainer(id)
       for (const id of ['runs', 'paused']) await freed(host, `default-${id}`)
       assert.deepEqual(await idsOn(host), ['by-grpc', 'by-hand'])
     }))
@@ -147,9 +147,9 @@ function suite(): void {
       const file = new DatabaseSync(join(host.directory, 'state', 'leases'))
       file.exec("UPDATE leases SET boot_id = 'another' WHERE boot_id <> ''")
       file.close()
-      const after = host.lines.length
+      const after = host.logLines.length
       await stage.start()
-      await host.note('leases-void', { after })
+      await host.waitForNote('leases-void', { after })
       await until('they are void', async () => !(await idsOn(host)).includes('before'))
       assert.deepEqual(await idsOn(host), ['by-grpc', 'by-hand'])
       await stage.addNamed('next')
@@ -183,9 +183,9 @@ class Stage {
   }
 
   async start(program?: string): Promise<void> {
-    const after = this.host.lines.length
+    const after = this.host.logLines.length
     await this.host.startAgent([...soon, '--seed', this.host.address], program)
-    await this.host.note('in-sync', { after })
+    await this.host.waitForNote('in-sync', { after })
     await waitForConvergence(this.host)
   }
 
@@ -277,7 +277,7 @@ async function end(child: ChildProcess): Promise<void> {
 async function freed(host: LabHost, id: string): Promise<void> {
   const isOfId = (line: { code?: string; id?: unknown }) =>
     line.code === 'lease-leaked' && line.id === id
-  await host.seen(`the lease of ${id} is freed`, isOfId, { timeoutMs: 90_000 })
+  await host.waitForLogLine(`the lease of ${id} is freed`, isOfId, { timeoutMs: 90_000 })
   await until('it is durable', async () => !(await idsOn(host)).includes(id))
 }
 

@@ -16,19 +16,19 @@ export interface PluginResult {
   readonly ms: number
 }
 
-const project = new URL('../../../..', import.meta.url).pathname
+const projectRoot = new URL('../../../..', import.meta.url).pathname
 
 export class PluginFixture {
   readonly directory = mkdtempSync(join(tmpdir(), 'starling-plugin-'))
   readonly socket = join(this.directory, 'cni.sock')
-  readonly queue = join(this.directory, 'del')
+  readonly deleteQueueDirectory = join(this.directory, 'del')
 
   async compile(): Promise<void> {
-    const { made } = await compileNative(project, this.directory)
-    const mine = `linux-${process.arch}`
+    const { made } = await compileNative(projectRoot, this.directory)
+    const hostPlatform = `linux-${process.arch}`
     assert.ok(
-      made.some(({ name }) => name === mine),
-      `${mine} is compiled`,
+      made.some(({ name }) => name === hostPlatform),
+      `${hostPlatform} is compiled`,
     )
   }
 

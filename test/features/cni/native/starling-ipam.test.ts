@@ -56,7 +56,7 @@ afterEach(async () => {
     server.close()
     await once(server, 'close')
   }
-  rmSync(plugin.queue, { recursive: true, force: true })
+  rmSync(plugin.deleteQueueDirectory, { recursive: true, force: true })
 })
 
 /** Resolves with the body of the call, and with what followed until the plugin had ended. */
@@ -111,7 +111,7 @@ describe('starling-ipam with an agent', () => {
     assert.equal(exitCode, 0)
     const { body } = await heard
     assert.deepEqual(body.subarray(-stdin.length), stdin)
-    const entries = Object.fromEntries(parseCall(body)?.entries ?? [])
+    const entries = Object.fromEntries(parseCall(body)?.environment ?? [])
     const { STARLING_UPTIME_MS: uptime, STARLING_NETNS: inode, ...others } = entries
     const { dev, ino } = statSync('/proc/self/ns/net')
     assert.equal(inode, `${dev}:${ino}`)
@@ -131,7 +131,7 @@ describe('starling-ipam with an agent', () => {
     await plugin.run({ ...add, CNI_NETNS: `/proc/${process.pid}/ns/net` }, config)
     const stat = readFileSync(`/proc/${process.pid}/stat`, 'latin1')
     const start = stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
-    assert.equal(parseCall((await heard).body)?.entries.get('STARLING_NETNS_START'), start)
+    assert.equal(parseCall((await heard).body)?.environment.get('STARLING_NETNS_START'), start)
   })
 
   it('prints the answer unchanged, exits with its code, and confirms it', async () => {
@@ -206,7 +206,7 @@ describe('starling-ipam with an agent', () => {
 describe('starling-ipam without an agent', () => {
   it('keeps no DEL of the step that adds the resolver, which would take the place of the real one', async () => {
     const { exitCode, stdout } = await plugin.run(del, '{"name":"net","addsDns":true}')
-    assert.deepEqual([exitCode, stdout, existsSync(plugin.queue)], [0, '', false])
+    assert.deepEqual([exitCode, stdout, existsSync(plugin.deleteQueueDirectory)], [0, '', false])
   })
 
   it('answers VERSION without reading stdin', async () => {
@@ -305,7 +305,7 @@ describe('starling-ipam without an agent', () => {
       assert.equal(deleting.exitCode, 0)
       assert.equal(deleting.stdout, '')
       for (const { ms } of [adding, deleting]) assert.ok(ms < deadlineMs, `${ms} ms`)
-      assert.equal(readdirSync(plugin.queue).length, 1)
+      assert.equal(readdirSync(plugin.deleteQueueDirectory).length, 1)
     })
   }
 
@@ -354,7 +354,7 @@ describe('starling-ipam without an agent', () => {
 })
 
 describe('a DEL that no agent answers', () => {
-  const files = () => readdirSync(plugin.queue)
+  const files = () => readdirSync(plugin.deleteQueueDirectory)
 
   it('is kept unchanged, for root alone, once for each container and interface', async () => {
     await plugin.run(del, config)
@@ -362,12 +362,12 @@ describe('a DEL that no agent answers', () => {
     const [name = '', ...more] = files()
     assert.deepEqual(more, [])
     assert.match(name, /^[0-9a-f]{16}$/)
-    assert.equal(statSync(plugin.queue).mode & 0o777, 0o700)
-    assert.equal(statSync(join(plugin.queue, name)).mode & 0o777, 0o600)
-    const call = parseCall(readFileSync(join(plugin.queue, name)))
+    assert.equal(statSync(plugin.deleteQueueDirectory).mode & 0o777, 0o700)
+    assert.equal(statSync(join(plugin.deleteQueueDirectory, name)).mode & 0o777, 0o600)
+    const call = parseCall(readFileSync(join(plugin.deleteQueueDirectory, name)))
     assert.equal(call?.config, config)
-    assert.equal(call?.entries.get('CNI_CONTAINERID'), 'c1')
-    assert.ok(Number(call?.entries.get('STARLING_UPTIME_MS')) > 0)
+    assert.equal(call?.environment.get('CNI_CONTAINERID'), 'c1')
+    assert.ok(Number(call?.environment.get('STARLING_UPTIME_MS')) > 0)
     await plugin.run({ ...del, CNI_IFNAME: 'net1' }, config)
     await plugin.run({ ...del, CNI_CONTAINERID: 'c1e' }, config)
     await plugin.run(del, config.replace('net', 'other'))
@@ -384,8 +384,9 @@ describe('a DEL that no agent answers', () => {
   })
 
   it('is not kept above a limit, and succeeds with a line on stderr', async () => {
-    mkdirSync(plugin.queue)
-    for (let at = 0; at < 4_096; at += 1) writeFileSync(join(plugin.queue, `${at}`), '')
+    mkdirSync(plugin.deleteQueueDirectory)
+    for (let at = 0; at < 4_096; at += 1)
+      writeFileSync(join(plugin.deleteQueueDirectory, `${at}`), '')
     const { exitCode, stdout, stderr } = await plugin.run(del, config)
     assert.deepEqual([exitCode, stdout], [0, ''])
     assert.match(
@@ -411,12 +412,12 @@ describe('a DEL that no agent answers', () => {
   it('follows no link that somebody put in place of the directory', async () => {
     const other = join(plugin.directory, 'other')
     mkdirSync(other)
-    symlinkSync(other, plugin.queue)
+    symlinkSync(other, plugin.deleteQueueDirectory)
     const { exitCode, stderr } = await plugin.run(del, config)
     assert.equal(exitCode, 0)
     assert.match(stderr, /cannot be kept/)
     assert.deepEqual(readdirSync(other), [])
-    rmSync(plugin.queue)
+    rmSync(plugin.deleteQueueDirectory)
     rmSync(other, { recursive: true })
   })
 })

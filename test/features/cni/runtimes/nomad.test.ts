@@ -71,7 +71,7 @@ test('Nomad', (t) =>
       async () => {
         const before = await runOnBothMachines(pair, (each) => each.sh(agent))
         await runOnBothMachines(pair, (each) => each.sh(cni('install')))
-        await runOnBothMachines(pair, (each) => each.stop('nomad'))
+        await runOnBothMachines(pair, (each) => each.stopDaemon('nomad'))
         // The second client restores its tasks while there is no server.
         await h2.sh(': > /var/log/nomad.log')
         await startNomad(h2)
@@ -102,7 +102,7 @@ test('Nomad', (t) =>
         await eventually(h1, names, /^(?!.*\bdb\b)/s).catch(async (error) => {
           // Shows whether Nomad, the lease or the gossip has kept the name.
           const state = `docker ps --all; docker exec $(${agent}) starling ip list; ${names}; tail -n 30 /var/log/nomad.log`
-          t.diagnostic((await machine.attempt(state)).stdout)
+          t.diagnostic((await machine.tryScript(state)).stdout)
           throw error
         })
       }

@@ -56,7 +56,7 @@ client {
 }
 
 export const startNomad = (machine: IsolatedMachine): Promise<void> =>
-  machine.start('nomad', 'nomad agent -config /etc/nomad.d')
+  machine.startDaemon('nomad', 'nomad agent -config /etc/nomad.d')
 
 /**
  * Takes a lock, so that only one test file runs Nomad at a time. Nomad creates machine-wide cgroups, which are removed
@@ -66,8 +66,8 @@ export async function acquireNomadLock(): Promise<void> {
   // Use an abstract Unix socket as the lock. Only one process can listen on its name, and the kernel frees the name
   // when that process exits.
   const lock = createServer().unref()
-  const isTaken = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)
-  await until('no other test runs Nomad', isTaken, 600_000)
+  const tryAcquire = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)
+  await until('no other test runs Nomad', tryAcquire, 600_000)
   for (const name of ['nomad', 'nomad.slice'])
     if (globSync(`/sys/fs/cgroup/{,*/}${name}`).length === 0) after(() => removeControlGroups(name))
 }

@@ -26,7 +26,7 @@ export const makeNetworkConfig = (fields: object = {}): object => ({
 export function encodeCniCall(
   command: string,
   config: object | string = makeNetworkConfig(),
-  given: EnvOverrides = {},
+  env: EnvOverrides = {},
 ): Buffer {
   const variables: EnvOverrides = {
     CNI_COMMAND: command,
@@ -38,7 +38,7 @@ export function encodeCniCall(
     STARLING_UPTIME_MS: '1000',
     STARLING_BOOT_ID: bootId,
     STARLING_NETNS: '4:4026532281',
-    ...given,
+    ...env,
   }
   const entries = Object.entries(variables)
     .filter(([, value]) => value !== undefined)
@@ -47,8 +47,8 @@ export function encodeCniCall(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function makeCniCall(...given: Parameters<typeof encodeCniCall>): RawCniCall {
-  const call = parseCall(encodeCniCall(...given))
+export function makeCniCall(...args: Parameters<typeof encodeCniCall>): RawCniCall {
+  const call = parseCall(encodeCniCall(...args))
   assert.ok(call)
   return call
 }
@@ -56,9 +56,9 @@ export function makeCniCall(...given: Parameters<typeof encodeCniCall>): RawCniC
 export function makeParsedCniRequest<Type extends CniRequest['type']>(
   type: Type,
   config?: object | string,
-  given?: EnvOverrides,
+  env?: EnvOverrides,
 ): Extract<CniRequest, { type: Type }> {
-  const request = parseRequest(makeCniCall(type.toUpperCase(), config, given))
+  const request = parseRequest(makeCniCall(type.toUpperCase(), config, env))
   assert.ok(!(request instanceof CniFailure), request instanceof CniFailure ? request.message : '')
   assert.equal(request.type, type)
   return request as Extract<CniRequest, { type: Type }>
@@ -67,9 +67,9 @@ export function makeParsedCniRequest<Type extends CniRequest['type']>(
 export function expectCniFailure(
   command: string,
   config?: object | string,
-  given?: EnvOverrides,
+  env?: EnvOverrides,
 ): CniFailure {
-  const request = parseRequest(makeCniCall(command, config, given))
+  const request = parseRequest(makeCniCall(command, config, env))
   assert.ok(request instanceof CniFailure, JSON.stringify(request))
   return request
 }
@@ -80,7 +80,7 @@ export const sampleNetworkNamespace: NamespaceIdentity = {
   inode: '4:4026532281',
 }
 
-export function makeLease(address: string, subnet: string, more: Partial<Lease> = {}): Lease {
+export function makeLease(address: string, subnet: string, overrides: Partial<Lease> = {}): Lease {
   return {
     attachment: { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' },
     address: addressOf(address),
@@ -90,7 +90,7 @@ export function makeLease(address: string, subnet: string, more: Partial<Lease> 
     witness: sampleNetworkNamespace,
     seenBy: '',
     mac: '',
-    ...more,
+    ...overrides,
   }
 }
 

@@ -22,7 +22,7 @@ describe('the body of a call', () => {
   it('has entries, an empty one, and the unchanged configuration', () => {
     const call = parseCall(Buffer.from('A=1\0B=x=y\0A=2\0C=\0\0{"a":\0}'))
     assert.deepEqual(
-      [...(call?.entries ?? [])],
+      [...(call?.environment ?? [])],
       [
         ['A', '1'],
         ['B', 'x=y'],
@@ -181,10 +181,12 @@ describe('the other commands', () => {
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
-    const addresses = (ips: unknown, given: EnvOverrides = {}) =>
-      makeParsedCniRequest('del', makeNetworkConfig({ prevResult: { ips } }), given).previous.map(
-        ({ text }) => text,
-      )
+    const addresses = (ips: unknown, env: EnvOverrides = {}) =>
+      makeParsedCniRequest(
+        'del',
+        makeNetworkConfig({ prevResult: { ips } }),
+        env,
+      ).prevResultAddresses.map(({ text }) => text)
     const ips = [{ address: '172.16.8.5/22' }]
     assert.deepEqual(addresses(ips), ['172.16.8.5'])
     assert.deepEqual(addresses(ips, { STARLING_NETNS: undefined }), [])
@@ -192,11 +194,14 @@ describe('the other commands', () => {
   })
 
   it('CHECK compares with the previous result, if there is one', () => {
-    assert.equal(makeParsedCniRequest('check').previous, undefined)
+    assert.equal(makeParsedCniRequest('check').prevResultAddresses, undefined)
     const ips = [{ address: '172.16.8.5/22' }, { address: 'fd00::5/64', interface: 2 }]
-    const { previous } = makeParsedCniRequest('check', makeNetworkConfig({ prevResult: { ips } }))
+    const { prevResultAddresses } = makeParsedCniRequest(
+      'check',
+      makeNetworkConfig({ prevResult: { ips } }),
+    )
     assert.deepEqual(
-      previous?.map(({ text }) => text),
+      prevResultAddresses?.map(({ text }) => text),
       ['172.16.8.5', 'fd00::5'],
     )
   })
@@ -341,9 +346,9 @@ describe('a wrong call', () => {
         /prevResult/,
       ],
     ]
-  for (const [what, [command, config, given], code, text] of cases) {
+  for (const [what, [command, config, env], code, text] of cases) {
     it(`${what}: code ${code}`, () => {
-      const failure = expectCniFailure(command, config, given)
+      const failure = expectCniFailure(command, config, env)
       const printed = JSON.parse(formatCniFailure(failure, '1.0.0')) as {
         code: number
         msg: string

@@ -45,7 +45,7 @@ test('agents without seeds find each other on their uplink, and nowhere else', (
     const onUplink = await spoken(h1, 'eth0')
     assert.ok(onUplink.packets > 0 && onUplink.isMember)
 
-    await stranger.note('claim-confirmed')
+    await stranger.waitForNote('claim-confirmed')
     assert.match(
       (await fetchProblems(stranger)).get('discovery-failed') ?? '',
       /eth0: .*EADDRINUSE/,
@@ -93,14 +93,14 @@ async function met(...hosts: readonly LabHost[]): Promise<void> {
 /** A host whose uplink gets a new address is found there. */
 async function moves(lab: Lab, [h1, h2]: readonly [LabHost, LabHost]): Promise<void> {
   await h1.stopAgent()
-  const before = h2.lines.length
+  const before = h2.logLines.length
   await runShellCommand(h2, 'ip addr flush dev eth0 scope global; ip addr add 10.0.9.9/16 dev eth0')
-  await h2.note('uplink-located', { after: before })
+  await h2.waitForNote('uplink-located', { after: before })
   const late = await lab.addHost()
   await late.startAgent(key)
-  const met = await late.note('peer-connected')
+  const met = await late.waitForNote('peer-connected')
   assert.match(met.msg, / at 10\.0\.9\.9:/)
-  await late.note('claim-confirmed')
+  await late.waitForNote('claim-confirmed')
   await late.stopAgent()
 }
 
@@ -119,7 +119,7 @@ async function rehearses(lab: Lab, member: LabHost): Promise<void> {
 
   await runShellCommand(copy, plan.commands.join('\n'))
   await host.startAgent(key)
-  await host.note('claim-confirmed')
+  await host.waitForNote('claim-confirmed')
   await waitForConvergence(host)
   assert.equal(await subnetOf(host), plan.subnets[0]?.prefix)
   const written = async (on: LabHost) => [

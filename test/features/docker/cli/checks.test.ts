@@ -20,8 +20,10 @@ function dropping(chain: string, ...conditions: readonly object[]): Partial<Doct
     { chain: { ...place, name: chain } },
     { rule: { ...place, chain, expr: [...conditions, { counter: null }, { drop: null }] } },
   ]
-  const { bases } = parseNftTable(JSON.stringify({ nftables }), new Set())
-  return { forwarding: knownFact(bases.map((each) => ({ ...each, ...each.base, verdicts: [] }))) }
+  const { baseChains } = parseNftTable(JSON.stringify({ nftables }), new Set())
+  return {
+    forwarding: knownFact(baseChains.map((each) => ({ ...each, ...each.base, verdicts: [] }))),
+  }
 }
 
 const notFrom = (right: string) => ({
@@ -44,7 +46,7 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
         {
           family: 4,
           program: 'iptables',
-          saved: '*raw\n-A PREROUTING -d 172.16.0.9/32 ! -i br-1 -j DROP\nCOMMIT',
+          saveOutput: '*raw\n-A PREROUTING -d 172.16.0.9/32 ! -i br-1 -j DROP\nCOMMIT',
         },
       ]),
     },
@@ -58,7 +60,7 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
         {
           family: 4,
           program: 'iptables',
-          saved: '*raw\n-A PREROUTING -d 192.168.9.9/32 ! -i docker0 -j DROP\nCOMMIT',
+          saveOutput: '*raw\n-A PREROUTING -d 192.168.9.9/32 ! -i docker0 -j DROP\nCOMMIT',
         },
       ]),
     },

@@ -28,8 +28,8 @@ afterEach(() => {
   agent.view = plainView()
   engine.version = '20.10.24+dfsg1'
   engine.networks = []
-  engine.refusal = ''
-  engine.raw = ''
+  engine.createNetworkError = ''
+  engine.bodyOverride = ''
 })
 
 const cli = (...words: string[]): Promise<CliResult> =>
@@ -61,8 +61,10 @@ const bridge = 'com.docker.network.bridge'
 
 describe('starling docker network', () => {
   test('creates none in a rootless Docker', async (t) => {
-    engine.answers.set('/info', [[200, { SecurityOptions: ['name=seccomp', 'name=rootless'] }]])
-    t.after(() => engine.answers.clear())
+    engine.queuedResponses.set('/info', [
+      [200, { SecurityOptions: ['name=seccomp', 'name=rootless'] }],
+    ])
+    t.after(() => engine.queuedResponses.clear())
     await fails(
       cli('pods'),
       1,
@@ -210,14 +212,14 @@ describe('starling docker network', () => {
     )
     await fails(cli('pods', '--docker-host', 'tcp://10.0.0.1:2375'), 2, /is not on this host/)
     await fails(cli('a/b'), 2, /"a\/b" is not a network name/)
-    engine.raw = '<html>'
+    engine.bodyOverride = '<html>'
     await fails(cli('pods'), 1, /the server on that socket is not Docker: <html>/)
   })
 
   test("passes on Docker's refusal, and says where the driver comes from", async () => {
-    engine.refusal = 'Pool overlaps with other one on this address space'
+    engine.createNetworkError = 'Pool overlaps with other one on this address space'
     await fails(cli('pods'), 1, /Docker refuses network pods: Pool overlaps/)
-    engine.refusal = 'legacy plugin: plugin not found'
+    engine.createNetworkError = 'legacy plugin: plugin not found'
     await fails(cli('pods'), 1, /not found: start the agent with --docker-plugin \/run\/docker/)
   })
 
@@ -229,9 +231,9 @@ describe('starling docker network', () => {
   })
 
   test('names the setting if Docker refuses because forwarding is off', async () => {
-    engine.refusal = 'IPv4 forwarding is disabled: and so on'
+    engine.createNetworkError = 'IPv4 forwarding is disabled: and so on'
     await fails(cli('pods'), 1, /disabled: run sysctl -w net.ipv4.ip_forward=1/)
-    engine.refusal = 'IPv6 global forwarding is disabled: and so on'
+    engine.createNetworkError = 'IPv6 global forwarding is disabled: and so on'
     await fails(cli('pods'), 1, /disabled: run sysctl -w net.ipv6.conf.all.forwarding=1/)
   })
 

@@ -21,12 +21,12 @@ test('up leaves a rootless Docker alone, and says why', async (t) => {
   }
   const find = async (DOCKER_HOST: string, XDG_RUNTIME_DIR: string) => {
     Object.assign(process.env, { DOCKER_HOST, XDG_RUNTIME_DIR })
-    return JSON.stringify(await runtime.find(config))
+    return JSON.stringify(await runtime.planSetup(config))
   }
   const refusal = /"skipped":"rootless Docker cannot be connected/
 
   assert.match(await find(`unix://${empty}/docker.sock`, dirname(socket)), refusal, 'by its socket')
-  engine.answers.set('/info', [[200, { SecurityOptions: ['name=rootless'] }]])
+  engine.queuedResponses.set('/info', [[200, { SecurityOptions: ['name=rootless'] }]])
   assert.match(await find(engine.host, empty), refusal, 'by its answer')
 
   await symlink(socket, join(empty, 'docker.sock'))

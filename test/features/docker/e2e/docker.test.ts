@@ -49,7 +49,7 @@ async function withDockerds(
       for (let index = 0; index < count; index += 1) {
         const dockerd = new LabDockerd(await lab.addHost())
         dockerds.push(dockerd)
-        await dockerd.prepare()
+        await dockerd.createMountNamespace()
       }
       const seed = lab.hosts[0]?.address ?? ''
       const startDockerds = () => Promise.all(dockerds.map((dockerd) => dockerd.start()))
@@ -61,7 +61,7 @@ async function withDockerds(
       for (const [index, host] of lab.hosts.entries())
         await host.startAgent([...flagsFor(dockerds[index]), '--seed', seed, ...options])
       // If dockerd finds forwarding off, it switches it on and drops forwarded packets.
-      await Promise.all(lab.hosts.map((host) => host.note('bridge-configured')))
+      await Promise.all(lab.hosts.map((host) => host.waitForNote('bridge-configured')))
       if (order === 'agent first') await startDockerds()
       for (const [index, { docker }] of dockerds.entries()) {
         const root = join(lab.directory, `root${index}`)
@@ -77,16 +77,16 @@ async function withDockerds(
 
 const flagsFor = (dockerd: LabDockerd | undefined): string[] => [
   '--docker-plugin',
-  dockerd?.plugin ?? '',
+  dockerd?.pluginSocket ?? '',
   '--docker-socket',
   dockerd?.endpoint.replace('unix://', '') ?? '',
 ]
 
 async function restart(host: LabHost, flags: readonly string[]): Promise<void> {
   await host.stopAgent()
-  const after = host.lines.length
+  const after = host.logLines.length
   await host.startAgent(flags)
-  await host.note('in-sync', { after })
+  await host.waitForNote('in-sync', { after })
   await waitForConvergence(host)
 }
 
@@ -113,8 +113,8 @@ test('containers of two hosts get addresses and reach each other, even after res
     assert.match(await makeNetwork(h1, d1), /network pods gives containers addresses/)
     await makeNetwork(h2, d2)
 
-    const here = await d1.run('here', ...onPods, ...sleeps)
-    const there = await d2.run('there', ...onPods, ...sleeps)
+    const here = await d1.runContainer('here', ...onPods, ...sleeps)
+    const there = await d2.runContainer('there', ...onPods, ...sleeps)
     assert.ok(isIn(subnets[0], here.address), here.address)
     assert.ok(isIn(subnets[1], there.address), there.address)
     assert.equal((await here.ping(there)).received, 3, 'across hosts')
@@ -123,13 +123,13 @@ test('containers of two hosts get addresses and reach each other, even after res
     assert.doesNotMatch(nat, /MASQUERADE/, 'others see the own addresses of containers')
 
     const chosen = `${findUnusedSlash24(subnets[0], here.address)}.77`
-    const fixed = await d1.run('fixed', ...onPods, '--ip', chosen, ...sleeps)
+    const fixed = await d1.runContainer('fixed', ...onPods, '--ip', chosen, ...sleeps)
     assert.equal(fixed.address, chosen)
-    const twice = await d1.docker.attempt(['run', ...onPods, '--ip', chosen, ...sleeps])
+    const twice = await d1.docker.runAllowingFailure(['run', ...onPods, '--ip', chosen, ...sleeps])
     assert.notEqual(twice.exitCode, 0)
     assert.match(twice.stderr, /IpamDriver\.RequestAddress: starling: .*\.77/)
 
-    const stop = await there.stream(here)
+    const stop = await there.startPinging(here)
     await d1.stop()
     await d1.start()
     await restart(h1, [...flagsFor(d1), '--seed', h1.address])
@@ -137,7 +137,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     const { sent, received } = await stop()
     assert.equal(received, sent, 'nothing is lost while dockerd and the agent restart')
     assert.match(await makeNetwork(h1, d1), /network pods already exists, with the right options/)
-    const after = await d1.run('after', ...onPods, ...sleeps)
+    const after = await d1.runContainer('after', ...onPods, ...sleeps)
     assert.ok(![here.address, fixed.address].includes(after.address), 'nothing is given twice')
     assert.equal((await there.ping(after)).received, 3)
 
@@ -145,13 +145,13 @@ test('containers of two hosts get addresses and reach each other, even after res
     const waits = d1.docker.run('run', '--detach', '--name', 'late', ...onPods, ...sleeps)
     await h1.startAgent([...flagsFor(d1), '--seed', h1.address])
     await waits
-    const late = await d1.join('late')
+    const late = await d1.startEchoServer('late')
     assert.ok(isIn(subnets[0], late.address), 'Docker waits for an agent that restarts')
 
     await h1.stopAgent('SIGKILL')
     await d1.docker.run('stop', '--time', '0', 'fixed')
     // With Docker's API, the agent would soon free the address by itself.
-    const withoutApi = ['--docker-plugin', d1.plugin, '--docker-socket', 'none']
+    const withoutApi = ['--docker-plugin', d1.pluginSocket, '--docker-socket', 'none']
     await h1.startAgent([...withoutApi, '--seed', h1.address])
     await waitForConvergence(h1)
     assert.ok((await fetchLeases(h1)).some(({ address }) => address === chosen))
@@ -166,7 +166,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     await d1.docker.run('network', 'rm', 'pods')
     assert.equal(await bridge(), before, 'the bridge stays, and so does its address')
     await makeNetwork(h1, d1)
-    const again = await d1.run('again', ...onPods, '--ip', here.address, ...sleeps)
+    const again = await d1.runContainer('again', ...onPods, '--ip', here.address, ...sleeps)
     assert.equal(again.address, here.address, 'what was released is free')
     assert.equal((await there.ping(again)).received, 3)
   }))
@@ -184,8 +184,8 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       await makeNetwork(h1, d1)
       await makeNetwork(h2, d2)
       // A published port must not hide the drop.
-      const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
-      const there = await d2.run('there', ...onPods, ...sleeps)
+      const here = await d1.runContainer('here', '--publish', '8080:80', ...onPods, ...sleeps)
+      const there = await d2.runContainer('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
       await runShellCommand({ namespace: h1.switch }, antiSpoofingScript())
       for (const [at, host] of hosts.entries()) {
@@ -227,7 +227,7 @@ test('a dockerd that creates the bridge at boot, before the agent, leaves it to 
     const subnet = await subnetOf(h1)
     await makeNetwork(h1, d1)
     await makeNetwork(h2, d2)
-    const there = await d2.run('there', ...onPods, ...sleeps)
+    const there = await d2.runContainer('there', ...onPods, ...sleeps)
     await d1.stop()
     await h1.stopAgent('SIGKILL')
     // Simulates a boot, which clears the kernel's state.
@@ -235,12 +235,12 @@ test('a dockerd that creates the bridge at boot, before the agent, leaves it to 
     await ip(`-n ${h1.namespace} route flush proto 83`)
     await d1.start()
     assert.match(await ip(`-n ${h1.namespace} -o -4 addr show starling0`), /inet 172\.16\./)
-    const from = h1.lines.length
+    const from = h1.logLines.length
     await h1.startAgent([...flagsFor(d1), '--seed', h2.address])
-    await h1.note('in-sync', { after: from })
+    await h1.waitForNote('in-sync', { after: from })
     await waitForConvergence(h1, h2)
     assert.equal(await subnetOf(h1), subnet)
-    const here = await d1.run('here', ...onPods, ...sleeps)
+    const here = await d1.runContainer('here', ...onPods, ...sleeps)
     assert.ok(isIn(subnet, here.address), here.address)
     assert.equal((await here.ping(there)).received, 3)
     assert.deepEqual([...(await fetchProblems(h1)).keys()], [])
@@ -251,8 +251,8 @@ test('a plugin socket that cannot be created is a problem, and the agent continu
     const host = await lab.addHost()
     const plugin = '/dev/null/starling.sock'
     await host.startAgent(['--docker-plugin', plugin, '--seed', host.address])
-    await host.note('bridge-configured')
-    await host.note('door-shut')
+    await host.waitForNote('bridge-configured')
+    await host.waitForNote('door-shut')
     assert.match(
       (await fetchProblems(host)).get('door-shut') ?? '',
       /Docker gets no addresses from this agent: cannot listen on \/dev\/null/,
@@ -300,7 +300,7 @@ test('a network without a subnet fails at once, and a full subnet says so', () =
         'starling',
         'plain',
       ]
-      const refused = await docker.attempt(plain, { timeoutMs: 20_000 })
+      const refused = await docker.runAllowingFailure(plain, { timeoutMs: 20_000 })
       assert.equal(refused.exitCode, 1)
       assert.match(refused.stderr, /create the network with: starling docker network NAME/)
       assert.equal(counted.calls('RequestPool'), 1, 'Docker does not ask again')
@@ -308,7 +308,7 @@ test('a network without a subnet fails at once, and a full subnet says so', () =
       await makeNetwork(host, dockerd)
       assert.equal(counted.calls('RequestPool'), 2)
       await docker.run('run', '--detach', '--name', 'only', ...onPods, ...sleeps)
-      const full = await docker.attempt(['run', '--name', 'more', ...onPods, ...sleeps])
+      const full = await docker.runAllowingFailure(['run', '--name', 'more', ...onPods, ...sleeps])
       assert.notEqual(full.exitCode, 0)
       assert.match(full.stderr, /starling: every address of 10\.77\.0\.0\/30 is held/)
       await docker.run('rm', '--force', 'only', 'more')
@@ -335,7 +335,7 @@ async function countCalls(
     for (const end of [caller, agent]) end.unref().on('error', () => undefined)
     caller.pipe(agent).pipe(caller)
   })
-  await new Promise<void>((resolve) => proxy.listen(dockerd.plugin, resolve))
+  await new Promise<void>((resolve) => proxy.listen(dockerd.pluginSocket, resolve))
   // A failed test does not wait for the proxy.
   proxy.unref()
   return { calls: (name) => output.split(`POST /IpamDriver.${name} `).length - 1 }
@@ -347,7 +347,8 @@ test("after a running agent's state is restored, Docker gets no address of a run
     const flags = [...flagsFor(dockerd), '--prefix-length', '28']
     const state = join(host.directory, 'state')
     const copy = join(host.directory, 'copy')
-    const run = async (name: string) => (await dockerd.run(name, ...onPods, ...sleeps)).address
+    const run = async (name: string) =>
+      (await dockerd.runContainer(name, ...onPods, ...sleeps)).address
     await makeNetwork(host, dockerd)
     // The copy has as many leases as the bridge will have ports, so counting them would not do.
     for (const id of 'abcd') await host.cli('ip', 'allocate', id)
@@ -356,14 +357,14 @@ test("after a running agent's state is restored, Docker gets no address of a run
     for (const name of ['c1', 'c2', 'c3', 'c4']) running.push(await run(name))
     await restart(host, flags)
     await host.cli('ip', 'allocate', 'a')
-    assert.ok(!host.lines.some(({ code }) => code === 'leases-sought'), 'ports and leases agree')
+    assert.ok(!host.logLines.some(({ code }) => code === 'leases-sought'), 'ports and leases agree')
     await host.stopAgent('SIGKILL')
     await rm(state, { recursive: true })
     await cp(copy, state, { recursive: true })
     await runShellCommand(host, 'ip neigh flush dev starling0')
-    const after = host.lines.length
+    const after = host.logLines.length
     await host.startAgent(flags)
-    await host.note('in-sync', { after })
+    await host.waitForNote('in-sync', { after })
     const granted = [await run('c5')]
     for (const id of 'efghijkl') granted.push((await host.cli('ip', 'allocate', id)).stdout.trim())
     assert.deepEqual(
@@ -378,12 +379,12 @@ test('a host with many Docker networks gets a subnet, and a collision names both
     assert.ok(h1 && h2 && dockerd)
     const { docker } = dockerd
     await h1.cli('leave')
-    await h1.agentEnded()
+    await h1.waitForAgentExit()
     for (let count = 0; count < 9; count += 1) await docker.run('network', 'create', `app${count}`)
     await h1.startAgent(['--seed', h2.address])
     for (const host of [h1, h2]) await until(`${host.name} is well`, () => isHealthy(host))
     await docker.run('network', 'create', '--subnet', await subnetOf(h2), 'shop')
-    await h1.note('route-refused')
+    await h1.waitForNote('route-refused')
     const { stdout } = await promisify(execFile)(
       'sh',
       ['-c', `${process.execPath} ${executable} status --socket ${h1.socket} || true`],
@@ -404,7 +405,7 @@ test("leases get their containers' names from Docker's API, whose absence is a p
         return all.sort().join() === expected.join()
       })
     await makeNetwork(host, dockerd)
-    await dockerd.run('One', ...onPods, '--network-alias', 'first', ...sleeps)
+    await dockerd.runContainer('One', ...onPods, '--network-alias', 'first', ...sleeps)
     await named('first', 'one')
     assert.match((await host.cli('ip', 'list')).stdout, / one, first /)
     await dockerd.docker.run('rename', 'One', 'uno')
@@ -422,10 +423,10 @@ test("leases get their containers' names from Docker's API, whose absence is a p
 
     const socket = join(host.directory, 'later.sock')
     await host.stopAgent()
-    const options = ['--docker-plugin', dockerd.plugin, '--docker-socket', socket]
+    const options = ['--docker-plugin', dockerd.pluginSocket, '--docker-socket', socket]
     await startAgentWithDns(host, [...options, '--seed', host.address])
-    await dockerd.run('two', ...onPods, ...sleeps)
-    await host.note('docker-names-missing')
+    await dockerd.runContainer('two', ...onPods, ...sleeps)
+    await host.waitForNote('docker-names-missing')
     await named('again', 'uno')
     await symlink(dockerd.endpoint.replace('unix://', ''), socket)
     await named('again', 'two', 'uno')

@@ -9,26 +9,26 @@ import { assertNoPingLost } from '../../../runtimes/pings.ts'
 import type { KubernetesCluster, KubernetesWorker } from './kubernetes-cluster.ts'
 
 const hostPort = 8080
-const podOf = ({ machine }: KubernetesWorker): string => `web-${machine.host.name}`
+const webAppNameOf = ({ machine }: KubernetesWorker): string => `web-${machine.host.name}`
 const nodePortOf = ({ machine }: KubernetesWorker): number =>
   30_000 + Number(machine.host.name.slice(1))
 
 /**
- * Waits until a node's status satisfies `fits`. It runs `starling status` on the node, so it works without the API
+ * Waits until a node's status satisfies `matches`. It runs `starling status` on the node, so it works without the API
  * server.
  */
 export async function waitForStatus(
   { name, machine }: KubernetesWorker,
-  fits: (status: StatusResponse) => boolean,
+  matches: (status: StatusResponse) => boolean,
 ): Promise<StatusResponse> {
   await machine.installStarling()
   let last = ''
   const ask = async () => {
-    last = (await machine.attempt('starling status --json')).stdout
+    last = (await machine.tryScript('starling status --json')).stdout
     const status = JSON.parse(last) as StatusResponse
-    return !('error' in status) && fits(status) && status
+    return !('error' in status) && matches(status) && status
   }
-  return until(() => `${name}: ${fits}\n${last}`, ask, 240_000, {
+  return until(() => `${name}: ${matches}\n${last}`, ask, 240_000, {
     pauseMs: 1_000,
     pauseMsMax: 2_000,
   })
@@ -38,17 +38,17 @@ export async function waitForStatus(
 export async function waitUntilAllHealthy({
   workers,
 }: KubernetesCluster): Promise<StatusResponse[]> {
-  const isWell = ({ convergence, problems, nodes }: StatusResponse) =>
+  const isHealthy = ({ convergence, problems, nodes }: StatusResponse) =>
     convergence.converged && problems.length === 0 && nodes === workers.length
   const all: StatusResponse[] = []
-  for (const worker of workers) all.push(await waitForStatus(worker, isWell))
+  for (const worker of workers) all.push(await waitForStatus(worker, isHealthy))
   return all
 }
 
 /** Deploys a web server Pod on each node, with a hostPort and its own Service. The nodes must be schedulable. */
 export async function deployWebServers(cluster: KubernetesCluster): Promise<void> {
   const items = cluster.workers.flatMap((worker) => {
-    const labels = { app: podOf(worker) }
+    const labels = { app: webAppNameOf(worker) }
     const metadata = { name: labels.app, labels }
     const containers = [{ name: 'web', image: webImage, ports: [{ containerPort: 80, hostPort }] }]
     const nodeSelector = { 'kubernetes.io/hostname': worker.machine.host.name }
@@ -72,13 +72,13 @@ export async function deployWebServers(cluster: KubernetesCluster): Promise<void
       },
     ]
   })
-  await cluster.control.write(
+  await cluster.controlPlane.write(
     '/srv/web.json',
     JSON.stringify({ apiVersion: 'v1', kind: 'List', items }),
   )
   await cluster.kubectl('apply -f web.json')
   for (const worker of cluster.workers)
-    await cluster.kubectl(`rollout status deployment/${podOf(worker)}`)
+    await cluster.kubectl(`rollout status deployment/${webAppNameOf(worker)}`)
   for (const worker of cluster.workers) {
     const [address] = await podAddresses(cluster, worker)
     const rules = `{ iptables-save; nft list ruleset; } | grep -cF ${address}:80`
@@ -90,19 +90,20 @@ export const runInPod = (
   cluster: KubernetesCluster,
   worker: KubernetesWorker,
   script: string,
-): Promise<string> => cluster.kubectl(`exec deployment/${podOf(worker)} -- sh -c '${script}'`)
+): Promise<string> =>
+  cluster.kubectl(`exec deployment/${webAppNameOf(worker)} -- sh -c '${script}'`)
 
 export async function podAddresses(
   cluster: KubernetesCluster,
   worker: KubernetesWorker,
 ): Promise<string[]> {
-  const [pod] = await cluster.pods(`-l app=${podOf(worker)}`)
+  const [pod] = await cluster.pods(`-l app=${webAppNameOf(worker)}`)
   return pod?.status?.podIPs?.map(({ ip = '' }) => ip) ?? assert.fail(`no Pod on ${worker.name}`)
 }
 
 interface Target {
   readonly kind: 'Pod' | 'ClusterIP' | 'NodePort' | 'hostPort'
-  readonly place: string
+  readonly endpoint: string
   readonly worker: KubernetesWorker
 }
 
@@ -120,27 +121,33 @@ export async function assertAllReachable(cluster: KubernetesCluster): Promise<nu
     wanted = targets,
   ) => {
     const get = 'busybox timeout 20 busybox wget -qO-'
-    const fetch = ({ place }: Target) =>
-      `echo ${place} $(${get} ${place}/big | wc -c) $(${get} ${place}/cgi-bin/who)`
+    const fetch = ({ endpoint }: Target) =>
+      `echo ${endpoint} $(${get} ${endpoint}/big | wc -c) $(${get} ${endpoint}/cgi-bin/who)`
     const lines = (await sh(wanted.map(fetch).join('\n'))).split('\n')
     return wanted.map((target, at) => {
       const [, size, pod, source] = lines[at]?.split(' ') ?? []
-      if (pod !== podOf(target.worker) || Number(size) !== 2 ** 20)
+      if (pod !== webAppNameOf(target.worker) || Number(size) !== 2 ** 20)
         faults.push(`${from} to ${target.kind} ${lines[at]}`)
       count += 1
       return { ...target, source }
     })
   }
   const isPublished = ({ kind }: Target) => kind === 'NodePort' || kind === 'hostPort'
-  await fetchAll('outside', (script) => cluster.control.sh(script), targets.filter(isPublished))
+  await fetchAll(
+    'outside',
+    (script) => cluster.controlPlane.sh(script),
+    targets.filter(isPublished),
+  )
   for (const worker of cluster.workers) {
     await fetchAll(worker.name, (script) => worker.machine.sh(script))
     const [own] = await podAddresses(cluster, worker)
-    for (const answer of await fetchAll(podOf(worker), (script) =>
+    for (const answer of await fetchAll(webAppNameOf(worker), (script) =>
       runInPod(cluster, worker, script),
     )) {
       if (isPublished(answer) || answer.worker === worker || answer.source === own) continue
-      faults.push(`${podOf(worker)} arrives at ${answer.kind} ${answer.place} as ${answer.source}`)
+      faults.push(
+        `${webAppNameOf(worker)} arrives at ${answer.kind} ${answer.endpoint} as ${answer.source}`,
+      )
     }
   }
   assert.deepEqual(faults, [])
@@ -150,11 +157,11 @@ export async function assertAllReachable(cluster: KubernetesCluster): Promise<nu
 async function targetsOf(cluster: KubernetesCluster): Promise<Target[]> {
   const targets: Target[] = []
   for (const worker of cluster.workers) {
-    const add = (kind: Target['kind'], place = '') => targets.push({ kind, place, worker })
+    const add = (kind: Target['kind'], endpoint = '') => targets.push({ kind, endpoint, worker })
     add('Pod', (await podAddresses(cluster, worker))[0])
     add(
       'ClusterIP',
-      await cluster.kubectl(`get service ${podOf(worker)} -o jsonpath={.spec.clusterIP}`),
+      await cluster.kubectl(`get service ${webAppNameOf(worker)} -o jsonpath={.spec.clusterIP}`),
     )
     add('hostPort', `${worker.address}:${hostPort}`)
     for (const { address } of cluster.workers) add('NodePort', `${address}:${nodePortOf(worker)}`)
@@ -162,13 +169,13 @@ async function targetsOf(cluster: KubernetesCluster): Promise<Target[]> {
   return targets
 }
 
-/** Asserts that no packet is lost during `act`, while the first node's Pod pings all others 50 times a second. */
+/** Asserts that no packet is lost during `action`, while the first node's Pod pings all others 50 times a second. */
 export async function assertNoPacketLoss(
   cluster: KubernetesCluster,
-  act: () => Promise<unknown>,
+  action: () => Promise<unknown>,
 ): Promise<void> {
   const [first, ...others] = cluster.workers
   assert.ok(first && others.length > 0)
   const addresses = (await Promise.all(others.map((each) => podAddresses(cluster, each)))).flat()
-  await assertNoPingLost((script) => runInPod(cluster, first, script), addresses, act)
+  await assertNoPingLost((script) => runInPod(cluster, first, script), addresses, action)
 }

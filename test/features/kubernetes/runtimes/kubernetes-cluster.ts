@@ -33,9 +33,9 @@ export class KubernetesCluster {
   /** The nodes that are switched on. */
   readonly workers: KubernetesWorker[] = []
   /** The machine that runs the control plane and kubectl. It is not a node, so it also serves as an external client. */
-  control!: IsolatedMachine
+  controlPlane!: IsolatedMachine
   readonly #options: KubernetesClusterOptions
-  #images = ''
+  #imageArchive = ''
 
   constructor(name: string, options: KubernetesClusterOptions) {
     this.lab = new Lab({ name: `starling-${name}` })
@@ -48,23 +48,23 @@ export class KubernetesCluster {
     await lab.up()
     for (const lan of [1, 2]) await lab.addLan(lan)
     const host = await lab.addHost('control')
-    const address = await lab.move(host, 1)
-    this.control = await IsolatedMachine.on(host)
-    this.#images = await saveImages(lab, builds)
+    const address = await lab.moveToLan(host, 1)
+    this.controlPlane = await IsolatedMachine.bootOn(host)
+    this.#imageArchive = await saveImages(lab, builds)
     await this.#startControlPlane(address)
   }
 
   async down(): Promise<void> {
     for (const worker of [...this.workers]) await this.powerOff(worker)
-    await this.control?.powerOff()
+    await this.controlPlane?.powerOff()
     await this.lab.down()
   }
 
-  /** Adds a worker node. `prepare` holds shell commands to run on it before its services start. */
-  async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<KubernetesWorker> {
+  /** Adds a worker node. `setupScript` holds shell commands to run on it before its services start. */
+  async addWorker(name: string, lan: 1 | 2, setupScript = ''): Promise<KubernetesWorker> {
     const host = await this.lab.addHost(name.slice(0, 2))
-    const address = await this.lab.move(host, lan)
-    const machine = await IsolatedMachine.on(host)
+    const address = await this.lab.moveToLan(host, lan)
+    const machine = await IsolatedMachine.bootOn(host)
     const worker = { name, address, machine }
     this.workers.push(worker)
     const cri = `sandbox_image = "${pauseImage}"\nrestrict_oom_score_adj = true\ncni.bin_dir = "/opt/cni/bin"`
@@ -72,7 +72,7 @@ export class KubernetesCluster {
       '/etc/containerd/config.toml',
       `version = 2\n[plugins."io.containerd.grpc.v1.cri"]\n${cri}\n`,
     )
-    await this.#boot(worker, prepare)
+    await this.#boot(worker, setupScript)
     return worker
   }
 
@@ -82,41 +82,41 @@ export class KubernetesCluster {
     await this.#boot(worker)
   }
 
-  async #boot({ name, address, machine }: KubernetesWorker, prepare = ''): Promise<void> {
+  async #boot({ name, address, machine }: KubernetesWorker, setupScript = ''): Promise<void> {
     await machine.sh(`
-      install -D '${this.control.fileOf(kubeconfig)}' ${kubeconfig}
+      install -D '${this.controlPlane.outerPathOf(kubeconfig)}' ${kubeconfig}
       mkdir -p /opt/cni/bin /etc/cni/net.d /run/sysctls
       sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.bridge.bridge-nf-call-ip{,6}tables=1
       for name in ${globalSysctls}; do
         copy=$(mktemp -p /run/sysctls); cat /proc/sys/$name > $copy; mount --bind $copy /proc/sys/$name
       done
       for root in $(findmnt -nl -t cgroup,cgroup2 -o TARGET); do mkdir -p $root${machine.controlGroup}; done
-      ${prepare}`)
-    await machine.start('containerd', 'containerd')
-    await eventually(machine, `ctr -n k8s.io images import '${this.#images}'`)
+      ${setupScript}`)
+    await machine.startDaemon('containerd', 'containerd')
+    await eventually(machine, `ctr -n k8s.io images import '${this.#imageArchive}'`)
     const { proxyMode, podSubnet } = this.#options
-    const both = `--kubeconfig=${kubeconfig} --hostname-override=${name} --oom-score-adj=0`
+    const commonFlags = `--kubeconfig=${kubeconfig} --hostname-override=${name} --oom-score-adj=0`
     const kubelet = [
       `--node-ip=${address} --cgroup-root=${machine.controlGroup} --volume-plugin-dir=/var/lib/volumes`,
       '--fail-swap-on=false --eviction-hard= --image-gc-high-threshold=100 --node-status-update-frequency=2s',
       // Set the hostname label explicitly. Its default, the node name, may exceed the length limit for label values.
       `--node-labels=kubernetes.io/hostname=${machine.host.name}`,
     ]
-    await machine.start('kubelet', `kubelet ${both} ${kubelet.join(' ')}`)
-    await eventually(this.control, `kubectl get node ${name}`)
+    await machine.startDaemon('kubelet', `kubelet ${commonFlags} ${kubelet.join(' ')}`)
+    await eventually(this.controlPlane, `kubectl get node ${name}`)
     const cidr = podSubnet ? `--cluster-cidr=${podSubnet}` : ''
     const proxy = `--proxy-mode=${proxyMode} ${cidr} --conntrack-max-per-core=0`
-    await machine.start('proxy', `kube-proxy ${both} ${proxy}`)
+    await machine.startDaemon('proxy', `kube-proxy ${commonFlags} ${proxy}`)
   }
 
   async powerOff(worker: KubernetesWorker): Promise<void> {
     this.workers.splice(this.workers.indexOf(worker), 1)
-    await worker.machine.host.cutOff()
+    await worker.machine.host.disconnect()
     await worker.machine.powerOff()
   }
 
-  kubectl(words: string): Promise<string> {
-    return this.control.sh(`kubectl ${words}`)
+  kubectl(args: string): Promise<string> {
+    return this.controlPlane.sh(`kubectl ${args}`)
   }
 
   async node({ name }: KubernetesWorker): Promise<Node> {
@@ -134,8 +134,8 @@ export class KubernetesCluster {
       `--service-account-issuer=lab --service-account-key-file=${pki}/sa.pub`,
       `--service-account-signing-key-file=${pki}/sa.key --kubelet-preferred-address-types=InternalIP`,
     ]
-    await this.control.start('api', `kube-apiserver ${flags.join(' ')}`)
-    await eventually(this.control, 'kubectl get --raw /readyz')
+    await this.controlPlane.startDaemon('api', `kube-apiserver ${flags.join(' ')}`)
+    await eventually(this.controlPlane, 'kubectl get --raw /readyz')
   }
 
   /**
@@ -143,10 +143,10 @@ export class KubernetesCluster {
    * need a registry.
    */
   async #startControlPlane(address: string): Promise<void> {
-    const { control } = this
+    const { controlPlane } = this
     const { podSubnet } = this.#options
     const apiVersion = 'kubeadm.k8s.io/v1beta4'
-    const kubernetesVersion = await control.sh('kubeadm version -o short')
+    const kubernetesVersion = await controlPlane.sh('kubeadm version -o short')
     const serviceSubnet = podSubnet?.includes(':') ? '10.96.0.0/12,fd00:96::/112' : '10.96.0.0/12'
     const documents = [
       { apiVersion, kind: 'InitConfiguration', localAPIEndpoint: { advertiseAddress: address } },
@@ -157,20 +157,24 @@ export class KubernetesCluster {
         networking: { podSubnet, serviceSubnet },
       },
     ]
-    await control.write(
+    await controlPlane.write(
       '/srv/kubeadm.yaml',
       documents.map((each) => JSON.stringify(each)).join('\n---\n'),
     )
-    const phase = (name: string) => control.sh(`kubeadm init phase ${name} --config kubeadm.yaml`)
+    const phase = (name: string) =>
+      controlPlane.sh(`kubeadm init phase ${name} --config kubeadm.yaml`)
     for (const name of ['certs all', 'kubeconfig super-admin']) await phase(name)
-    await control.sh(`install -D /etc/kubernetes/super-admin.conf ${kubeconfig}`)
-    await control.start('etcd', 'etcd --data-dir /run/etcd')
+    await controlPlane.sh(`install -D /etc/kubernetes/super-admin.conf ${kubeconfig}`)
+    await controlPlane.startDaemon('etcd', 'etcd --data-dir /run/etcd')
     await this.startApiServer()
-    const both = `--kubeconfig=${kubeconfig} --leader-elect=false --secure-port=0`
+    const commonFlags = `--kubeconfig=${kubeconfig} --leader-elect=false --secure-port=0`
     const cidrs = podSubnet ? `--allocate-node-cidrs --cluster-cidr=${podSubnet}` : ''
     const files = `--root-ca-file=${pki}/ca.crt --flex-volume-plugin-dir=/var/lib/volumes`
-    await control.start('controllers', `kube-controller-manager ${both} ${files} ${cidrs}`)
-    await control.start('scheduler', `kube-scheduler ${both}`)
+    await controlPlane.startDaemon(
+      'controllers',
+      `kube-controller-manager ${commonFlags} ${files} ${cidrs}`,
+    )
+    await controlPlane.startDaemon('scheduler', `kube-scheduler ${commonFlags}`)
     await phase(`upload-config kubeadm --kubeconfig ${kubeconfig}`)
   }
 }

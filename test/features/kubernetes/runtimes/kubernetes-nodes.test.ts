@@ -35,7 +35,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     await cluster.kubectl(
       '-n starling create configmap starling --from-literal=STARLING_{TENURE,JOIN_TIMEOUT}_MS=10s',
     )
-    await cluster.control.sh(guide('Install'))
+    await cluster.controlPlane.sh(guide('Install'))
     const [alone] = await waitUntilAllHealthy(cluster)
     assert.deepEqual([alone?.admission, alone?.claims[0]?.prefix], ['key', '172.16.0.0/22'])
     n2 = await cluster.addWorker('n2', 1)
@@ -53,14 +53,14 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
 
   it('loses no packet while the pool is widened', () =>
     assertNoPacketLoss(cluster, async () => {
-      await cluster.control.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
+      await cluster.controlPlane.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
       for (const { claims } of await waitUntilAllHealthy(cluster))
         assert.deepEqual([claims[0]?.pool, claims[0]?.prefix.slice(-3)], ['172.0.0.0/11', '/22'])
     }))
 
   it('keeps a new node from becoming an island after the first ones are gone', async () => {
     for (const worker of [n1, n2]) {
-      await cluster.control.sh(guide('Remove a node', 0, { NODE: worker.name }))
+      await cluster.controlPlane.sh(guide('Remove a node', 0, { NODE: worker.name }))
       await cluster.powerOff(worker)
     }
     const block = 'OUTPUT -p tcp -m multiport --ports 7871 -j DROP'

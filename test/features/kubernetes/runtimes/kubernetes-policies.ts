@@ -6,25 +6,25 @@ import { eventually } from '../../../runtimes/machine.ts'
 import { podAddresses } from './kubernetes-checks.ts'
 import type { KubernetesCluster, KubernetesWorker } from './kubernetes-cluster.ts'
 
-const policy = (name: string, spec: object) => ({
+const makePolicy = (name: string, spec: object) => ({
   apiVersion: 'networking.k8s.io/v1',
   kind: 'NetworkPolicy',
   metadata: { name, labels: { check: 'policy' } },
   spec,
 })
-const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
+const selectApp = (app: string) => ({ podSelector: { matchLabels: { app } } })
 
 export const webIngressPolicy = (worker: KubernetesWorker) =>
-  policy('server', {
-    ...selecting(`web-${worker.machine.host.name}`),
-    ingress: [{ from: [selecting('friend')], ports: [{ port: 80 }] }],
+  makePolicy('server', {
+    ...selectApp(`web-${worker.machine.host.name}`),
+    ingress: [{ from: [selectApp('friend')], ports: [{ port: 80 }] }],
   })
 
 export async function kubectlApply(
   cluster: KubernetesCluster,
   items: readonly object[],
 ): Promise<void> {
-  await cluster.control.write(
+  await cluster.controlPlane.write(
     '/srv/policy.json',
     JSON.stringify({ apiVersion: 'v1', kind: 'List', items }),
   )
@@ -42,7 +42,7 @@ export async function assertNetworkPoliciesAreEnforced(
   const web = `web-${server.machine.host.name}`
   const service = await cluster.kubectl(`get service ${web} -o jsonpath={.spec.clusterIP}`)
   const targets = [service, ...(await podAddresses(cluster, server)).slice(0, 1)]
-  const [open] = await podAddresses(cluster, remote)
+  const [unprotectedAddress] = await podAddresses(cluster, remote)
   const get = (target: string | undefined, seconds: number) =>
     `timeout ${seconds} wget -qO- http://${target}/cgi-bin/who > /dev/null 2>&1 && echo passed || echo dropped`
   const pod = (
@@ -83,27 +83,27 @@ export async function assertNetworkPoliciesAreEnforced(
   })
   await kubectlApply(cluster, [
     webIngressPolicy(server),
-    policy('friend', {
-      ...selecting('friend'),
-      egress: [{ to: [selecting(web)] }],
+    makePolicy('friend', {
+      ...selectApp('friend'),
+      egress: [{ to: [selectApp(web)] }],
       policyTypes: ['Egress'],
     }),
   ])
   await eventually(server.machine, 'starling policy', /NetworkPolicy default\/server/)
   // Each Pod makes its requests as soon as it starts, so the policy must already be correct for its first packet.
-  const friendly = [get(open, 1), ...targets.map((target) => get(target, 30))]
-  const strange = [...targets.map((target) => get(target, 1)), get(open, 30)]
+  const friendRequests = [get(unprotectedAddress, 1), ...targets.map((target) => get(target, 30))]
+  const strangerRequests = [...targets.map((target) => get(target, 1)), get(unprotectedAddress, 30)]
   const expected = new Map([
     ['friend', 'dropped passed passed ended'],
     ['stranger', 'dropped dropped passed ended'],
   ])
   const pods = Object.entries({ near: server, far: remote }).flatMap(([place, worker]) => [
-    pod(`friend-${place}`, 'friend', worker, friendly),
-    pod(`stranger-${place}`, 'stranger', worker, strange),
+    pod(`friend-${place}`, 'friend', worker, friendRequests),
+    pod(`stranger-${place}`, 'stranger', worker, strangerRequests),
   ])
   await kubectlApply(cluster, pods)
   for (const { metadata } of pods) {
-    const printed = await eventually(cluster.control, `kubectl logs ${metadata.name}`, /ended/)
+    const printed = await eventually(cluster.controlPlane, `kubectl logs ${metadata.name}`, /ended/)
     assert.equal(printed.replaceAll('\n', ' '), expected.get(metadata.labels.app), metadata.name)
   }
   assert.equal(
@@ -112,7 +112,7 @@ export async function assertNetworkPoliciesAreEnforced(
   )
   await cluster.kubectl('label pod friend-far app=former --overwrite')
   await eventually(
-    cluster.control,
+    cluster.controlPlane,
     `kubectl exec friend-far -- sh -c '${get(service, 1)}'`,
     /dropped/,
   )

@@ -43,7 +43,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     .replace('10.0.1.70,10.0.1.71', n1.address)
     .replace('172.16.0.0/12', '10.244.0.0/16')
     .replace('starling:0.2.0', 'starling:released')
-  await cluster.control.write('/srv/released.yaml', manifest)
+  await cluster.controlPlane.write('/srv/released.yaml', manifest)
   await cluster.kubectl('apply -f released.yaml')
   await deployWebServers(cluster)
   const check = async () =>
@@ -58,7 +58,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     Array(2).fill(['open', '/26']),
   )
 
-  await assertNoPacketLoss(cluster, () => cluster.control.sh(guide('Install')))
+  await assertNoPacketLoss(cluster, () => cluster.controlPlane.sh(guide('Install')))
   assert.deepEqual(await check(), before)
 
   // Seeds and pool are needless now, even for a new node.
@@ -77,12 +77,12 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     '',
   )
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
-  await cluster.control.sh(`${enforce}\n${guide('Settings', 1)}`)
+  await cluster.controlPlane.sh(`${enforce}\n${guide('Settings', 1)}`)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)
   assert.deepEqual((await check()).slice(0, 2), withKey)
 
   // That key goes with the namespace, while the nodes keep their state.
   await cluster.kubectl('delete -f deploy/kubernetes/starling.yaml')
-  await cluster.control.sh(guide('Install'))
+  await cluster.controlPlane.sh(guide('Install'))
   assert.deepEqual((await check()).slice(0, 2), withKey)
 })

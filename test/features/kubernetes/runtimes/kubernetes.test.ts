@@ -52,7 +52,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   after(() => cluster.down())
 
   it("is installed by the unedited manifest, with a key, the cluster's pools and each Node's podCIDRs", async () => {
-    await cluster.control.sh(guide('Install'))
+    await cluster.controlPlane.sh(guide('Install'))
     for (const [at, { admission, claims }] of (await waitUntilAllHealthy(cluster)).entries()) {
       const { spec } = await cluster.node(cluster.workers[at] as KubernetesWorker)
       assert.equal(admission, 'key')
@@ -66,7 +66,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
       )
     }
     assert.match(
-      await cluster.control.sh(guide('Check a node', 0, { POD: 'daemonset/starling' })),
+      await cluster.controlPlane.sh(guide('Check a node', 0, { POD: 'daemonset/starling' })),
       /^OK /,
     )
     assert.match(await n1.machine.sh(`starling explain ${n3.name}`), new RegExp(n3.address))
@@ -114,7 +114,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
 
   it('loses no packet in a second apply and a rolling restart with a new setting', () =>
     assertNoPacketLoss(cluster, async () => {
-      await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
+      await cluster.controlPlane.sh(`${guide('Settings')}\n${guide('Install')}`)
       await waitUntilAllHealthy(cluster)
       assert.match(await n2.machine.sh('starling config'), /^logLevel +debug/m)
     }))
@@ -122,7 +122,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   it('routes and restarts an agent without the API server', () =>
     assertNoPacketLoss(cluster, async () => {
       const { incarnation } = await waitForStatus(n3, () => true)
-      await cluster.control.stop('api', 'SIGKILL')
+      await cluster.controlPlane.stopDaemon('api', 'SIGKILL')
       await n3.machine.sh(`kill -9 ${agentPid}`)
       await waitForStatus(
         n3,
@@ -145,14 +145,14 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
     await cluster.reboot(n2)
     const service = await cluster.kubectl('get service web-n2 -o jsonpath={.spec.clusterIP}')
     await eventually(
-      cluster.control,
+      cluster.controlPlane,
       `kubectl exec deployment/web-n3 -- timeout 3 wget -qO- ${service}/cgi-bin/who`,
     )
     await waitUntilAllHealthy(cluster)
   })
 
   it('is removed, and leaves no Pod on a node, and nothing of its own', async () => {
-    await cluster.control.sh(guide('Remove starling'))
+    await cluster.controlPlane.sh(guide('Remove starling'))
     // The Deployments have made new Pods, which wait for a network, and must be able to end.
     await cluster.kubectl('delete -f web.json --cascade=foreground --timeout 120s')
     assert.deepEqual(await cluster.pods('--all-namespaces'), [])

@@ -174,15 +174,15 @@ function panelQueries(): { title: string; expression: string }[] {
 async function fight(host: LabHost, subnet: string, times = 6): Promise<void> {
   for (let round = 0; round < times; round += 1) {
     await until('it is there', async () => (await routeDestinations(host)).includes(subnet))
-    const after = host.lines.length
+    const after = host.logLines.length
     await ip(`-n ${host.namespace} route del ${subnet} proto 83`)
-    await host.note('route-drifted', { after })
+    await host.waitForNote('route-drifted', { after })
   }
 }
 
 async function exhaust(host: LabHost): Promise<void> {
   const grant = (id: string) =>
-    host.ask('AllocateLease', { id, name: '', addresses: [], families: [] })
+    host.callApi('AllocateLease', { id, name: '', addresses: [], families: [] })
   await Promise.all(Array.from({ length: 13 }, (_, index) => grant(`c${index}`)))
   await assert.rejects(grant('one-more'))
 }

@@ -46,9 +46,9 @@ async function fill(host: LabHost, netns: string, count: number): Promise<void> 
 
 /** Returns how many of the filled containers a host knows in both families. */
 async function countsOn(host: LabHost): Promise<Record<'names' | 'members' | 'services', number>> {
-  const { names } = await host.ask('Names')
-  const { services } = await host.ask('Services')
-  const { found: members } = await host.ask('FindContainers', { name: 'backend' })
+  const { names } = await host.callApi('Names')
+  const { services } = await host.callApi('Services')
+  const { found: members } = await host.callApi('FindContainers', { name: 'backend' })
   const isWhole = ({ addresses }: { addresses: readonly string[] }) => addresses.length === 2
   return {
     names: names.filter((each) => /^backend/.test(each.name) && isWhole(each)).length,
@@ -79,7 +79,7 @@ test('the lists of a full host', (t) =>
     await runInNamespace(crowded.namespace, 'nft', apart.replace(crowded.address, far.address))
     await link.startAgent(options, released)
     for (const host of [crowded, far]) await host.startAgent(options)
-    for (const host of lab.hosts) await host.note('claim-confirmed')
+    for (const host of lab.hosts) await host.waitForNote('claim-confirmed')
     const db = await startServiceContainer(far, {
       name: 'db',
       service: 'db.shop',
@@ -92,18 +92,19 @@ test('the lists of a full host', (t) =>
       (await dig(place, '169.254.83.53', `${name}.starling.internal`)).answers
     /** The calls use one connection each, which nothing may break. */
     const assertCalls = async () => {
-      for (const peer of callers) assert.equal(await peer.reaches(service, { kept: 'db' }), 'db')
+      for (const peer of callers)
+        assert.equal(await peer.respondingServers(service, { kept: 'db' }), 'db')
       assert.deepEqual(await lookUp(web, 'db.shop'), [service])
       assert.deepEqual(await lookUp(db, 'web.shop'), web.addresses.slice(0, 1))
     }
-    for (const peer of callers) await pollUntilResultIs(() => peer.reaches(service), 'db')
+    for (const peer of callers) await pollUntilResultIs(() => peer.respondingServers(service), 'db')
     await pollUntilResultIs(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
     await assertCalls()
     const restart = async (host: LabHost, flags = options, program?: string) => {
       await host.stopAgent()
-      const after = host.lines.length
+      const after = host.logLines.length
       await host.startAgent(flags, program)
-      await host.note('in-sync', { after })
+      await host.waitForNote('in-sync', { after })
     }
 
     await t.test('are cut for a released agent, and behind it', async () => {
@@ -137,6 +138,7 @@ test('the lists of a full host', (t) =>
     await t.test('reach the released agent again when it returns', async () => {
       await restart(link, options, released)
       await until('it has the texts', async () => (await countsOn(link)).services > 50)
-      for (const peer of callers) await pollUntilResultIs(() => peer.reaches(service), 'db')
+      for (const peer of callers)
+        await pollUntilResultIs(() => peer.respondingServers(service), 'db')
     })
   }))

@@ -43,7 +43,7 @@ test('with the oldest nft', (t) =>
     const hosts = [await lab.addHost(), await lab.addHost()] as const
     const [h1, h2] = hosts
     const outside = await lab.addHost('client')
-    for (const host of lab.hosts) await lab.move(host, 1)
+    for (const host of lab.hosts) await lab.moveToLan(host, 1)
     const program = await writeStarlingWrapperWithCustomNft(nft, lab.directory)
     for (const host of hosts) await host.startAgent([...options, '--tunnel', 'always'], program)
     await waitUntilAllHealthy({ hosts: [...hosts] })
@@ -59,10 +59,13 @@ test('with the oldest nft', (t) =>
     await t.test("a host's calls go only to the containers that admit it", async () => {
       const own = await PeerForServiceTests.start(h1.namespace, 'h1')
       for (const [at, to] of addresses.entries()) {
-        assert.equal(await a.peer.reaches(to, many), 'a b')
-        assert.equal(await own.reaches(to, many), 'a')
-        assert.equal(await own.reaches(to, { ...many, port: 81 }), 'a b')
-        assert.equal(await own.reaches(b.addresses[at] ?? '', { withinMs: 300 }), 'silent')
+        assert.equal(await a.peer.respondingServers(to, many), 'a b')
+        assert.equal(await own.respondingServers(to, many), 'a')
+        assert.equal(await own.respondingServers(to, { ...many, port: 81 }), 'a b')
+        assert.equal(
+          await own.respondingServers(b.addresses[at] ?? '', { withinMs: 300 }),
+          'silent',
+        )
       }
       await own.stop()
     })
@@ -73,12 +76,12 @@ test('with the oldest nft', (t) =>
         const plain = {
           service: 'api.shop.',
           labels: `${labelForAutomaticServiceAddress};starling.allow=ops`,
-          isPlain: true,
+          isStandalone: true,
         } as const
         const c = await startServiceContainer(h1, { name: 'c', ...plain })
         const d = await startServiceContainer(h2, { name: 'd', ...plain })
         for (const to of await waitForBackends(hosts, plain.service, 2))
-          assert.equal(await c.peer.reaches(to, many), 'c')
+          assert.equal(await c.peer.respondingServers(to, many), 'c')
         await assertProblem(h1, 'service-name-taken', /the name api.shop does not lead to/)
         const { answers } = await dig(h1, '169.254.83.53', 'api.shop.starling.internal')
         assert.deepEqual(answers, addresses.slice(0, 1))
@@ -96,10 +99,10 @@ test('with the oldest nft', (t) =>
         ['a', b],
         ['b', a],
       ] as const) {
-        await other.peer.listen(false)
+        await other.peer.setHealthPortOpen(false)
         for (const to of ['10.1.0.200', 'fd00:1::200'])
-          await pollUntilResultIs(() => client.reaches(to, { withinMs: 300 }), name)
-        await other.peer.listen(true)
+          await pollUntilResultIs(() => client.respondingServers(to, { withinMs: 300 }), name)
+        await other.peer.setHealthPortOpen(true)
       }
     })
 
@@ -130,7 +133,7 @@ test('with the oldest nft', (t) =>
         [],
       )
       assert.deepEqual(
-        hosts.flatMap(({ lines }) => lines).filter(({ code }) => code === 'firewall-failed'),
+        hosts.flatMap(({ logLines }) => logLines).filter(({ code }) => code === 'firewall-failed'),
         [],
       )
     })

@@ -34,8 +34,8 @@ test('versions of nft', (t) =>
     await waitUntilAllHealthy(lab)
 
     await t.test('a newer one isolates, and an older one still reads all sets', async () => {
-      const here = await CniRuntimeForPolicyTests.on(recent)
-      const there = await CniRuntimeForPolicyTests.on(old)
+      const here = await CniRuntimeForPolicyTests.installOn(recent)
+      const there = await CniRuntimeForPolicyTests.installOn(old)
       const db = await here.run('db.shop')
       const web = await there.run('web.shop')
       const blog = await here.run('web.blog')

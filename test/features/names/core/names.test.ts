@@ -32,12 +32,12 @@ import {
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
-const dns = { parts: [createFeatureCore], tables: [dnsRedirectTable] }
+const dns = { parts: [createFeatureCore], featureTables: [dnsRedirectTable] }
 
 function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a, options)
-  cluster.pass(5_000)
+  const host = cluster.startHost(a, options)
+  cluster.advance(5_000)
   return [cluster, host]
 }
 
@@ -61,7 +61,8 @@ const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
     .names?.resolve({ name, project }, turn)
     .map(({ text }) => text)
 
-const published = (host: TestHost) => recordUnlessTombstone(host.of('publish').at(-1)?.entry)
+const published = (host: TestHost) =>
+  recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry)
 
 const subnets = new Map([
   [b, '172.20.0.0/22'],
@@ -84,27 +85,29 @@ function publish(
   seqno = 1,
 ): void {
   const claims = [makeClaim(subnets.get(node) ?? '')]
-  host.receive(node.seal(makeRecord(node, { claims, version: { incarnation: 1, seqno }, ...more })))
+  host.receive(
+    node.signer(makeRecord(node, { claims, version: { incarnation: 1, seqno }, ...more })),
+  )
   cluster.settle()
 }
 
 describe('a name', () => {
   it('reaches other nodes, outlasts a crash, and ends with its lease', () => {
     const [cluster, host] = started()
-    const other = cluster.running(b, { ...dns, seeded: true })
+    const other = cluster.startHost(b, { ...dns, hasSeeds: true })
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     const address = run(cluster, host, 'one', 'db', 'sql')
     assert.deepEqual(resolved(host, 'db'), [address], 'at once on its own host')
-    cluster.pass(50)
+    cluster.advance(50)
     assert.deepEqual(resolved(other, 'sql'), [address])
     assert.equal(other.agent.view().names?.nameOf(addressOf(address)), 'db')
     host.restart()
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [address])
     stop(host, 'one')
-    cluster.pass(50)
+    cluster.advance(50)
     for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [])
   })
 
@@ -125,14 +128,14 @@ describe('a name', () => {
     assert.equal(host.agent.view().names?.nameOf(address), undefined)
     name('one', ['late'])
     host.restart()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(resolved(host, 'late'), [address.text])
   })
 
   it('stays with the lease, and out of the record, if DNS is off', () => {
     const [cluster, host] = started({})
     run(cluster, host, 'one', 'db')
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
     assert.deepEqual([listOf(host), published(host)?.lists], [undefined, []])
   })
@@ -149,15 +152,15 @@ describe('publishing', () => {
   it('sends a few changes at once, then five records a second, and ends with the last state', () => {
     const [cluster, host] = besideEarlier()
     run(cluster, host, 'first', 'first')
-    cluster.pass(10_000)
-    const before = host.of('publish').length
+    cluster.advance(10_000)
+    const before = host.effectsOfType('publish').length
     for (let count = 0; count < 100; count += 1) {
       run(cluster, host, `c${count}`, `c${count}`)
-      cluster.pass(25)
-      if (count === 4) assert.equal(host.of('publish').length - before, 5)
+      cluster.advance(25)
+      if (count === 4) assert.equal(host.effectsOfType('publish').length - before, 5)
     }
-    cluster.pass(1_000)
-    assert.equal(host.of('publish').length - before, 18)
+    cluster.advance(1_000)
+    assert.equal(host.effectsOfType('publish').length - before, 18)
     assert.match(listOf(host) ?? '', / c99$/)
   })
 
@@ -166,9 +169,9 @@ describe('publishing', () => {
     const long = (count: number) => `${'n'.repeat(50)}${count}`
     for (let count = 0; count < 200; count += 1) {
       assert.match(run(cluster, host, `c${count}`, long(count)), /^172/)
-      cluster.pass(1)
+      cluster.advance(1)
     }
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const list = listOf(host) ?? ''
     const lines = list.split('\n')
     assert.ok(
@@ -181,7 +184,7 @@ describe('publishing', () => {
     ])
     assert.equal(resolved(host, long(199))?.length, 1)
     for (let count = 0; count < 30; count += 1) stop(host, `c${count}`)
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.deepEqual(host.problems('names-left-out'), [])
   })
 
@@ -191,9 +194,11 @@ describe('publishing', () => {
       software: 's'.repeat(recordLimits.recordBytes - 1_000),
     })
     for (let count = 0; count < 20; count += 1) run(cluster, host, `c${count}`, 'n'.repeat(60))
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.ok(
-      host.of('publish').every(({ entry }) => entry.envelope.length <= recordLimits.recordBytes),
+      host
+        .effectsOfType('publish')
+        .every(({ entry }) => entry.envelope.length <= recordLimits.recordBytes),
     )
     assert.equal(published(host)?.claims[0]?.used, true)
     assert.deepEqual(host.problems('names-left-out'), [{ code: 'names-left-out', containers: 20 }])
@@ -208,19 +213,19 @@ describe('publishing', () => {
       more: Partial<NodeRecord>,
     ) => {
       const version = { incarnation: 1, seqno }
-      host.receive(...nodes.map((node) => node.seal(makeRecord(node, { version, ...more }))))
+      host.receive(...nodes.map((node) => node.signer(makeRecord(node, { version, ...more }))))
       cluster.settle()
       return host
-        .of('verdict')
+        .effectsOfType('verdict')
         .slice(-nodes.length)
         .filter(({ verdict }) => verdict === 'accept').length
     }
     receiveAll(others, 1, {})
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     assert.equal(receiveAll(others, 2, named('172.20.0.2 db')), 43)
     assert.equal(receiveAll(others, 3, named('172.20.0.3 db')), 21)
     assert.equal(receiveAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const long = named(`172.20.0.2 ${'n'.repeat(11_800)}`)
     assert.equal(
       receiveAll(
@@ -235,33 +240,33 @@ describe('publishing', () => {
   it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
     const [cluster, host] = started()
     const others = nodesInIdOrder(1_000).filter((node) => node !== a)
-    host.receive(...others.map((node) => node.seal(makeRecord(node, { addresses: [] }))))
+    host.receive(...others.map((node) => node.signer(makeRecord(node, { addresses: [] }))))
     const long = (count: number) => `${'n'.repeat(55)}${count}`
     for (let count = 0; count < 160; count += 1) run(cluster, host, `c${count}`, long(count))
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     for (let minute = 0; minute < 4; minute += 1) {
       for (const ended of [minute, 10 + minute, 20 + minute]) {
         stop(host, `c${ended}`)
-        cluster.pass(10_000)
+        cluster.advance(10_000)
       }
       run(cluster, host, `new${minute}`, long(1_000 + minute))
-      cluster.pass(50)
+      cluster.advance(50)
       assert.ok(listOf(host)?.includes(long(1_000 + minute)), `minute ${minute}`)
       assert.ok(!listOf(host)?.includes(`${long(minute)}\n`))
-      cluster.pass(30_000)
+      cluster.advance(30_000)
     }
   })
 
   it("stores other nodes' records once a minute while only names change", () => {
     const [cluster, host] = started()
     publish(cluster, host, b, {})
-    cluster.pass(5_000)
-    const before = host.of('persist-known').length
+    cluster.advance(5_000)
+    const before = host.effectsOfType('persist-known').length
     for (let seqno = 2; seqno < 64; seqno += 1) {
       publish(cluster, host, b, named(`172.20.0.2 c${seqno}`), seqno)
-      cluster.pass(1_000)
+      cluster.advance(1_000)
     }
-    assert.equal(host.of('persist-known').length - before, 1)
+    assert.equal(host.effectsOfType('persist-known').length - before, 1)
   })
 })
 
@@ -300,7 +305,7 @@ describe('a lookup', () => {
     host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
     const report = (state: 'agent-down' | 'host-down', seqno: number) => {
       const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
-      host.receive(d.seal(makeRecord(d, { observed, version: { incarnation: 1, seqno } })))
+      host.receive(d.signer(makeRecord(d, { observed, version: { incarnation: 1, seqno } })))
       publish(cluster, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
     }
     report('agent-down', 1)
@@ -312,7 +317,7 @@ describe('a lookup', () => {
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
-    host.receive(c.seal(makeTombstone(makeRecord(c, { version: { incarnation: 1, seqno: 3 } }))))
+    host.receive(c.signer(makeTombstone(makeRecord(c, { version: { incarnation: 1, seqno: 3 } }))))
     cluster.settle()
     assert.deepEqual(resolved(host, 'db'), [])
   })
@@ -365,10 +370,10 @@ describe('convergence', () => {
     for (let seqno = 2; seqno < 602; seqno += 1) {
       assert.ok(isEqual())
       publish(cluster, host, b, named(`172.20.0.2 c${seqno}`), seqno)
-      cluster.pass(100)
+      cluster.advance(100)
     }
     assert.ok(!isEqual())
-    const probes = host.of('send').filter(({ message }) => message.type === 'probe')
+    const probes = host.effectsOfType('send').filter(({ message }) => message.type === 'probe')
     // Anti-entropy accounts for about twelve, and comparing after each second for sixty.
     assert.ok(probes.length > 20 && probes.length < 60, `${probes.length} probes`)
   })
@@ -379,15 +384,15 @@ describe('the redirect', () => {
     const [cluster, host] = started()
     const fallbacks = [addressOf('10.0.1.1')]
     host.push({ type: 'resolvers-changed', fallbacks })
-    cluster.pass(1_000)
-    assert.deepEqual(host.desired(dnsRedirectTable).at(-1)?.fallbacks, fallbacks)
+    cluster.advance(1_000)
+    assert.deepEqual(host.desiredStates(dnsRedirectTable).at(-1)?.fallbacks, fallbacks)
   })
 
   it('counts as missing only if it was seen to be', () => {
     const [cluster, host] = started()
     const isMissingAfter = (outcome: ResourceReconcileResult) => {
-      host.firewallAnswers.dnsRedirect = outcome
-      cluster.pass(61_000)
+      host.firewallResults.dnsRedirect = outcome
+      cluster.advance(61_000)
       return host.agent.view().names?.lacksRedirect
     }
     assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
@@ -402,7 +407,7 @@ it('knows each parent of a long name, and looks one up as a name without reading
   const name = 'a.b.c.d.e.f.shop'
   run(cluster, host, 'c1', name)
   const hasBelow = (parent: string) =>
-    host.agent.view().names?.hasBelow({ name: parent, project: '' })
+    host.agent.view().names?.hasSubdomains({ name: parent, project: '' })
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
   assert.ok(!extractNamesAndSuffixes(`10.0.0.1 ${name}`).includes('shop'))

@@ -39,7 +39,7 @@ const common4 = '169.254.83.53'
 const common6 = 'fd53:83::53'
 
 const allocate = async (host: LabHost, name: string, more = {}): Promise<string[]> =>
-  (await host.ask('AllocateLease', { id: name, name, ...more })).leases.map(
+  (await host.callApi('AllocateLease', { id: name, name, ...more })).leases.map(
     ({ address }) => address,
   )
 
@@ -191,7 +191,7 @@ test('names', (t) =>
 
     await t.test('outlast a flood and garbage, and so do routes and liveness', async () => {
       const routes = await routeDestinations(h2)
-      const since = h2.lines.length
+      const since = h2.logLines.length
       const file = join(lab.directory, 'queries')
       await writeFile(file, `${db} A\nnone.starling.internal A\nwww.test A\n`)
       const garbage = `const socket = dgram.createSocket('udp4'), end = Date.now() + 6000
@@ -212,7 +212,7 @@ test('names', (t) =>
           garbage,
         ]),
       ])
-      await h2.ask('Announce', { prefix: '10.99.0.0/16' })
+      await h2.callApi('Announce', { prefix: '10.99.0.0/16' })
       await until('the route arrives', async () =>
         (await routeDestinations(h1)).includes('10.99.0.0/16'),
       )
@@ -221,7 +221,7 @@ test('names', (t) =>
       assert.equal(exitCode, 0)
       const alarms = ['node-down', 'peer-disconnected']
       assert.deepEqual(
-        h2.lines.slice(since).filter(({ code = '' }) => alarms.includes(code)),
+        h2.logLines.slice(since).filter(({ code = '' }) => alarms.includes(code)),
         [],
       )
       assert.deepEqual(await routeDestinations(h2), routes)
@@ -289,7 +289,7 @@ test('names', (t) =>
       assert.deepEqual((await dig(h2, near.at(4, 1), '+timeout=1', 'www.test')).answers, [])
       await startAgentWithDns(h1, options)
       await until('the agent answers', async () => (await isAnswered(db)) === four)
-      assert.ok(!h1.lines.some(({ code }) => code === 'firewall-restored'))
+      assert.ok(!h1.logLines.some(({ code }) => code === 'firewall-restored'))
     })
 
     await t.test('that a firewall drops are reported', async () => {
@@ -304,7 +304,7 @@ test('names', (t) =>
       await h2.stopAgent()
       await until('it is missed', async () => (await fetchProblems(h1)).has('node-down'))
       await answers(near, db, [...here, four])
-      await h2.cutOff()
+      await h2.disconnect()
       await answers(near, db, here)
       assert.equal((await ask(near, db, 'AAAA')).status, 'NOERROR')
     })
@@ -327,7 +327,7 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     const h2 = await lab.addHost()
     const www = async (place: { namespace: string }, server: string) =>
       (await dig(place, server, 'www.test')).answers[0]
-    const blocker = await LineBasedProcess.startIn(h1.namespace, [
+    const blocker = await LineBasedProcess.startInNamespace(h1.namespace, [
       ...[
         process.execPath,
         '-e',
@@ -339,7 +339,10 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     await waitUntilReady([h1, h2])
     await using _first = await startDnsmasq(h1, '127.0.0.1', ['--address=/www.test/192.0.2.1'])
     await using _second = await startDnsmasq(h2, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
-    assert.match(String((await h1.note('dns-failed')).msg), /cannot listen on 172.*EADDRINUSE/)
+    assert.match(
+      String((await h1.waitForNote('dns-failed')).msg),
+      /cannot listen on 172.*EADDRINUSE/,
+    )
     assert.equal((await routeDestinations(h1)).length, 1)
     const runtime = new CniRuntime(h1)
     await runtime.install()
@@ -355,6 +358,6 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     for (const host of [h1, h2]) await until('all is well', () => isHealthy(host))
     assert.equal((await dig({ namespace }, common4, db)).status, 'NXDOMAIN')
     assert.equal(await www(h1, h2.address), '192.0.2.2')
-    const { dns } = await h2.ask('Status')
+    const { dns } = await h2.callApi('Status')
     assert.equal(await www(h2, dns?.addresses[0] ?? ''), '192.0.2.1', 'as the setting says')
   }))

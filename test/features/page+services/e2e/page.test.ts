@@ -38,7 +38,7 @@ test('the page follows a service, and explains its address', () =>
       await services.getByRole('link', { name: address }).click()
       await page.getByText(`${address} is the address of the service api.shop`).waitFor()
 
-      await api.peer.listen(false)
+      await api.peer.setHealthPortOpen(false)
       await services.getByRole('row', { name: /0 of 1 .*no connections on port 8080/ }).waitFor()
       assert.deepEqual([...faults, ...(await accessibilityViolations(page))], [])
     } finally {

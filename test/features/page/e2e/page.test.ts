@@ -40,7 +40,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       let subnets: readonly string[] = []
 
       await t.test('claims appear while the page is open', async () => {
-        await h1.note('claim-confirmed')
+        await h1.waitForNote('claim-confirmed')
         await page.goto(`${origin}/`)
         await waitUntilReady(hosts)
         subnets = await Promise.all(hosts.map(subnetOf))
@@ -96,7 +96,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       await t.test('a killed host turns red, and a text says so', async () => {
         const red = await colour(page, 'bad')
         assert.notEqual(await corner(page, indexOf(subnets[2])), red)
-        await h3.cutOff()
+        await h3.disconnect()
         await h3.stopAgent('SIGKILL')
         await legend(page, 'host down', 1)
         await until('it is red', async () => (await corner(page, indexOf(subnets[2]))) === red)
@@ -149,7 +149,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       await t.test('with dns, the names of containers appear and can be filtered', async () => {
         const names = page.getByRole('region', { name: 'Names' })
         for (const name of ['db', 'cache']) {
-          const { leases } = await h1.ask('AllocateLease', { id: name, name })
+          const { leases } = await h1.callApi('AllocateLease', { id: name, name })
           await names.getByRole('row', { name: `${name} ${leases[0]?.address} h1` }).waitFor()
         }
         await names.getByRole('searchbox').fill('cac')

@@ -39,7 +39,7 @@ test('podman', (t) =>
       },
     ).split('\n')
     const startAgent = async (): Promise<void> => {
-      await h1.start('agent', agent ?? '')
+      await h1.startDaemon('agent', agent ?? '')
       await eventually(h1, 'starling status --wait')
     }
     await runOnBothMachines(pair, (each) => configurePodman(each, images))
@@ -133,7 +133,7 @@ test('podman', (t) =>
     await t.test('ends containers while the agent is down, and starts none', async () => {
       const id = await h1.sh("podman inspect -f '{{.Id}}' web")
       assert.ok((await h1.sh('starling ip list --json')).includes(id))
-      await h1.stop('agent')
+      await h1.stopDaemon('agent')
       await h1.sh('podman rm -f web')
       await fails(h1, `${run} --rm ${webImage} true`, /agent of this host does not answer/)
       assert.equal(await h1.sh('ip -o link show master starling0 | wc -l'), '1', "only Docker's")
@@ -160,7 +160,7 @@ database.close()
 `
 
 async function fails(machine: IsolatedMachine, script: string, message: RegExp): Promise<void> {
-  const { exitCode, stderr } = await machine.attempt(script)
+  const { exitCode, stderr } = await machine.tryScript(script)
   assert.notEqual(exitCode, 0, script)
   assert.match(stderr, message)
 }

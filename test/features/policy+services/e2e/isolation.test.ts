@@ -40,7 +40,7 @@ test('isolation judges the callers of a service as those of its container', () =
     const addresses = await waitForBackends(lab.hosts, 'db.shop', 1)
     const own = await PeerForServiceTests.start(home.namespace, 'home')
     for (const to of addresses)
-      for (const caller of [db.peer, own]) assert.equal(await caller.reaches(to), 'db')
+      for (const caller of [db.peer, own]) assert.equal(await caller.respondingServers(to), 'db')
     await own.stop()
     for (const host of lab.hosts) {
       const web = await startServiceContainer(host, { name: 'web', service: 'web.shop' })

@@ -23,24 +23,27 @@ import {
 import { makeLinksReadEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
-export const hostOptionsWithPolicyFeature = { parts: [createFeatureCore], tables: [policyTable] }
+export const hostOptionsWithPolicyFeature = {
+  parts: [createFeatureCore],
+  featureTables: [policyTable],
+}
 
-export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
+export function startHost(options: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
   const host = cluster
-    .running(a, { ...hostOptionsWithPolicyFeature, ...more })
+    .startHost(a, { ...hostOptionsWithPolicyFeature, ...options })
     .push(makeLinksReadEvent())
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   return [cluster, host]
 }
 
-export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHost, TestHost] {
-  const [cluster, host] = startHost(more)
+export function startHostPair(options: TestHostOptions = {}): [TestCluster, TestHost, TestHost] {
+  const [cluster, host] = startHost(options)
   const other = cluster
-    .running(b, { ...hostOptionsWithPolicyFeature, ...more, seeded: true })
+    .startHost(b, { ...hostOptionsWithPolicyFeature, ...options, hasSeeds: true })
     .push(makeLinksReadEvent())
   cluster.connectAll()
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   return [cluster, host, other]
 }
 
@@ -66,13 +69,13 @@ export function makeNomadWorkload(
 export function runContainer(
   [cluster, host]: [TestCluster, TestHost],
   name: string,
-  more: Partial<LeaseRequest> = {},
+  overrides: Partial<LeaseRequest> = {},
 ): string {
   const [group = '', id] = name.split('.')
   const described = id ? makeNomadWorkload(id, { group }) : withContainerDnsNames({ name })
   const commandId = host.command({
     type: 'allocate',
-    request: { ...makeLeaseRequest(name, {}), ...described, ...more },
+    request: { ...makeLeaseRequest(name, {}), ...described, ...overrides },
   })
   cluster.settle()
   return formatAllocationResult(host.replies.get(commandId))
@@ -89,7 +92,9 @@ export const stopContainer = (host: TestHost, name: string): number =>
 export const installedPolicyOf = (host: TestHost, name: string): LocalContainer | undefined =>
   host.agent
     .view()
-    .policy?.written?.find((each) => each.name === name || each.addresses[0]?.text === name)
+    .policy?.containersInKernel?.find(
+      (each) => each.name === name || each.addresses[0]?.text === name,
+    )
 
 export function isConnectionAllowed(host: TestHost, name: string, from: string): boolean {
   const { ingress, addresses } =
@@ -104,7 +109,7 @@ export const makeRecordWithProjectMembers = (
   members: string,
   seqno = 1,
 ) =>
-  node.seal(
+  node.signer(
     makeRecord(node, {
       claims: [makeClaim(subnet)],
       version: { incarnation: 1, seqno },

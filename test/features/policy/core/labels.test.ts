@@ -10,8 +10,8 @@ import { fc } from '../../../seed.ts'
 function read(value: string, key = 'starling.allow'): string {
   const labels = parseLabels(pickStarlingLabels([[key, value]]))
   if ('mistake' in labels) return labels.mistake
-  const entries = labels.allowed?.map(({ caller, ports }) =>
-    `${typeof caller === 'string' ? caller : caller.text} ${formatPorts(ports)}`.trim(),
+  const entries = labels.allowed?.map(({ client, ports }) =>
+    `${typeof client === 'string' ? client : client.text} ${formatPorts(ports)}`.trim(),
   )
   return entries?.join('; ') ?? `open ${labels.routes.map(({ text }) => text)}`
 }

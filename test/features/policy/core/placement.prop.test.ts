@@ -57,12 +57,12 @@ const isolationOf = (kind: string): ContainerIsolation => ({
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (placement: ContainerToBridgePortMatcher) => ({
-  containers: placement.containers,
-  unsettled: [...placement.unsettled],
-  otherPorts: placement.otherPorts,
-  hasBlocks: placement.hasBlocks,
-  byAddress: slots.map((last) => placement.containerAt(`10.0.0.${last}`)),
+const resultOf = (portMatcher: ContainerToBridgePortMatcher) => ({
+  containers: portMatcher.containers,
+  unsettled: [...portMatcher.unsettled],
+  otherPorts: portMatcher.otherPorts,
+  hasBlocks: portMatcher.hasIpBlockRules,
+  byAddress: slots.map((last) => portMatcher.containerAt(`10.0.0.${last}`)),
 })
 
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
@@ -75,7 +75,7 @@ test('the placement equals the one made afresh, whatever changes between two upd
         new ContainerToBridgePortMatcher(
           {
             update: () => undefined,
-            waitsUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),
+            blockedUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),
           },
           { dueBy: () => undefined },
         )
@@ -100,9 +100,9 @@ test('the placement equals the one made afresh, whatever changes between two upd
         const attached = all.map(([leases]) => leases)
         const isolations = all.map(([, isolation]) => isolation)
         const fresh = create()
-        for (const placement of [followed, fresh]) placement.portsRead([...ports.values()])
+        for (const portMatcher of [followed, fresh]) portMatcher.updatePorts([...ports.values()])
         assert.ok(followed.mayLackPorts(attached) || !fresh.mayLackPorts(attached))
-        for (const placement of [followed, fresh]) placement.update(attached, isolations)
+        for (const portMatcher of [followed, fresh]) portMatcher.update(attached, isolations)
         assert.deepEqual(resultOf(followed), resultOf(fresh))
       }
     }),

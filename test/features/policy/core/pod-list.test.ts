@@ -24,7 +24,7 @@ function cluster() {
   const deliver = (changeOf: (host: TestHost) => KubernetesObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })
-    testCluster.pass(100)
+    testCluster.advance(100)
   }
   const put = (name: string, app: string, nodeName: string, { ip = '', day = 1 } = {}) => {
     const metadata = {
@@ -51,7 +51,7 @@ function cluster() {
       naming: undefined,
       workload: { podUid: name },
     })
-    testCluster.pass(100)
+    testCluster.advance(100)
     return address
   }
   const spec = { ...selecting('db'), ingress: [{ from: [selecting('web')] }] }
@@ -62,7 +62,7 @@ function cluster() {
   }))
   start(near, 'db')
   return {
-    table: testCluster,
+    cluster: testCluster,
     near,
     far,
     put,
@@ -74,7 +74,7 @@ function cluster() {
 }
 
 test('another node admits a Pod before the API server has its address, and the record forgets it afterwards', () => {
-  const { table, far, put, start, isAdmitted } = cluster()
+  const { cluster: table, far, put, start, isAdmitted } = cluster()
   const web = start(far, 'web')
   const blog = start(far, 'blog')
   assert.deepEqual([web, blog].map(isAdmitted), [true, false])
@@ -82,32 +82,32 @@ test('another node admits a Pod before the API server has its address, and the r
   assert.ok(!isAdmitted(web))
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
-  table.pass(31_000)
-  assert.deepEqual(recordUnlessTombstone(far.of('publish').at(-1)?.entry)?.lists, [])
+  table.advance(31_000)
+  assert.deepEqual(recordUnlessTombstone(far.effectsOfType('publish').at(-1)?.entry)?.lists, [])
   assert.ok(isAdmitted(web))
 })
 
 test('a Pod that ends before the API server has its address is refused again', () => {
-  const { table, far, start, isAdmitted } = cluster()
+  const { cluster: table, far, start, isAdmitted } = cluster()
   const web = start(far, 'web')
   stopContainer(far, 'web')
-  table.pass(1_000)
+  table.advance(1_000)
   assert.ok(!isAdmitted(web))
 })
 
 test("a stale Pod neither locks out an address's holder, nor lends it its labels", () => {
-  const { table, far, put, start, remove, isAdmitted } = cluster()
+  const { cluster: table, far, put, start, remove, isAdmitted } = cluster()
   const web = start(far, 'web')
   const blog = start(far, 'blog')
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
-  table.pass(60_000)
+  table.advance(60_000)
   put('stale', 'blog', 'dead', { ip: web, day: 2 })
   put('lender', 'web', 'dead', { ip: blog, day: 2 })
-  table.pass(60_000)
+  table.advance(60_000)
   assert.deepEqual([web, blog].map(isAdmitted), [true, false])
   remove('stale')
-  table.pass(60_000)
+  table.advance(60_000)
   assert.ok(isAdmitted(web))
 })
 
@@ -121,7 +121,7 @@ test('an older Pod counts again once the stale one is deleted, although its node
 })
 
 test('a node can list only its own Pods, at its own addresses', () => {
-  const { table, near, far, put, start, isAdmitted } = cluster()
+  const { cluster: table, near, far, put, start, isAdmitted } = cluster()
   const blog = start(far, 'blog')
   const { name } = makeRecord(c, {})
   put('own', 'web', name)
@@ -134,14 +134,14 @@ test('a node can list only its own Pods, at its own addresses', () => {
     `${blog} shop/own ${seconds}`,
   ]
   near.receive(
-    c.seal(
+    c.signer(
       makeRecord(c, {
         claims: [makeClaim('172.20.0.0/22')],
         extensions: [['pods', [...lines, 'junk', ''].join('\n')]],
       }),
     ),
   )
-  table.pass(100)
+  table.advance(100)
   assert.deepEqual(
     lines.map((line) => isAdmitted(line.split(' ')[0] ?? '')),
     [true, false, false, false],

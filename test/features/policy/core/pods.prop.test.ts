@@ -12,12 +12,12 @@ test('after each change, both nodes together pass what the policies allow', () =
   fc.assert(
     fc.property(anySequenceOfClusterStates(6), (scenes) => {
       const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
-      for (const scene of scenes) {
-        for (const node of nodes) node.show(scene)
-        for (const probe of connectionAttemptsBetweenAllPairs(scene, ['10.0.0.1', 'fd00:2::1'])) {
-          const expected = isAllowedBySpec(scene, probe)
+      for (const state of scenes) {
+        for (const compiler of nodes) compiler.applyState(state)
+        for (const probe of connectionAttemptsBetweenAllPairs(state, ['10.0.0.1', 'fd00:2::1'])) {
+          const expected = isAllowedBySpec(state, probe)
           verdicts[`${expected}`] += 1
-          if (nodes.every((node) => node.passes(probe)) !== expected)
+          if (nodes.every((compiler) => compiler.allowsConnection(probe)) !== expected)
             assert.fail(JSON.stringify(probe))
         }
       }

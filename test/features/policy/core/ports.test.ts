@@ -7,8 +7,8 @@ import { matchLeasesToNewBridgePorts } from '../../../../src/features/policy/cor
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fakeBridgeLinks } from '../links.ts'
 
-const leaseOf = (last: number, grantor: LeaseSource, more: Partial<Lease> = {}): Lease => ({
-  attachment: { door: grantor, network: '', id: `${last}`, ifname: '' },
+const leaseOf = (last: number, source: LeaseSource, more: Partial<Lease> = {}): Lease => ({
+  attachment: { door: source, network: '', id: `${last}`, ifname: '' },
   address: addressOf(`10.0.0.${last}`),
   subnet: prefixOf('10.0.0.0/24'),
   name: '',

@@ -44,17 +44,17 @@ test('another host admits a container from its lease to its release, also after 
   runContainer([cluster, other], 'db.shop')
   const web = runContainer([cluster, host], 'web.shop')
   const namesake = runContainer([cluster, host], 'shop')
-  cluster.pass(100)
+  cluster.advance(100)
   assert.deepEqual(
     [isConnectionAllowed(other, 'db.shop', web), isConnectionAllowed(other, 'db.shop', namesake)],
     [true, false],
   )
   other.restart().push(makeLinksReadEvent())
   cluster.connectAll()
-  cluster.pass(5_000)
+  cluster.advance(5_000)
   assert.ok(isConnectionAllowed(other, 'db.shop', web))
   stopContainer(host, 'web.shop')
-  cluster.pass(100)
+  cluster.advance(100)
   assert.ok(!isConnectionAllowed(other, 'db.shop', web))
 })
 
@@ -64,7 +64,7 @@ test('a node lists only addresses that are routed to it, and none once it has go
   const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
   const entry = makeRecordWithProjectMembers(b, '172.20.0.0/22', list)
   host.receive(entry, makeRecordWithProjectMembers(c, '172.21.0.0/22', 'projects'))
-  cluster.pass(100)
+  cluster.advance(100)
   assert.deepEqual(
     [
       isConnectionAllowed(host, 'db.shop', '172.20.0.2'),
@@ -72,8 +72,8 @@ test('a node lists only addresses that are routed to it, and none once it has go
     ],
     [true, false],
   )
-  host.receive(b.seal(makeTombstone(entry.body)))
-  cluster.pass(100)
+  host.receive(b.signer(makeTombstone(entry.body)))
+  cluster.advance(100)
   assert.ok(!isConnectionAllowed(host, 'db.shop', '172.20.0.2'))
 })
 
@@ -88,10 +88,10 @@ test('a full subnet fits into the record by project, and a flood is published wi
     })
     host.command({ type: 'allocate', request: { ...makeLeaseRequest(`${at}`, {}), ...described } })
   }
-  cluster.pass(1_000)
+  cluster.advance(1_000)
   const lines =
     readListFromLegacyField(
-      recordUnlessTombstone(host.of('publish').at(-1)?.entry),
+      recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry),
       legacyFieldForProjectMembers,
     )?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
@@ -108,11 +108,11 @@ test("Docker's container is closed until Docker has described it", () => {
     naming: toDnsNames(['plain']),
   }
   const asked = host.command({ type: 'allocate', request })
-  cluster.pass(100)
+  cluster.advance(100)
   assert.ok(!isConnectionAllowed(host, 'plain', '10.0.0.1'))
   const address = addressOf(formatAllocationResult(host.replies.get(asked)))
   host.command({ type: 'describe', attachment, address, details: { workload: {} } })
-  cluster.pass(100)
+  cluster.advance(100)
   assert.ok(isConnectionAllowed(host, 'plain', '10.0.0.1'))
 })
 
@@ -120,22 +120,22 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.restart()
-  const before = host.desired(policyTable).length
-  cluster.pass(5_000)
-  assert.equal(host.desired(policyTable).length, before)
+  const before = host.desiredStates(policyTable).length
+  cluster.advance(5_000)
+  assert.equal(host.desiredStates(policyTable).length, before)
   host.push(makeLinksReadEvent())
-  cluster.pass(100)
+  cluster.advance(100)
   assert.ok(installedPolicyOf(host, 'db.shop'))
   host.command({ type: 'purge' })
-  cluster.pass(100)
-  assert.equal(host.desired(policyTable).at(-1), undefined)
+  cluster.advance(100)
+  assert.equal(host.desiredStates(policyTable).at(-1), undefined)
 })
 
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
   host.restart().push(makeLinksReadEvent())
-  const before = host.desired(policyTable).length
+  const before = host.desiredStates(policyTable).length
   const { attachment } = makeLeaseRequest('db.shop', {})
   host.command({
     type: 'describe',
@@ -143,10 +143,10 @@ test('the rules of the last run stay until the agent has joined, even if a runti
     address,
     details: withContainerDnsNames({ name: 'other' }),
   })
-  cluster.pass(100)
-  assert.equal(host.desired(policyTable).length, before)
+  cluster.advance(100)
+  assert.equal(host.desiredStates(policyTable).length, before)
   runContainer([cluster, host], 'web.shop')
-  cluster.pass(100)
+  cluster.advance(100)
   assert.ok(installedPolicyOf(host, 'web.shop'))
 })
 
@@ -155,9 +155,9 @@ test('a host counts by its own address, unless that is link-local', () => {
   const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => makeClaim(text))
   const { pools } = host.agent.view().own
   host.receive(
-    b.seal(makeRecord(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
+    b.signer(makeRecord(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
   )
-  cluster.pass(100)
+  cluster.advance(100)
   const gateways = host.agent
     .view()
     .policy?.gateways.map(({ gateway, node }) => `${gateway.text} ${node.text}`)
@@ -169,21 +169,21 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
   host.restart().push(makeLinksReadEvent())
-  const before = host.desired(policyTable).length
-  cluster.pass(60_000)
-  assert.equal(host.desired(policyTable).length, before)
+  const before = host.desiredStates(policyTable).length
+  cluster.advance(60_000)
+  assert.equal(host.desiredStates(policyTable).length, before)
 })
 
 test('the agent has not converged until its first rules are written', () => {
   const cluster = new TestCluster()
-  const host = cluster.running(a, hostOptionsWithPolicyFeature)
-  cluster.pass(5_000)
-  host.kernelIsSlow = true
+  const host = cluster.startHost(a, hostOptionsWithPolicyFeature)
+  cluster.advance(5_000)
+  host.isKernelStalled = true
   host.push(makeLinksReadEvent())
-  cluster.pass(100)
+  cluster.advance(100)
   assert.equal(host.agent.view().convergence.converged, false)
-  host.kernelIsSlow = false
-  cluster.pass(100)
+  host.isKernelStalled = false
+  cluster.advance(100)
   assert.equal(host.agent.view().convergence.converged, true)
 })
 
@@ -197,7 +197,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       siblings: [],
     }))
     host.push(makeLinksReadEvent({ ports }))
-    cluster.pass(afterMs)
+    cluster.advance(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }
   runContainer([cluster, host], 'db.shop', { mac: 'first' })
@@ -215,7 +215,7 @@ test('only an open container starts if old connections of its address cannot be 
     runContainer([cluster, host], 'db.shop'),
     runContainer([cluster, host], 'free'),
   ]
-  cluster.pass(100)
+  cluster.advance(100)
   const { policy = assert.fail(), ipam } = host.agent.view()
   const [isolated, open] = addresses.map((text) => {
     const lease = ipam.leases().find(({ address }) => address.text === text) ?? assert.fail()

@@ -10,8 +10,8 @@ import { makeLinksReadEvent } from '../links.ts'
 import { installedPolicyOf, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 /** `web.shop` has the address at first. */
-function reusing(more: TestHostOptions = {}) {
-  const [cluster, host] = startHostPair(more)
+function reusing(options: TestHostOptions = {}) {
+  const [cluster, host] = startHostPair(options)
   const subnet = host.agent.view().ipam.subnets[0]?.prefix.text ?? ''
   const address = subnet.replace(/0\/\d+$/, '9')
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
@@ -21,7 +21,7 @@ function reusing(more: TestHostOptions = {}) {
     )
   }
   start('web.shop')
-  cluster.pass(60_000)
+  cluster.advance(60_000)
   return {
     start,
     sides: () => installedPolicyOf(host, address)?.otherNetworks.addresses.length,
@@ -30,15 +30,15 @@ function reusing(more: TestHostOptions = {}) {
       cluster.settle()
     },
     restart(downMs = 0) {
-      host.end()
-      cluster.pass(downMs)
+      host.kill()
+      cluster.advance(downMs)
       host.restart().push(makeLinksReadEvent())
       cluster.connectAll()
-      cluster.pass(600)
+      cluster.advance(600)
     },
     isHeldAfter(ms: number) {
-      cluster.pass(ms)
-      return installedPolicyOf(host, address)?.isHeld
+      cluster.advance(ms)
+      return installedPolicyOf(host, address)?.isBlockedAfterReuse
     },
   }
 }

@@ -35,15 +35,15 @@ function compiled(
       node: 0,
     }),
   )
-  const node = new PolicyCompilerFixture(0)
-  node.show({ namespaces: { x: {} }, pods, policies })
-  return node
+  const compiler = new PolicyCompilerFixture(0)
+  compiler.applyState({ namespaces: { x: {} }, pods, policies })
+  return compiler
 }
 
 /** Counts rules and elements. */
 function sizeOf(podCount: number, policies: readonly NetworkPolicy[]): number {
   const { sets, chains } = flattenTableParts(
-    buildPolicyTable(compiled(podCount, policies).layout(() => undefined)),
+    buildPolicyTable(compiled(podCount, policies).ruleInputs(() => undefined)),
   )
   return [...sets.map(({ elements }) => elements), ...chains.map(({ rules }) => rules)].flat()
     .length
@@ -76,12 +76,17 @@ for (const [limit, peers] of Object.entries({
 })) {
   test(`a policy with more than ${limit} closes its Pods, and leaves the others alone`, () => {
     const large = policyOf('large', [...manyIpBlocks(1), ...peers], 1, { app: 'p0' })
-    const node = compiled(3, [large, policyOf('small', manyIpBlocks(2), 1, { app: 'p1' })])
+    const compiler = compiled(3, [large, policyOf('small', manyIpBlocks(2), 1, { app: 'p1' })])
     const verdicts = [2, 3, 4].map((last) =>
-      node.passes({ from: '11.0.0.1', to: `192.168.0.${last}`, protocol: 'tcp', port: 80 }),
+      compiler.allowsConnection({
+        from: '11.0.0.1',
+        to: `192.168.0.${last}`,
+        protocol: 'tcp',
+        port: 80,
+      }),
     )
     assert.deepEqual(verdicts, [false, true, true])
-    assert.deepEqual(node.source.problems(), [
+    assert.deepEqual(compiler.source.problems(), [
       { code: 'policy-too-large', policy: 'x/large', limit },
     ])
   })
@@ -97,7 +102,7 @@ test('policies that are too large only together lose the largest', () => {
 })
 
 test('a policy gives way while its selectors match too many Pods, and those that share them count once', () => {
-  const node = new PolicyCompilerFixture(0)
+  const compiler = new PolicyCompilerFixture(0)
   const callers = 101
   const everybody = integersBelow(callers).map((at) => ({
     podSelector: { matchExpressions: [{ key: `no${at}`, operator: 'DoesNotExist' }] },
@@ -116,8 +121,8 @@ test('a policy gives way while its selectors match too many Pods, and those that
         node: at === 0 ? 0 : 1,
       }),
     )
-    node.show({ namespaces: { x: {} }, pods, policies })
-    return node.source.problems()
+    compiler.applyState({ namespaces: { x: {} }, pods, policies })
+    return compiler.source.problems()
   }
   assert.deepEqual([2_400, 2_500, 2_400].map(problemsAmong), [
     [],

@@ -21,30 +21,30 @@ const rolloutMs = 60_000
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createFeatureCore(context, base)
-  context.timer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
+  context.createTimer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
   return part
 }
 
 /** Every host has a container of one project from before the storm. */
 class IsolationRollout implements FaultStormHooks {
-  readonly #swarm: SimulatedCluster
+  readonly #cluster: SimulatedCluster
   readonly #isEarly: boolean
   readonly #enforcing = new Set<SimulatedHost>()
   #isChecking = true
 
-  constructor(swarm: SimulatedCluster, isEarly: boolean) {
-    this.#swarm = swarm
+  constructor(cluster: SimulatedCluster, isEarly: boolean) {
+    this.#cluster = cluster
     this.#isEarly = isEarly
   }
 
   duringHarmlessFaults(): void {
-    const swarm = this.#swarm
-    for (const host of swarm.hosts) {
-      swarm.allocate(host, 1)
+    const cluster = this.#cluster
+    for (const host of cluster.hosts) {
+      cluster.allocate(host, 1)
       for (const { attachment, address } of host.agent?.view().ipam.leases() ?? [])
         host.command({ type: 'describe', attachment, address, details: makeNomadWorkload('shop') })
     }
-    swarm.world.runFor(100)
+    cluster.world.runFor(100)
     if (this.#isEarly) this.#rollOut({ keepsProject: true })
   }
 
@@ -54,36 +54,40 @@ class IsolationRollout implements FaultStormHooks {
   }
 
   afterFaults(): void {
-    this.#swarm.world.runFor(rolloutMs)
+    this.#cluster.world.runFor(rolloutMs)
   }
 
-  atEnd(): void {
-    const swarm = this.#swarm
-    const present = new Set(swarm.hosts.map(({ config }) => config.self))
-    for (const { record } of swarm.host(0).agent?.view().nodes ?? [])
-      if (!present.has(record.origin)) swarm.host(0).command({ type: 'evict', node: record.origin })
-    swarm.world.runFor(3 * rolloutMs)
+  afterRecovery(): void {
+    const cluster = this.#cluster
+    const present = new Set(cluster.hosts.map(({ config }) => config.self))
+    for (const { record } of cluster.host(0).agent?.view().nodes ?? [])
+      if (!present.has(record.origin))
+        cluster.host(0).command({ type: 'evict', node: record.origin })
+    cluster.world.runFor(3 * rolloutMs)
     this.#expectIsolated()
     this.#isChecking = false
   }
 
   /** Only harmless faults leave every host in the cluster, so only then must no member of the project be refused. */
   #rollOut({ keepsProject }: { readonly keepsProject: boolean }): void {
-    const swarm = this.#swarm
-    const { world } = swarm
-    for (const index of swarm.hosts.keys())
+    const cluster = this.#cluster
+    const { world } = cluster
+    for (const index of cluster.hosts.keys())
       world.after(world.random.between(0, rolloutMs), () => {
-        const host = swarm.host(index)
-        host.nextStart = { parts: [...(host.config.parts ?? []), withLinks], staged: ['isolate'] }
+        const host = cluster.host(index)
+        host.configOverrides = {
+          parts: [...(host.config.parts ?? []), withLinks],
+          staged: ['isolate'],
+        }
         if (!host.isRunning) return
-        swarm.crash(host)
-        startStoppedHosts(swarm, [host])
+        cluster.crash(host)
+        startStoppedHosts(cluster, [host])
       })
-    const members = keepsProject ? swarm.hosts.map((host) => this.#memberOn(host)) : []
+    const members = keepsProject ? cluster.hosts.map((host) => this.#memberOn(host)) : []
     const endsAt = world.now + rolloutMs + 10_000
     const check = () => {
-      for (const host of swarm.running) this.#check(host, world.now < endsAt ? members : [])
-      if (this.#isChecking && swarm.violations.length === 0) world.after(100, check)
+      for (const host of cluster.running) this.#check(host, world.now < endsAt ? members : [])
+      if (this.#isChecking && cluster.violations.length === 0) world.after(100, check)
     }
     check()
   }
@@ -93,28 +97,36 @@ class IsolationRollout implements FaultStormHooks {
   }
 
   #check(host: SimulatedHost, members: readonly Address[]): void {
-    const swarm = this.#swarm
+    const cluster = this.#cluster
     const { policy } = host.agent?.view() ?? {}
     const isEnforcing = policy !== undefined && !policy.isStaged
     // An older copy of the state takes the decision with it.
-    const mayForget = swarm.referee.versions.isExempt(host.config.self)
-    swarm.expect(isEnforcing || mayForget || !this.#enforcing.has(host), 'it fell back', host.name)
+    const mayForget = cluster.monitor.versionChecker.isExempt(host.config.self)
+    cluster.expect(
+      isEnforcing || mayForget || !this.#enforcing.has(host),
+      'it fell back',
+      host.name,
+    )
     if (isEnforcing) this.#enforcing.add(host)
-    for (const { ingress, addresses, identity } of policy?.written ?? []) {
+    for (const { ingress, addresses, identity } of policy?.containersInKernel ?? []) {
       const [server] = addresses
       if (!ingress.rules || !server || !identity) continue
       const { rules } = ingress
       const refused = members.filter(
         (peer) =>
-          isLeased(swarm, peer) && rulesThatAllowConnection(rules, { peer, server }).length === 0,
+          isLeased(cluster, peer) && rulesThatAllowConnection(rules, { peer, server }).length === 0,
       )
-      swarm.expect(refused.length === 0, `it refuses ${refused[0]?.text}`, host.name)
+      cluster.expect(refused.length === 0, `it refuses ${refused[0]?.text}`, host.name)
     }
   }
 
   #expectIsolated(): void {
-    for (const { agent, name } of this.#swarm.hosts)
-      this.#swarm.expect(agent?.view().policy?.written !== undefined, 'it has no rules', name)
+    for (const { agent, name } of this.#cluster.hosts)
+      this.#cluster.expect(
+        agent?.view().policy?.containersInKernel !== undefined,
+        'it has no rules',
+        name,
+      )
   }
 }
 
@@ -129,7 +141,7 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1)
     const scenario = faultStormScenario(
       seed,
       undefined,
-      (swarm) => new IsolationRollout(swarm, seed % 2 === 1),
+      (cluster) => new IsolationRollout(cluster, seed % 2 === 1),
     )
     const { violations } = simulate({ scenario, nodes: 3 + (seed % 4), seed })
     assert.deepEqual(violations, [])

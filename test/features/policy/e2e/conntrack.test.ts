@@ -12,12 +12,12 @@ const prelude = `
   import { parseAddress } from '${source('core/ip/address.ts')}'
   import { ConntrackCleaner } from '${source('features/policy/conntrack.ts')}'
   const [four, six] = ['10.0.0.2', 'fd00::2'].map(parseAddress)
-  const conntrack = new ConntrackCleaner([], { warn: console.error, idle() {} })`
+  const conntrack = new ConntrackCleaner([], { warn: console.error, onIdle() {} })`
 
 const script = `${prelude}
   for (const [user, address] of [[65534, four], [0, six], [0, four]]) {
     process.seteuid(user)
-    conntrack.forget(address, 'all')
+    conntrack.removeEntries(address, 'all')
     while (conntrack.isBusy) await setImmediate()
     console.log([[six], [six, four]].map((each) => conntrack.errorOf(each) ? 'failed' : 'clear').join())
   }
@@ -38,7 +38,7 @@ test('a failure is logged, and stays with its address until that address is clea
 test('removals for an address that is leased again and again do not pile up', async () => {
   const flood = `${prelude}
     process.seteuid(65534)
-    for (let lease = 0; lease < 100; lease += 1) conntrack.forget(four, 'all')
+    for (let lease = 0; lease < 100; lease += 1) conntrack.removeEntries(four, 'all')
     while (conntrack.isBusy) await setImmediate()
     await conntrack.close()`
   const { stderr } = await runAllowingFailure(['unshare', '--net', process.execPath, '-e', flood])

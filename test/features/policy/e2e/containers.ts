@@ -11,7 +11,7 @@ import { addNamespace, runInNamespace } from '../../../../simulations/lab/iprout
 import { until } from '../../../e2e/lab.ts'
 
 export interface ContainerForPolicyTests {
-  readonly caller: ConnectivityTester
+  readonly tester: ConnectivityTester
   readonly namespace: string
   /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
@@ -20,7 +20,7 @@ export interface ContainerForPolicyTests {
 
 export const testedPorts = [80, 5432]
 
-let count = 0
+let containerCount = 0
 
 export class CniRuntimeForPolicyTests {
   readonly #cni: CniRuntime
@@ -33,7 +33,7 @@ export class CniRuntimeForPolicyTests {
    * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that bridged packets are filtered only
    * if the agent enables filtering on the bridge itself.
    */
-  static async on(host: LabHost): Promise<CniRuntimeForPolicyTests> {
+  static async installOn(host: LabHost): Promise<CniRuntimeForPolicyTests> {
     await runInNamespace(
       host.namespace,
       'sysctl',
@@ -52,20 +52,23 @@ export class CniRuntimeForPolicyTests {
   run(
     name: string,
     args = '',
-    more: Partial<CniAttachment> = {},
+    overrides: Partial<CniAttachment> = {},
   ): Promise<ContainerForPolicyTests> {
     const [group, job] = name.split('.')
     const naming = job
       ? `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
       : `NERDCTL_CNI_DHCP_HOSTNAME=${name}`
-    return this.attach([naming, args].filter(Boolean).join(';'), more)
+    return this.attach([naming, args].filter(Boolean).join(';'), overrides)
   }
 
   /** Starts a container with these CNI arguments. Rejects if the ADD fails, without retrying. */
-  async attach(args: string, more: Partial<CniAttachment> = {}): Promise<ContainerForPolicyTests> {
-    count += 1
-    const id = `c${count}`
-    const namespace = `${this.#cni.host.namespace}-cni${count}`
+  async attach(
+    args: string,
+    overrides: Partial<CniAttachment> = {},
+  ): Promise<ContainerForPolicyTests> {
+    containerCount += 1
+    const id = `c${containerCount}`
+    const namespace = `${this.#cni.host.namespace}-cni${containerCount}`
     await addNamespace(namespace)
     await runInNamespace(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
     const attachment = {
@@ -73,28 +76,28 @@ export class CniRuntimeForPolicyTests {
       ifname: 'eth0',
       netns: `/run/netns/${namespace}`,
       args: `IgnoreUnknown=1;${args}`,
-      ...more,
+      ...overrides,
     }
-    const caller = await ConnectivityTester.start(namespace, testedPorts)
+    const tester = await ConnectivityTester.start(namespace, testedPorts)
     const result = await this.#cni.add(attachment, 0)
     const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
     return {
-      caller,
+      tester,
       namespace,
       addresses,
-      stop: () => Promise.all([caller.stop(), this.#cni.del(attachment, result)]),
+      stop: () => Promise.all([tester.stop(), this.#cni.del(attachment, result)]),
     }
   }
 }
 
 /**
- * Tries each of `testedPorts` over TCP and UDP in each address family, and asserts that exactly those in `passing` get
- * through. `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
+ * Tries each of `testedPorts` over TCP and UDP in each address family, and asserts that exactly those in `openPorts` get
+ * through. `openPorts` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
 export async function assertOpenPorts(
-  from: Pick<ContainerForPolicyTests, 'caller'>,
+  from: Pick<ContainerForPolicyTests, 'tester'>,
   to: Pick<ContainerForPolicyTests, 'addresses'>,
-  passing: string,
+  openPorts: string,
 ): Promise<void> {
   const calls = to.addresses.flatMap((address) =>
     testedPorts.flatMap((port) =>
@@ -103,11 +106,11 @@ export async function assertOpenPorts(
         port,
         protocol,
         bytes: 3_000,
-        isExpected: passing === 'all' || passing.split(' ').includes(`${port}/${protocol}`),
+        isExpected: openPorts === 'all' || openPorts.split(' ').includes(`${port}/${protocol}`),
       })),
     ),
   )
-  const answers = await from.caller.call(calls)
+  const answers = await from.tester.testConnections(calls)
   assert.deepEqual(
     calls.filter(({ isExpected }, at) => answers[at] !== isExpected),
     [],
@@ -115,11 +118,11 @@ export async function assertOpenPorts(
 }
 
 export async function canConnect(
-  { caller }: Pick<ContainerForPolicyTests, 'caller'>,
+  { tester }: Pick<ContainerForPolicyTests, 'tester'>,
   call: TestConnection,
   isExpected: boolean,
 ): Promise<boolean> {
-  const [answer] = await caller.call([{ ...call, isExpected }])
+  const [answer] = await tester.testConnections([{ ...call, isExpected }])
   return answer === true
 }
 
@@ -137,4 +140,4 @@ export const eventually = (check: () => Promise<unknown>): Promise<unknown> => {
 }
 
 export const fetchContainerPolicy = async (host: LabHost, name: string) =>
-  (await host.ask('Policy')).containers.find((each) => each.name === name)
+  (await host.callApi('Policy')).containers.find((each) => each.name === name)

@@ -19,17 +19,17 @@ test('packets pass exactly where the policies allow', () =>
       addresses: podAddressesForIndex(slot),
       node: slot % 2 ? (1 as const) : (0 as const),
     }))
-    const stage = await PolicyTestbed.build(lab, places)
+    const testbed = await PolicyTestbed.build(lab, places)
     const verdicts = { true: 0, false: 0 }
-    for (const scene of fc.sample(anySequenceOfClusterStates(40), { numRuns: 1 }).flat()) {
-      await stage.show(scene)
-      const probes = connectionAttemptsBetweenAllPairs(scene).map((probe) => ({
+    for (const state of fc.sample(anySequenceOfClusterStates(40), { numRuns: 1 }).flat()) {
+      await testbed.applyState(state)
+      const probes = connectionAttemptsBetweenAllPairs(state).map((probe) => ({
         ...probe,
-        isExpected: isAllowedBySpec(scene, probe),
+        isExpected: isAllowedBySpec(state, probe),
       }))
       for (const { isExpected } of probes) verdicts[`${isExpected}`] += 1
-      assert.deepEqual(await stage.wrong(probes), [], JSON.stringify(scene))
+      assert.deepEqual(await testbed.findMismatches(probes), [], JSON.stringify(state))
     }
     assert.ok(Math.min(verdicts.true, verdicts.false) > 1_000, JSON.stringify(verdicts))
-    assert.equal(stage.wholeWrites, 2, 'each later write has only the difference')
+    assert.equal(testbed.fullRewriteCount, 2, 'each later write has only the difference')
   }))

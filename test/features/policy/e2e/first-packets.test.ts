@@ -34,8 +34,8 @@ test("Docker's container calls out before the agent has found its port, and nobo
     await h1.startAgent([...options, '--docker-plugin', plugin, '--docker-socket', 'none'])
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
-    const near = await CniRuntimeForPolicyTests.on(h1)
-    const far = await CniRuntimeForPolicyTests.on(h2)
+    const near = await CniRuntimeForPolicyTests.installOn(h1)
+    const far = await CniRuntimeForPolicyTests.installOn(h2)
     const free = await near.run('free')
     const db = await near.run('db.shop')
     const remote = await far.run('remote')
@@ -57,7 +57,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
       ]
       await runShellCommand({ namespace }, lines.join('\n'))
       return {
-        caller: await ConnectivityTester.start(namespace, testedPorts),
+        tester: await ConnectivityTester.start(namespace, testedPorts),
         addresses: granted.map((each) => each.replace(/\/.*/, '')),
       }
     }
@@ -74,7 +74,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
         assertOpenPorts(fresh, db, 'none'),
       ])
       await Promise.all([free, db, remote].map((from) => assertOpenPorts(from, fresh, 'none')))
-      assert.deepEqual([fresh.caller.received, db.caller.received], [[], []])
+      assert.deepEqual([fresh.tester.incomingSources, db.tester.incomingSources], [[], []])
     } finally {
       process.kill(h1.agentPid ?? assert.fail(), 'SIGCONT')
     }

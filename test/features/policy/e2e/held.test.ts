@@ -15,15 +15,18 @@ const places = {
 
 test("a held container reaches its own host's containers, and with projects what is outside the pool", () =>
   withLab('held', async (lab) => {
-    const stage = await PolicyTestbed.build(lab, Object.values(places))
+    const testbed = await PolicyTestbed.build(lab, Object.values(places))
     const pods = Object.entries(places).map(
       ([name, place]): TestPod => ({ name: `x/${name}`, labels: {}, ports: [], ...place }),
     )
     for (const mode of ['projects', 'policies'] as const) {
-      await stage.show({ namespaces: {}, pods, policies: [] }, (layout) => ({
+      await testbed.applyState({ namespaces: {}, pods, policies: [] }, (layout) => ({
         ...layout,
         mode,
-        containers: layout.containers.map((each) => ({ ...each, isHeld: each.name === 'x/held' })),
+        containers: layout.containers.map((each) => ({
+          ...each,
+          isBlockedAfterReuse: each.name === 'x/held',
+        })),
       }))
       const verdicts = [
         ['neighbour', true],
@@ -40,6 +43,6 @@ test("a held container reaches its own host's containers, and with projects what
           return ends.map((each) => ({ ...each, protocol: 'udp' as const, port: 80, isExpected }))
         }),
       )
-      assert.deepEqual(await stage.wrong(probes), [])
+      assert.deepEqual(await testbed.findMismatches(probes), [])
     }
   }))

@@ -24,7 +24,7 @@ test('Pods of two nodes', (t) =>
     for (const lan of [1, 2]) await lab.addLan(lan)
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
-    const addresses = [await lab.move(h1, 1), await lab.move(h2, 2)]
+    const addresses = [await lab.moveToLan(h1, 1), await lab.moveToLan(h2, 2)]
     const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
     await using first = await FakeKubernetes.start(h1, settings)
     await using second = await FakeKubernetes.start(h2, settings)
@@ -48,8 +48,8 @@ test('Pods of two nodes', (t) =>
     await put('networkpolicies', [policyOf('db', { from: [selecting('web')] })])
     for (const api of [first, second]) await api.startAgent(['--seed', addresses[0] ?? ''])
     await waitUntilReady([h1, h2])
-    const near = await CniRuntimeForPolicyTests.on(h1)
-    const far = await CniRuntimeForPolicyTests.on(h2)
+    const near = await CniRuntimeForPolicyTests.installOn(h1)
+    const far = await CniRuntimeForPolicyTests.installOn(h2)
     const run = (runtime: CniRuntimeForPolicyTests, name: string) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${name}`)
     const db = await run(near, 'db')
@@ -57,7 +57,7 @@ test('Pods of two nodes', (t) =>
     const web = await run(far, 'web')
     const other = await run(far, 'other')
     const rules = () => runShellCommand(h1, 'nft -s list table inet starling-policy | grep saddr')
-    const node = { caller: await ConnectivityTester.start(h2.namespace, []) }
+    const node = { tester: await ConnectivityTester.start(h2.namespace, []) }
 
     await t.test('admit each other before kubelet has reported them', async () => {
       await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(other, db, 'none')])
@@ -72,7 +72,7 @@ test('Pods of two nodes', (t) =>
           [{ cidr: '0.0.0.0/0', except: ['172.16.0.0/12'] }, 'all'],
           [{ cidr: '172.16.0.0/12' }, 'none'],
         ] as const
-        api.caller.received.length = 0
+        api.tester.incomingSources.length = 0
         for (const [ipBlock, passing] of verdicts) {
           const before = await rules()
           await put('networkpolicies', [policyOf('api', { from: [{ ipBlock }] })])
@@ -80,7 +80,7 @@ test('Pods of two nodes', (t) =>
           await assertOpenPorts(node, api, passing)
           const { stdout } = await h1.cli(
             'explain',
-            api.caller.received[0] ?? '',
+            api.tester.incomingSources[0] ?? '',
             api.addresses[0] ?? '',
           )
           assert.match(
@@ -88,7 +88,7 @@ test('Pods of two nodes', (t) =>
             passing === 'all' ? /shop\/api lets shop\/api admit/ : /nothing lets/,
           )
         }
-        assert.match(api.caller.received[0] ?? '', /^172\.\d+\.\d+\.1$/)
+        assert.match(api.tester.incomingSources[0] ?? '', /^172\.\d+\.\d+\.1$/)
       },
     )
 

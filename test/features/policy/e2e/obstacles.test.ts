@@ -29,7 +29,7 @@ test('obstacles', (t) =>
         await host.startAgent(options, wrapper)
         await waitUntilReady([host])
         assert.match(await problem('policy-unenforced'), new RegExp(cause))
-        const runtime = await CniRuntimeForPolicyTests.on(host)
+        const runtime = await CniRuntimeForPolicyTests.installOn(host)
         await assert.rejects(
           runtime.run('db.shop'),
           new RegExp(`cannot isolate the container, because ${cause}`),

@@ -30,7 +30,7 @@ test('Pods', (t) =>
     await api.put('networkpolicies', [admitting('web')])
     await api.startAgent()
     await waitUntilReady([host])
-    const runtime = await CniRuntimeForPolicyTests.on(host)
+    const runtime = await CniRuntimeForPolicyTests.installOn(host)
     const run = (name: string, uid = name) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const web = await run('web')
@@ -38,9 +38,9 @@ test('Pods', (t) =>
     const problem = (code: string) => until(code, async () => (await fetchProblems(host)).get(code))
     const restart = async () => {
       await host.stopAgent()
-      const after = host.lines.length
+      const after = host.logLines.length
       await api.startAgent(['--isolate', 'policies', '--metrics-listen', '127.0.0.1:7872'])
-      await host.note('in-sync', { after })
+      await host.waitForNote('in-sync', { after })
       await until('the agent listens', () => statusOf(host))
     }
     const readiness = () =>
@@ -57,14 +57,14 @@ test('Pods', (t) =>
     await t.test(
       'do not start while a kind is not listed, and the agent is not ready',
       async () => {
-        await api.ignore('namespaces')
+        await api.holdRequests('namespaces')
         await restart()
-        const { convergence, problems: found } = await host.ask('Status')
+        const { convergence, problems: found } = await host.callApi('Status')
         assert.ok(!convergence.converged || found.some(({ code }) => code === 'policy-unlisted'))
         assert.match(await problem('policy-unlisted'), /no Pod can start .* list its namespaces$/)
         assert.match(await readiness(), /503/)
         await api.put('pods', [podOf('late')])
-        await api.answer('namespaces')
+        await api.releaseRequests('namespaces')
         await waitUntilReady([host])
         assert.equal(await readiness(), 'ok\n')
         assert.ok(!(await fetchProblems(host)).has('policy-unlisted'))

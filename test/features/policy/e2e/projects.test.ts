@@ -32,8 +32,8 @@ test('projects', (t) =>
     for (const lan of [1, 2]) await lab.addLan(lan)
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
-    const seed = await lab.move(h1, 1)
-    const second = await lab.move(h2, 2)
+    const seed = await lab.moveToLan(h1, 1)
+    const second = await lab.moveToLan(h2, 2)
     const plain = [
       '--seed',
       seed,
@@ -47,8 +47,8 @@ test('projects', (t) =>
     await h1.startAgent(plain)
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
-    const near = await CniRuntimeForPolicyTests.on(h1)
-    const far = await CniRuntimeForPolicyTests.on(h2)
+    const near = await CniRuntimeForPolicyTests.installOn(h1)
+    const far = await CniRuntimeForPolicyTests.installOn(h2)
     const db = await near.run('db.shop', 'starling.allow= Backup.OPS : 5432/TCP, ')
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
@@ -57,8 +57,8 @@ test('projects', (t) =>
     const backup = await far.run('backup.ops')
     const [four = '', six = ''] = db.addresses
     const unusedAddress = async (id: string) => {
-      const { leases } = await h1.ask('AllocateLease', { id })
-      await h1.ask('ReleaseLease', { id })
+      const { leases } = await h1.callApi('AllocateLease', { id })
+      await h1.callApi('ReleaseLease', { id })
       return leases[0]?.address ?? ''
     }
     const restart = async (words: readonly string[]) => {
@@ -87,7 +87,7 @@ test('projects', (t) =>
 
     await t.test('admit only themselves, their host and whom a label names', async () => {
       await restart(options)
-      await h1.note('policy-written')
+      await h1.waitForNote('policy-written')
       await waitUntilAllHealthy(lab)
       await Promise.all([
         assertOpenPorts(web, db, 'all'),
@@ -104,9 +104,9 @@ test('projects', (t) =>
         assertOpenPorts(backup, web, 'none'),
       ])
       await Promise.all([assertOpenPorts(backup, free, 'all'), assertOpenPorts(db, free, 'all')])
-      await assertOpenPorts({ caller: await ConnectivityTester.start(h1.namespace, []) }, db, 'all')
+      await assertOpenPorts({ tester: await ConnectivityTester.start(h1.namespace, []) }, db, 'all')
       await assertOpenPorts(
-        { caller: await ConnectivityTester.start(h2.namespace, []) },
+        { tester: await ConnectivityTester.start(h2.namespace, []) },
         db,
         'none',
       )
@@ -156,8 +156,8 @@ test('projects', (t) =>
     })
 
     await t.test('admit another host by its own address, also through the tunnel', async () => {
-      const host = { caller: await ConnectivityTester.start(h2.namespace, []) }
-      const { nextHops } = await h2.ask('Status')
+      const host = { tester: await ConnectivityTester.start(h2.namespace, []) }
+      const { nextHops } = await h2.callApi('Status')
       const named = await near.run('named', `starling.allow=${nextHops.join()}`)
       const pooled = await near.run('pooled', 'starling.allow=172.16.0.0/12, fd00:10::/48')
       await Promise.all([assertOpenPorts(host, named, 'all'), assertOpenPorts(app, named, 'none')])
@@ -204,15 +204,15 @@ test('projects', (t) =>
         ),
         ...['255.255.255.255', 'ff02::1%eth0', `${linkLocal}%eth0`].map((to) => ({ to })),
       ].map((ends) => ({ ...ends, protocol: 'udp', port: 80, isExpected: false }) as const)
-      for (const each of [db, app]) each.caller.received.length = 0
-      await blog.caller.call(attempts)
+      for (const each of [db, app]) each.tester.incomingSources.length = 0
+      await blog.tester.testConnections(attempts)
       await runShellCommand(
         blog,
         `ip link set eth0 address ${await macOf(web)}; ${neighbours.join(';')}`,
       )
-      await blog.caller.call(attempts)
+      await blog.tester.testConnections(attempts)
       await runShellCommand(blog, `ip link set eth0 address ${own}`)
-      assert.deepEqual([db.caller.received, app.caller.received], [[], []])
+      assert.deepEqual([db.tester.incomingSources, app.tester.incomingSources], [[], []])
       // Its answers to ARP and neighbour solicitations do not take the other's packets either.
       await runShellCommand(db, 'ip neigh flush all')
       await assertOpenPorts(db, web, 'all')
@@ -241,9 +241,9 @@ test('projects', (t) =>
         machine,
         `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
       )
-      const guest = { caller: await ConnectivityTester.start(machine.namespace, testedPorts) }
+      const guest = { tester: await ConnectivityTester.start(machine.namespace, testedPorts) }
       await assertOpenPorts(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
-      const manual = { caller: await ConnectivityTester.start(namespace, testedPorts) }
+      const manual = { tester: await ConnectivityTester.start(namespace, testedPorts) }
       const target = { addresses: free.addresses.slice(0, 1) }
       await Promise.all([
         assertOpenPorts(manual, target, 'none'),
@@ -251,7 +251,7 @@ test('projects', (t) =>
       ])
       assert.doesNotMatch(await runShellCommand(free, `ip neigh show ${address}`), /lladdr/)
       const isReported = async (text = 'needs a lease') =>
-        (await h1.ask('Status')).problems.some(
+        (await h1.callApi('Status')).problems.some(
           ({ code, message }) => code === 'container-cut-off' && message.includes(text),
         )
       await until('status names the machine', () => isReported(`${ofMachine} behind tap0`), 60_000)
@@ -265,7 +265,7 @@ test('projects', (t) =>
     })
 
     await t.test('keep no packet waiting for an address that has no container yet', async () => {
-      const taken = (await h1.ask('Leases')).leases.map(({ address }) => address)
+      const taken = (await h1.callApi('Leases')).leases.map(({ address }) => address)
       const block = findUnusedSlash24(await subnetOf(h1), taken.join())
       const unused = [`${block}.128`, six.replace(/[^:]+$/, 'beef')]
       await Promise.all(
@@ -318,18 +318,18 @@ test('projects', (t) =>
         await runShellCommand(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
         /sport=7000/,
       )
-      db.caller.received.length = 0
-      await next.caller.call([
+      db.tester.incomingSources.length = 0
+      await next.tester.testConnections([
         { ...target, isExpected: true },
         { ...target, to: four, isExpected: false },
       ])
-      assert.ok(free.caller.received.includes(address))
-      assert.deepEqual(db.caller.received, [])
+      assert.ok(free.tester.incomingSources.includes(address))
+      assert.deepEqual(db.tester.incomingSources, [])
     })
 
     await t.test('leave other bridges alone', async () => {
       await h1.ip('link add other up type bridge')
-      const others: Pick<ContainerForPolicyTests, 'caller' | 'addresses'>[] = []
+      const others: Pick<ContainerForPolicyTests, 'tester' | 'addresses'>[] = []
       for (const last of [1, 2]) {
         const namespace = `${h1.namespace}-other${last}`
         await addNamespace(namespace)
@@ -339,7 +339,7 @@ test('projects', (t) =>
           `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`,
         )
         others.push({
-          caller: await ConnectivityTester.start(namespace, testedPorts),
+          tester: await ConnectivityTester.start(namespace, testedPorts),
           addresses: [`10.7.0.${last}`],
         })
       }
@@ -359,7 +359,7 @@ test('projects', (t) =>
       assert.doesNotMatch(listing, /invalid type/)
       await runShellCommand(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
       await h1.startAgent(options)
-      await h1.note('policy-written')
+      await h1.waitForNote('policy-written')
       assert.ok(await canConnect(app, kept, true))
       await assertOpenPorts(blog, db, 'none')
     })

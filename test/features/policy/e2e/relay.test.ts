@@ -25,9 +25,9 @@ test('a project admits only itself through WireGuard and a relay', () =>
       ])
     await waitUntilAllHealthy(lab)
     assert.match((await home.cli('status')).stdout, /a relay sees plaintext/)
-    const db = await (await CniRuntimeForPolicyTests.on(home)).run('db.shop')
+    const db = await (await CniRuntimeForPolicyTests.installOn(home)).run('db.shop')
     for (const host of [relay, office]) {
-      const runtime = await CniRuntimeForPolicyTests.on(host)
+      const runtime = await CniRuntimeForPolicyTests.installOn(host)
       const web = await runtime.run('web.shop')
       const blog = await runtime.run('web.blog')
       await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(db, web, 'all')])

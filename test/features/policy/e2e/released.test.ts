@@ -31,19 +31,19 @@ test('a release without isolation passes members on', (t) =>
     await seed.startAgent(['--seed', seed.address], released)
     await first.startAgent(options)
     await waitUntilReady([seed, first])
-    const near = await CniRuntimeForPolicyTests.on(first)
+    const near = await CniRuntimeForPolicyTests.installOn(first)
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
     // The members are published before this prefix, or with it.
-    await first.ask('Announce', { prefix: '10.1.0.0/16' })
+    await first.callApi('Announce', { prefix: '10.1.0.0/16' })
     await until('the seed knows it', async () =>
       (await routeDestinations(seed)).includes('10.1.0.0/16'),
     )
     await first.stopAgent()
     await second.startAgent(options)
-    await second.note('claim-confirmed')
+    await second.waitForNote('claim-confirmed')
     await first.ip(`route add ${await subnetOf(second)} via ${second.address}`)
-    const db = await (await CniRuntimeForPolicyTests.on(second)).run('db.shop')
+    const db = await (await CniRuntimeForPolicyTests.installOn(second)).run('db.shop')
     await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(blog, db, 'none')])
     assert.match((await fetchProblems(second)).get('isolation-differs') ?? '', /off on h1/)
   }))

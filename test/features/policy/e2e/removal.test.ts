@@ -20,13 +20,13 @@ for (const [name, bridge, removal] of [
 ] as const) {
   test(`no table or flag is left after ${name}`, () =>
     withLab('removal', async (lab) => {
-      const machine = await IsolatedMachine.on(await lab.addHost())
+      const machine = await IsolatedMachine.bootOn(await lab.addHost())
       try {
         await machine.installStarling()
-        await machine.start('agent', `starling agent --isolate projects --bridge ${bridge}`)
+        await machine.startDaemon('agent', `starling agent --isolate projects --bridge ${bridge}`)
         await eventually(machine, 'starling status --wait')
         assert.match(await machine.sh(state), /bridge starling-policy.*nf_call_iptables 1/s)
-        await machine.stop('agent', 'SIGKILL')
+        await machine.stopDaemon('agent', 'SIGKILL')
         await machine.sh(removal)
         const left = await machine.sh(state)
         assert.doesNotMatch(left, /-policy/)

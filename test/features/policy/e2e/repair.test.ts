@@ -10,15 +10,15 @@ test('the rules of network policy', (t) =>
     const host = await lab.addHost()
     await host.startAgent(['--isolate', 'projects'])
     await waitUntilReady([host])
-    const runtime = await CniRuntimeForPolicyTests.on(host)
+    const runtime = await CniRuntimeForPolicyTests.installOn(host)
     const db = await runtime.run('db.shop')
     const web = await runtime.run('web.shop')
     const blog = await runtime.run('web.blog')
 
     await t.test('come back after a flush of one set', async () => {
-      const after = host.lines.length
+      const after = host.logLines.length
       await runShellCommand(host, 'nft flush set inet starling-policy ingress_isolated4')
-      await host.note('firewall-restored', { after })
+      await host.waitForNote('firewall-restored', { after })
       await Promise.all([assertOpenPorts(blog, db, 'none'), assertOpenPorts(web, db, 'all')])
     })
 

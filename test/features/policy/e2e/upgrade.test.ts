@@ -49,8 +49,8 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     for (const host of hosts) await host.startAgent(options, released)
     await waitUntilReady(hosts)
     const runtimes = [
-      await CniRuntimeForPolicyTests.on(hosts[0]),
-      await CniRuntimeForPolicyTests.on(hosts[1]),
+      await CniRuntimeForPolicyTests.installOn(hosts[0]),
+      await CniRuntimeForPolicyTests.installOn(hosts[1]),
     ]
     const onBoth = async (args: string) => {
       const all = runtimes.map((each) => each.attach(`NOMAD_GROUP_NAME=web;${args}`))
@@ -90,9 +90,9 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     })
     const upgrade = async (host: LabHost) => {
       await host.stopAgent()
-      const after = host.lines.length
+      const after = host.logLines.length
       await host.startAgent(options)
-      await host.note('policy-written', { after })
+      await host.waitForNote('policy-written', { after })
       await waitUntilReady(hosts)
     }
     for (const host of hosts) {

@@ -63,16 +63,16 @@ test('the directory equals one that is built afresh, and gives each address once
         const before = latest.get(node) ?? emptyList
         const after = replaceAllLinesOfList(
           before,
-          servicesListDefinition.fromText(lines.join('\n')),
+          servicesListDefinition.fromLegacyString(lines.join('\n')),
           hashText,
         )
         latest.set(node, after)
         directory.update(node, diffListLines(before, after))
-        if (settles) directory.settle()
+        if (settles) directory.reevaluateStale()
       }
       for (const [node, list] of [...latest].reverse())
         fresh.update(node, { added: allLinesOfList(list), removed: [] })
-      for (const each of [directory, fresh]) each.settle()
+      for (const each of [directory, fresh]) each.reevaluateStale()
       assert.deepEqual(resultOf(directory), resultOf(fresh))
       const addresses = [...directory.all()].flatMap(({ claims }) =>
         claims.map(({ address }) => address.text),
@@ -86,14 +86,14 @@ test('the directory equals one that is built afresh, and gives each address once
 test('a line is read as it was written, and no text makes its reader throw', () => {
   fc.assert(
     fc.property(line, (text) => {
-      const lines = servicesListDefinition.fromText(text)
+      const lines = servicesListDefinition.fromLegacyString(text)
       const [first = '', ...others] = lines
       const listing = {
         ...(parseServiceLine(first) ?? assert.fail()),
         containers: others.map(parseContainerLine),
       }
       assert.deepEqual(formatListingLines(listing), lines)
-      assert.equal(servicesListDefinition.toText(lines).text, text)
+      assert.equal(servicesListDefinition.toLegacyString(lines).text, text)
     }),
   )
   const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))
@@ -106,11 +106,11 @@ test('a line is read as it was written, and no text makes its reader throw', () 
 })
 
 test('thousands of services that claim one address cost work in proportion to their number', (t) => {
-  const lookups = t.mock.method(ServiceDirectory.prototype, 'forgetsOf')
+  const lookups = t.mock.method(ServiceDirectory.prototype, 'forgetCutoffOf')
   const directory = new ServiceDirectory(() => true)
   const added = Array.from({ length: 1_000 }, (_, at) => `s${at} @10.9.0.1,${2_000 - at} ~9`)
   directory.update('n' as NodeId, { added, removed: [] })
-  directory.settle()
+  directory.reevaluateStale()
   const owners = [...directory.all()].filter(({ claims }) => claims.length > 0)
   assert.deepEqual(
     owners.map(({ name }) => name),

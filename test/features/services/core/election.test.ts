@@ -28,7 +28,7 @@ class Member {
   hasRules = true
   hasSuccessor = false
   expiresAt = 0
-  arrived = { claims: [] as string[], isCalled: false }
+  arrived = { claimingMacs: [] as string[], isUsedByClient: false }
   candidacy = ''
   /** The last record that has arrived from each of the others. */
   readonly records = new Map<
@@ -66,7 +66,7 @@ class Lan {
       for (const member of this.members) {
         if (this.now % 100 === 0) this.#publish(member)
         if (member.lan === 0 && this.#answers(member)) this.heard.add(member)
-        member.arrived.isCalled ||= this.hasClients && member.lan === 0
+        member.arrived.isUsedByClient ||= this.hasClients && member.lan === 0
         if (!member.isFrozen) this.#step(member)
       }
     }
@@ -87,28 +87,28 @@ class Lan {
     const { election, arrived, hasRules } = member
     const candidacy = member.isReady ? this.#candidacyOf(member) : undefined
     const text = JSON.stringify(candidacy ?? '', (key, value) => (key === 'host' ? '' : value))
-    if (this.now < election.dueAt && text === member.candidacy) return
+    if (this.now < election.nextStepAt && text === member.candidacy) return
     member.candidacy = text
-    member.arrived = { claims: [], isCalled: false }
-    for (const move of election.step(candidacy, hasRules ? arrived : undefined, this.now))
-      this.#perform(member, move)
+    member.arrived = { claimingMacs: [], isUsedByClient: false }
+    for (const action of election.step(candidacy, hasRules ? arrived : undefined, this.now))
+      this.#perform(member, action)
   }
 
-  #perform(member: Member, move: ActionOnLanAddress): void {
+  #perform(member: Member, action: ActionOnLanAddress): void {
     const near = this.members.filter((each) => each !== member && each.lan === member.lan)
-    if (move === 'hold' && member.expiresAt <= this.now) this.takes += 1
-    if (move === 'hold') member.expiresAt = this.now + lanAddressLifetimeMs
-    if (move === 'release') member.expiresAt = 0
-    if (move === 'probe') {
-      for (const other of near) other.arrived.isCalled = true
+    if (action === 'hold' && member.expiresAt <= this.now) this.takes += 1
+    if (action === 'hold') member.expiresAt = this.now + lanAddressLifetimeMs
+    if (action === 'release') member.expiresAt = 0
+    if (action === 'probe') {
+      for (const other of near) other.arrived.isUsedByClient = true
       const macs = near.filter((other) => this.#answers(other)).map(({ mac }) => mac)
-      member.arrived.claims.push(
+      member.arrived.claimingMacs.push(
         ...macs,
         ...(this.hasStranger && member.lan === 0 ? [strangerMac] : []),
       )
     }
-    if (move !== 'announce') return
-    for (const other of near) other.arrived.claims.push(member.mac)
+    if (action !== 'announce') return
+    for (const other of near) other.arrived.claimingMacs.push(member.mac)
     if (member.lan !== 0) return
     this.announced = member
     this.heard.add(member)
@@ -250,7 +250,7 @@ test("another machine's address is taken only after five minutes of silence", ()
 
 test('the holder gives way to another machine within 6 s, but not to a single packet', () => {
   const lan = settled()
-  lan.members[0].arrived.claims.push(strangerMac)
+  lan.members[0].arrived.claimingMacs.push(strangerMac)
   lan.pass(10_000)
   assert.deepEqual(lan.holders, [0])
   lan.hasStranger = true
@@ -276,7 +276,7 @@ test('a stray packet during a move delays it only by seconds', () => {
   for (const member of lan.members) member.isReady = false
   lan.pass(1_000)
   lan.members[0].isReady = true
-  lan.members[0].arrived.claims.push(strangerMac)
+  lan.members[0].arrived.claimingMacs.push(strangerMac)
   lan.pass(3_000)
   assert.deepEqual(lan.holders, [0])
 })

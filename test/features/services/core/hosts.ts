@@ -22,22 +22,22 @@ export const createFeatureCore = servicesFeatureFactory({
 })
 export const hostOptionsWithServicesFeature = {
   parts: [createFeatureCore],
-  tables: [servicesTable, lanAddressTable],
+  featureTables: [servicesTable, lanAddressTable],
 }
 
 export function startCluster(
   count: number,
-  more: TestHostOptions = {},
+  options: TestHostOptions = {},
 ): [TestCluster, TestHost, TestHost, TestHost] {
   const cluster = new TestCluster()
   const hosts = nodesInIdOrder(count).map((node, at) => {
-    const host = cluster.running(node, {
+    const host = cluster.startHost(node, {
       ...hostOptionsWithServicesFeature,
-      ...more,
-      seeded: at > 0,
+      ...options,
+      hasSeeds: at > 0,
     })
     cluster.connectAll()
-    cluster.pass(3_000)
+    cluster.advance(3_000)
     return host
   })
   return [cluster, ...hosts] as [TestCluster, TestHost, TestHost, TestHost]
@@ -61,11 +61,11 @@ export function makeServiceWorkload(name: string, labels: Record<string, string>
 
 export interface FakeServiceContainer {
   readonly address: string
-  change(more: Workload): void
+  updateWorkload(more: Workload): void
   stop(): void
 }
 
-let count = 0
+let containerCount = 0
 
 export function runContainer(
   cluster: TestCluster,
@@ -81,30 +81,30 @@ export function runWorkload(
   host: TestHost,
   workload: Workload,
 ): FakeServiceContainer {
-  count += 1
-  const attachment = makeAttachment(`c${count}`)
+  containerCount += 1
+  const attachment = makeAttachment(`c${containerCount}`)
   const request = {
     ...makeLeaseRequest(attachment.id, {}),
     workload,
     naming: containerDnsNames(workload),
   }
   const commandId = host.command({ type: 'allocate', request })
-  cluster.pass(100)
+  cluster.advance(100)
   const address = formatAllocationResult(host.replies.get(commandId))
   return {
     address,
-    change(more) {
+    updateWorkload(more) {
       host.command({
         type: 'describe',
         attachment,
         address: addressOf(address),
         details: { workload: { ...workload, ...more } },
       })
-      cluster.pass(100)
+      cluster.advance(100)
     },
     stop() {
       host.command({ type: 'release', attachment, address: undefined })
-      cluster.pass(100)
+      cluster.advance(100)
     },
   }
 }
@@ -117,7 +117,7 @@ export function dnatTargetsForAddress(
   host: TestHost,
   address: string | undefined,
 ): string[] | undefined {
-  const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
+  const { contents = { sets: [], chains: [] } } = host.desiredStates(servicesTable).at(-1) ?? {}
   const { sets, chains } = flattenTableParts(contents)
   const valueIn = (map: string) =>
     sets

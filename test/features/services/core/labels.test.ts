@@ -30,7 +30,7 @@ function read(given: Record<string, string>): string | undefined {
     ({ address, ports }) =>
       `${address.text}:${ports.map((each) => `${each.first}-${each.last}/${each.protocol}`)}`,
   )
-  return [...labels.pinned.map(({ text }) => text), labels.check, ...lan].join(' ')
+  return [...labels.pinnedAddresses.map(({ text }) => text), labels.checkPort, ...lan].join(' ')
 }
 
 test('labels are read however they are written', () => {

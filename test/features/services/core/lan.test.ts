@@ -7,7 +7,7 @@ import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
 import { runContainer, serviceProblemsOf, startCluster } from './hosts.ts'
 
-const lanOf = ({ place }: TestHost): string => addressOf(4, place.value | 0xfff0n).text
+const lanOf = ({ address }: TestHost): string => addressOf(4, address.value | 0xfff0n).text
 const on = (host: TestHost, ports: string) => ({ lan: `${lanOf(host)}:${ports}` })
 const candidacyOf = (host: TestHost) =>
   host.featureEffects('run-elections').at(-1)?.contests[0]?.candidacy
@@ -17,7 +17,7 @@ const causesOf = (host: TestHost): string =>
     .join()
 
 function portsOf(host: TestHost): string[] {
-  const { chains = [] } = host.desired(servicesTable).at(-1)?.contents ?? {}
+  const { chains = [] } = host.desiredStates(servicesTable).at(-1)?.contents ?? {}
   const { rules = [] } = chains.find(({ name }) => name === 'lan4') ?? {}
   return rules.flatMap((rule) => /\w+ dport \S+/.exec(rule)?.[0] ?? [])
 }
@@ -31,12 +31,12 @@ test('services share the ports that no older one has, also while that restarts',
   assert.equal(causesOf(a), 'the service web.shop has it on one of these ports')
   web.stop()
   a.restart()
-  cluster.pass(60_000)
+  cluster.advance(60_000)
   assert.deepEqual(portsOf(a), ['udp dport 80'])
   runContainer(cluster, a, 'web.shop', on(a, '80')).stop()
-  cluster.pass(590_000)
+  cluster.advance(590_000)
   assert.deepEqual(portsOf(a), ['udp dport 80'])
-  cluster.pass(60_000)
+  cluster.advance(60_000)
   assert.deepEqual([portsOf(a), causesOf(a)], [['udp dport 80', 'tcp dport 70-90'], ''])
 })
 
@@ -45,10 +45,10 @@ test("a younger service on another host waits through a reboot of the owner's ho
   runContainer(cluster, b, 'web.shop', on(a, '80'))
   runContainer(cluster, a, 'admin.shop', on(a, '81'))
   assert.equal(causesOf(a), 'the service web.shop has it on another host')
-  cluster.cut(a, b)
-  cluster.pass(300_000)
+  cluster.cutLink(a, b)
+  cluster.advance(300_000)
   assert.equal(candidacyOf(a), undefined)
-  cluster.pass(360_000)
+  cluster.advance(360_000)
   assert.deepEqual(portsOf(a), ['tcp dport 81'])
 })
 
@@ -58,12 +58,12 @@ test('a renamed service gets the address at once, and a waiting one as soon as t
   const renamed = runContainer(cluster, b, 'web.new', on(a, '80'))
   assert.deepEqual(portsOf(b), ['tcp dport 80'])
   runContainer(cluster, a, 'web.third', on(a, '80'))
-  cluster.pass(1_000)
+  cluster.advance(1_000)
   assert.deepEqual([portsOf(a), portsOf(b)], [[], ['tcp dport 80']])
   renamed.stop()
   assert.deepEqual(portsOf(a), [])
   a.push({ type: 'service-forgotten', name: 'web.new' })
-  cluster.pass(1_000)
+  cluster.advance(1_000)
   assert.deepEqual(portsOf(a), ['tcp dport 80'])
 })
 
@@ -82,15 +82,15 @@ test('the host that serves the older services comes first, and a service that it
 test('a stopped agent counts as the holder only until its address has expired', () => {
   const [cluster, a, b] = startCluster(2)
   runContainer(cluster, b, 'web.shop', on(a, '80'))
-  const tenure = { since: 5, host: b.place, wasCutOff: false }
+  const tenure = { since: 5, host: b.address, wasCutOff: false }
   const outcomes = new Map([[lanOf(a), { tenure, takenAt: 5, stranger: undefined }]])
   b.push({ type: 'lan-elected', outcomes })
-  cluster.pass(1_000)
+  cluster.advance(1_000)
   const holders = () => [...(a.agent.view().services?.all() ?? [])][0]?.lan[0]?.holders.length
-  b.end()
-  cluster.pass(10_000)
+  b.kill()
+  cluster.advance(10_000)
   assert.equal(holders(), 1)
-  cluster.pass(20_000)
+  cluster.advance(20_000)
   assert.equal(holders(), 0)
 })
 

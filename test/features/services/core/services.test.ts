@@ -31,7 +31,7 @@ const slow = {
   timing: { antiEntropyMs: hourMs, watchMs: hourMs, resyncMs: hourMs, leakMs: hourMs },
 }
 const passHours = (cluster: TestCluster, hours: number): void => {
-  for (let left = hours * 4; left > 0; left -= 1) cluster.pass(hourMs / 4)
+  for (let left = hours * 4; left > 0; left -= 1) cluster.advance(hourMs / 4)
 }
 const stranger = testNode(77)
 
@@ -43,8 +43,8 @@ function receive(
 ): void {
   const version = { incarnation: 1, seqno: Math.round(cluster.now) }
   const record = makeRecord(stranger, { claims: [makeClaim('172.20.0.0/22')], version, ...more })
-  host.receive(stranger.seal({ ...record, extensions: [['services', list]] }))
-  cluster.pass(100)
+  host.receive(stranger.signer({ ...record, extensions: [['services', list]] }))
+  cluster.advance(100)
 }
 
 describe('the address of a service', () => {
@@ -54,7 +54,7 @@ describe('the address of a service', () => {
       runContainer(cluster, a, 'api.shop'),
       runContainer(cluster, b, 'api.shop'),
     ].map(({ address }) => address)
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     const address = serviceAddressSeenBy(a, 'api.shop')
     assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
     for (const host of [a, b, c]) {
@@ -81,9 +81,9 @@ describe('the address of a service', () => {
     later.stop()
     c.restart()
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     c.command({ type: 'leave' })
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.equal(serviceAddressSeenBy(b, first), undefined)
     const moved = runContainer(cluster, b, second)
     assert.deepEqual(dnatTargetsForAddress(a, address), [moved.address])
@@ -97,7 +97,7 @@ describe('the address of a service', () => {
     passHours(cluster, 11.75)
     assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop') ?? 'none'), [])
     passHours(cluster, 0.5)
-    assert.equal(a.desired(servicesTable).at(-1), undefined)
+    assert.equal(a.desiredStates(servicesTable).at(-1), undefined)
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, serviceProblemsOf(a)], [[], [], []])
   })
 
@@ -105,7 +105,7 @@ describe('the address of a service', () => {
     const [cluster, a, b] = startCluster(2, slow)
     for (let number = 0; number < 150; number += 1) {
       runContainer(cluster, a, `preview${number}.shop`).stop()
-      cluster.pass(1_000)
+      cluster.advance(1_000)
     }
     passHours(cluster, 0.25)
     assert.deepEqual(
@@ -122,9 +122,9 @@ describe('the address of a service', () => {
       runContainer(cluster, a, `api${number}.shop`),
     )
     for (const each of all) each.stop()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     a.restart()
-    cluster.pass(300_000)
+    cluster.advance(300_000)
     assert.equal(a.agent.view().services?.size, 150)
     passHours(cluster, 0.25)
     assert.equal(a.agent.view().services?.size, 100)
@@ -134,7 +134,7 @@ describe('the address of a service', () => {
     const [cluster, a, b] = startCluster(2, slow)
     runContainer(cluster, b, 'api.shop')
     runContainer(cluster, a, 'api.shop').stop()
-    cluster.pass(2_000)
+    cluster.advance(2_000)
     const listed = () => readStoredListLines(a, a, 'services').join()
     assert.match(listed(), /^api\/shop @/)
     passHours(cluster, 0.25)
@@ -147,14 +147,14 @@ describe('the address of a service', () => {
       collidingServiceNames(2).reverse(),
     ]) {
       const [cluster, a, b] = startCluster(2)
-      cluster.cut(a, b)
+      cluster.cutLink(a, b)
       const first = runContainer(cluster, b, older)
-      cluster.pass(10_000)
+      cluster.advance(10_000)
       const second = runContainer(cluster, a, younger)
       const address = serviceAddressSeenBy(b, older)
       assert.equal(serviceAddressSeenBy(a, younger), address)
       cluster.connectAll()
-      cluster.pass(20_000)
+      cluster.advance(20_000)
       for (const host of [a, b]) {
         assert.deepEqual(dnatTargetsForAddress(host, address), [first.address])
         assert.deepEqual(dnatTargetsForAddress(host, serviceAddressSeenBy(host, younger)), [
@@ -184,19 +184,19 @@ describe('the address of a service', () => {
     const old = runContainer(cluster, a, 'db.shop', pinned)
     const rival = runContainer(cluster, b, 'db.blog', pinned)
     old.stop()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(targets(), [[], []])
     b.restart()
     cluster.connectAll()
-    cluster.pass(300_000)
+    cluster.advance(300_000)
     assert.deepEqual(targets(), [[], []])
     assert.match(JSON.stringify(serviceProblemsOf(b)), /db.shop keeps it for 10 minutes/)
     const updated = runContainer(cluster, a, 'db.shop', pinned)
     assert.deepEqual(targets(), [[updated.address], [updated.address]])
     updated.stop()
-    cluster.pass(590_000)
+    cluster.advance(590_000)
     assert.deepEqual(targets(), [[], []])
-    cluster.pass(60_000)
+    cluster.advance(60_000)
     assert.deepEqual(targets(), [[rival.address], [rival.address]])
   })
 
@@ -215,14 +215,14 @@ describe('the address of a service', () => {
     runContainer(cluster, a, 'db.shop')
     const old = runContainer(cluster, a, 'db.shop', { address: '172.24.0.10' })
     runContainer(cluster, b, 'db.shop', { address: '172.24.0.11' })
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.equal(dnatTargetsForAddress(b, '172.24.0.10')?.length, 3)
     assert.match(
       JSON.stringify(serviceProblemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
     )
     old.stop()
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(
       [
         dnatTargetsForAddress(a, '172.24.0.10'),
@@ -256,7 +256,7 @@ describe('the address of a service', () => {
     const own = runContainer(cluster, a, 'api.shop')
     const address = serviceAddressSeenBy(a, 'api.shop')
     a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(
       [serviceAddressSeenBy(a, 'api.shop'), dnatTargetsForAddress(a, address)],
       [address, [own.address]],
@@ -282,21 +282,21 @@ describe('the containers of a service', () => {
     )
     const [check] = a.featureEffects('check-ports').at(-1)?.checks ?? []
     a.push({ type: 'ports-checked', open: new Map([[check?.key ?? '', true]]) })
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(targets(), [own.address])
     for (const state of ['starting', 'unhealthy', 'paused', 'stopping', 'one-off'] as const) {
-      own.change({ state })
+      own.updateWorkload({ state })
       assert.deepEqual(targets(), [], state)
-      own.change({})
-      cluster.pass(1_000)
+      own.updateWorkload({})
+      cluster.advance(1_000)
       assert.deepEqual(targets(), [own.address])
     }
-    const written = b.desired(servicesTable).length
+    const written = b.desiredStates(servicesTable).length
     a.restart()
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.equal(
-      b.desired(servicesTable).length,
+      b.desiredStates(servicesTable).length,
       written,
       'a check that has not run yet changes nothing',
     )
@@ -305,7 +305,7 @@ describe('the containers of a service', () => {
   it('leave at once, however many have just started', () => {
     const [cluster, a, b] = startCluster(2)
     const [first] = Array.from({ length: 12 }, () => runContainer(cluster, a, 'api.shop'))
-    first?.change({ state: 'stopping' })
+    first?.updateWorkload({ state: 'stopping' })
     assert.equal(dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop'))?.length, 11)
   })
 
@@ -319,25 +319,25 @@ describe('the containers of a service', () => {
         .at(-1)
         ?.isStale(4, {
           protocol: 6,
-          isAnswered: true,
+          hasSeenReply: true,
           ...more,
           original: { from: 1n, to: address.value },
           reply: { from: addressOf(own.address).value, to: 1n },
         })
     const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
-    b.end()
-    cluster.pass(10_000)
+    b.kill()
+    cluster.advance(10_000)
     assert.deepEqual(
       [dnatTargetsForAddress(a, address.text), stale()],
       [[own.address], [false, false, false]],
     )
     b.restart()
     cluster.connectAll()
-    cluster.pass(5_000)
-    cluster.cut(a, b)
-    cluster.pass(10_000)
+    cluster.advance(5_000)
+    cluster.cutLink(a, b)
+    cluster.advance(10_000)
     assert.deepEqual([dnatTargetsForAddress(a, address.text), stale()], [[], [false, true, true]])
-    cluster.pass(15_000)
+    cluster.advance(15_000)
     assert.deepEqual(stale(), [true, true, true])
   })
 
@@ -373,9 +373,9 @@ describe('an agent', () => {
     b.restart({ parts: [] })
     runContainer(cluster, a, 'api.shop')
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual(serviceProblemsOf(a), [])
-    cluster.pass(15_000)
+    cluster.advance(15_000)
     assert.deepEqual(serviceProblemsOf(a), [
       { code: 'services-unsupported', nodes: [b.agent.view().name] },
     ])
@@ -384,7 +384,7 @@ describe('an agent', () => {
   it('reports five services without a ready container, and counts the others', () => {
     const [cluster, a] = startCluster(1)
     for (let at = 0; at < 8; at += 1)
-      runContainer(cluster, a, `s${at}.shop`).change({ state: 'unhealthy' })
+      runContainer(cluster, a, `s${at}.shop`).updateWorkload({ state: 'unhealthy' })
     assert.deepEqual(
       a.problems('service-unready').map((each) => 'others' in each && each.others),
       [0, 0, 0, 0, 3],
@@ -394,36 +394,37 @@ describe('an agent', () => {
   it('leads every host to all containers of a service that fills a subnet', () => {
     const [cluster, a, b] = startCluster(2)
     const all = Array.from({ length: 1_021 }, () => runContainer(cluster, a, 'api.shop').address)
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop')), all.sort())
   })
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
     const [cluster, a] = startCluster(1)
     const others = Array.from({ length: 1_000 }, (_, at) => testNode(100 + at))
-    a.receive(...others.map((node) => node.seal(makeRecord(node, { addresses: [], lists: [] }))))
+    a.receive(...others.map((node) => node.signer(makeRecord(node, { addresses: [], lists: [] }))))
     const old = Array.from({ length: 12 }, (_, at) => runContainer(cluster, a, `api${at}.shop`))
     for (const [at, container] of old.entries()) {
       runContainer(cluster, a, `api${at}.shop`)
-      container.change({ state: 'stopping' })
-      const { added = '' } = recordUnlessTombstone(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
+      container.updateWorkload({ state: 'stopping' })
+      const { added = '' } =
+        recordUnlessTombstone(a.effectsOfType('publish').at(-1)?.entry)?.lists?.[0] ?? {}
       assert.ok(added.includes(`+${container.address},stopping`), `container ${at}`)
-      cluster.pass(900)
+      cluster.advance(900)
       container.stop()
-      cluster.pass(800)
+      cluster.advance(800)
     }
   })
 
   it('gives an older agent as many containers of a large service as fit, the ready ones first, and all other services', () => {
     const [cluster, a, b] = startCluster(2)
-    b.restart({ isEarlier: true })
+    b.restart({ isLegacyAgent: true })
     cluster.connectAll()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     const unhealthy = runContainer(cluster, a, 'api.shop')
-    unhealthy.change({ state: 'unhealthy' })
+    unhealthy.updateWorkload({ state: 'unhealthy' })
     const all = Array.from({ length: 500 }, () => runContainer(cluster, a, 'api.shop'))
     const db = runContainer(cluster, a, 'db.shop')
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     const targets = (host: TestHost, name: string) =>
       dnatTargetsForAddress(host, serviceAddressSeenBy(host, name)) ?? []
     assert.deepEqual(targets(b, 'db.shop'), [db.address])
@@ -435,25 +436,25 @@ describe('an agent', () => {
     assert.deepEqual(serviceProblemsOf(a), [{ code: 'services-left-out', services: 1 }])
     assert.ok(!JSON.stringify([...(b.agent.view().services?.all() ?? [])]).includes('health'))
     for (const each of all.slice(0, 100)) each.stop()
-    cluster.pass(5_000)
+    cluster.advance(5_000)
     assert.deepEqual([targets(b, 'api.shop').length, serviceProblemsOf(a)], [400, []])
   })
 
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {
     const [cluster, a] = startCluster(1, { parts: [createDormant] })
     receive(cluster, a, '')
-    assert.deepEqual([a.notes('services-found'), a.desired(servicesTable)], [[], [undefined]])
+    assert.deepEqual([a.notes('services-found'), a.desiredStates(servicesTable)], [[], [undefined]])
     const own = runContainer(cluster, a, 'api.shop')
     assert.equal(a.notes('services-found').length, 1)
     assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createFeatureCore })
-    cluster.pass(1_000)
+    cluster.advance(1_000)
     assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
-    const written = a.desired(servicesTable).length
+    const written = a.desiredStates(servicesTable).length
     const listed = recordUnlessTombstone(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
-    cluster.pass(5_000)
-    assert.equal(a.desired(servicesTable).length, written)
+    cluster.advance(5_000)
+    assert.equal(a.desiredStates(servicesTable).length, written)
     assert.deepEqual(a.routes, ['172.31.192.0/18'])
     const { record } = a.agent.view().nodes.find(({ self }) => self) ?? {}
     assert.equal(record?.lists?.[0]?.root, listed)

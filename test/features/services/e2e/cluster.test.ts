@@ -32,7 +32,7 @@ test('a service', (t) =>
     const h3 = await lab.addHost()
     const { hosts } = lab
     for (const host of hosts) {
-      await lab.move(host, host === h3 ? 2 : 1)
+      await lab.moveToLan(host, host === h3 ? 2 : 1)
       await setBridgeNetfilter(host, 0)
       await host.startAgent(options)
     }
@@ -42,7 +42,7 @@ test('a service', (t) =>
 
     await t.test('costs no rule and no route until it exists', async () => {
       assert.doesNotMatch(await state(h1), /services|172\.31/)
-      assert.ok(!h1.lines.some(({ code }) => code === 'services-found'))
+      assert.ok(!h1.logLines.some(({ code }) => code === 'services-found'))
     })
 
     const [a, b, c] = await Promise.all([
@@ -66,7 +66,7 @@ test('a service', (t) =>
             const seen = ['a', 'b', 'c'].map((name) => `${name}<${web.addresses[at]}`).join(' ')
             for (const more of [{}, { port: 81 }, { isUdp: true }])
               assert.equal(await web.peer.call(address, { ...many, ...more }), seen)
-            assert.equal(await a.peer.reaches(address, many), 'a b c')
+            assert.equal(await a.peer.respondingServers(address, many), 'a b c')
             assert.equal(await web.peer.call(a.addresses[at] ?? ''), `a<${web.addresses[at]}`)
           })
         }
@@ -80,7 +80,7 @@ test('a service', (t) =>
         for (const host of [h1, h3]) {
           const own = await PeerForServiceTests.start(host.namespace, host.name)
           await inBoth(async (address) =>
-            assert.equal(await own.reaches(address, { ...many, bytes: 20_000 }), 'a b c'),
+            assert.equal(await own.respondingServers(address, { ...many, bytes: 20_000 }), 'a b c'),
           )
           await own.stop()
         }
@@ -110,7 +110,9 @@ test('a service', (t) =>
         `nft 'table inet cut { chain in { type filter hook input priority -400; udp dport 4790 drop; }; }'`,
       )
       await waitForBackends([h1], 'api.shop', 2)
-      await inBoth(async (address) => assert.equal(await web.peer.reaches(address, many), 'a b'))
+      await inBoth(async (address) =>
+        assert.equal(await web.peer.respondingServers(address, many), 'a b'),
+      )
       assert.match((await h1.cli('services')).stdout, /not ready .* on h3 .*packets from this host/)
       await runShellCommand(h3, 'nft delete table inet cut')
       await waitForBackends(hosts, 'api.shop', 3)
@@ -133,33 +135,36 @@ test('a service', (t) =>
     })
 
     await t.test('keeps TCP with a container that is not ready, and moves UDP', async () => {
-      await Promise.all([a.peer.listen(false), c.peer.listen(false)])
+      await Promise.all([a.peer.setHealthPortOpen(false), c.peer.setHealthPortOpen(false)])
       await waitForBackends(hosts, 'api.shop', 1)
       const tcp = (to: string) => ({ kept: `tcp ${to}` })
       const udp = (to: string) => ({ kept: `udp ${to}`, isUdp: true, withinMs: 500 })
       await inBoth(async (to) => {
-        for (const flow of [tcp, udp]) assert.equal(await web.peer.reaches(to, flow(to)), 'b')
+        for (const flow of [tcp, udp])
+          assert.equal(await web.peer.respondingServers(to, flow(to)), 'b')
       })
-      await c.peer.listen(true)
+      await c.peer.setHealthPortOpen(true)
       await waitForBackends(hosts, 'api.shop', 2)
-      await b.peer.listen(false)
+      await b.peer.setHealthPortOpen(false)
       await inBoth(async (to) => {
-        await pollUntilResultIs(() => web.peer.reaches(to, udp(to)), 'c')
-        assert.equal(await web.peer.reaches(to, many), 'c')
-        assert.equal(await web.peer.reaches(to, tcp(to)), 'b')
+        await pollUntilResultIs(() => web.peer.respondingServers(to, udp(to)), 'c')
+        assert.equal(await web.peer.respondingServers(to, many), 'c')
+        assert.equal(await web.peer.respondingServers(to, tcp(to)), 'b')
       })
       assert.match(
         (await h1.cli('services')).stdout,
         /not ready +api.shop on h2 .*: it accepts no connections on port 8080/,
       )
       await b.stop()
-      await inBoth((to) => pollUntilResultIs(() => web.peer.reaches(to, tcp(to)), 'ECONNRESET'))
+      await inBoth((to) =>
+        pollUntilResultIs(() => web.peer.respondingServers(to, tcp(to)), 'ECONNRESET'),
+      )
     })
 
     await t.test('moves a SYN that a dead host does not answer', async () => {
-      await h3.cutOff()
-      const waiting = addresses.map((to) => web.peer.reaches(to, { withinMs: 40_000 }))
-      await a.peer.listen(true)
+      await h3.disconnect()
+      const waiting = addresses.map((to) => web.peer.respondingServers(to, { withinMs: 40_000 }))
+      await a.peer.setHealthPortOpen(true)
       assert.deepEqual(await Promise.all(waiting), ['a', 'a'])
       await h3.reconnect('br2')
       await waitForBackends(hosts, 'api.shop', 2)
@@ -167,20 +172,20 @@ test('a service', (t) =>
 
     await t.test('keeps its rules while the agent is down, and through its start', async () => {
       await h1.stopAgent('SIGKILL')
-      assert.equal(await web.peer.reaches(four, many), 'a c')
+      assert.equal(await web.peer.respondingServers(four, many), 'a c')
       const own = ['--name', 'h1', '--state-dir', join(h1.directory, 'state')]
       const dry = ['agent', '--dry-run', '--seed', '10.1.0.72']
-      const { stdout } = await h1.cliInside(...dry, ...own, ...options)
+      const { stdout } = await h1.cliInNamespace(...dry, ...own, ...options)
       assert.match(stdout, /The cluster answered/)
       assert.doesNotMatch(stdout, /route del 172\.31|delete table/)
-      const after = h1.lines.length
+      const after = h1.logLines.length
       await h1.startAgent([...options, '--log-level', 'debug'])
       let isOver = false
-      void h1.note('services-written', { after }).finally(() => {
+      void h1.waitForNote('services-written', { after }).finally(() => {
         isOver = true
       })
-      while (!isOver) assert.equal(await web.peer.reaches(four, many), 'a c')
-      assert.ok(!h1.lines.slice(after).some(({ code }) => code === 'pruned'))
+      while (!isOver) assert.equal(await web.peer.respondingServers(four, many), 'a c')
+      assert.ok(!h1.logLines.slice(after).some(({ code }) => code === 'pruned'))
     })
 
     await t.test('refuses at once without a container, and keeps its address', async () => {
@@ -196,8 +201,12 @@ test('a service', (t) =>
         'service-unready',
         /api.shop refuses connections, because it has no container/,
       )
-      const moved = await startServiceContainer(h2, { name: 'd', ...api, checkedAt: '0.0.0.0' })
-      await pollUntilResultIs(() => web.peer.reaches(four), 'd')
+      const moved = await startServiceContainer(h2, {
+        name: 'd',
+        ...api,
+        healthCheckAddress: '0.0.0.0',
+      })
+      await pollUntilResultIs(() => web.peer.respondingServers(four), 'd')
       assert.equal(await web.peer.call(addresses[1] ?? ''), 'ECONNREFUSED')
       assert.match(
         (await h1.cli('services', 'api.shop', '--forget')).stderr,
@@ -238,7 +247,7 @@ test('a service', (t) =>
       ] as const) {
         const other = await startServiceContainer(h3, { name: 'db', service, labels })
         await assertProblem(h3, code, text)
-        assert.equal(await web.peer.reaches('172.20.0.10', many), 'db')
+        assert.equal(await web.peer.respondingServers('172.20.0.10', many), 'db')
         await other.stop()
         await until('it ends', async () => !(await fetchProblems(h3)).has(code))
       }

@@ -26,7 +26,7 @@ async function refuses(host: LabHost, cause: RegExp, count = 2): Promise<void> {
   await until(
     () => `${cause}, not ${messages}`,
     async () => {
-      messages = (await host.ask('Status')).problems.map(({ message }) => message)
+      messages = (await host.callApi('Status')).problems.map(({ message }) => message)
       return messages.filter((message) => cause.test(message)).length === count
     },
   )
@@ -38,13 +38,13 @@ test('a LAN address', (t) =>
     const hosts = [await lab.addHost(), await lab.addHost()] as const
     const [h1, h2] = hosts
     const nas = await lab.addHost('nas')
-    for (const host of lab.hosts) await lab.move(host, 1)
+    for (const host of lab.hosts) await lab.moveToLan(host, 1)
     for (const host of hosts) await host.startAgent(options)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const client = await PeerForServiceTests.start(nas.namespace, 'nas')
     const answers = async (name: string, port = 80) => {
       for (const to of addresses)
-        await pollUntilResultIs(() => client.reaches(to, { port, withinMs: 300 }), name)
+        await pollUntilResultIs(() => client.respondingServers(to, { port, withinMs: 300 }), name)
     }
     for (const each of addresses)
       await h1.ip(`neighbour add ${each} lladdr 02:00:00:00:00:09 dev eth0 nud permanent`)
@@ -62,7 +62,7 @@ test('a LAN address', (t) =>
       await refuses(h1, /because it is the network address/)
       await refuses(h1, /255, because it is the broadcast address of 10.1.0.0\/24/, 1)
       const own = await PeerForServiceTests.start(h1.namespace, 'h1')
-      assert.equal(await client.reaches('10.1.0.71'), 'h1')
+      assert.equal(await client.respondingServers('10.1.0.71'), 'h1')
       await Promise.all([own.stop(), wrong.stop()])
     })
 
@@ -78,7 +78,9 @@ test('a LAN address', (t) =>
     })
     const neighbour = await startServiceContainer(h1, { name: 'n', service: 'n.shop' })
     const flows = [client, neighbour.peer].flatMap((peer) =>
-      addresses.map((to) => () => peer.reaches(to, { kept: to, isUdp: true, withinMs: 200 })),
+      addresses.map(
+        (to) => () => peer.respondingServers(to, { kept: to, isUdp: true, withinMs: 200 }),
+      ),
     )
     const flowsReach = (name: string) =>
       Promise.all(flows.map((flow) => pollUntilResultIs(flow, name)))
@@ -93,7 +95,7 @@ test('a LAN address', (t) =>
         await flowsReach('silent')
         await startServiceContainer(h1, { name: 'again', ...api })
         await flowsReach('again')
-        assert.ok(!h2.lines.some(({ msg }) => /took the LAN/.test(msg)))
+        assert.ok(!h2.logLines.some(({ msg }) => /took the LAN/.test(msg)))
       },
     )
 
@@ -124,7 +126,7 @@ test('a LAN address', (t) =>
         await inside(`ip address add 192.168.5.2/24 dev eth1; ip link set eth1 up
         ip route replace default via 192.168.5.1; sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1`)
         await assertProblem(h2, 'lan-answers-dropped', /api.shop cannot answer .* strict rp_filter/)
-        assert.equal(await client.reaches('10.1.0.200', { withinMs: 300 }), 'silent')
+        assert.equal(await client.respondingServers('10.1.0.200', { withinMs: 300 }), 'silent')
         const loose = 'sysctl -w net.ipv4.conf.all.rp_filter=2'
         await Promise.all([inside(loose), runShellCommand(h2, loose)])
         await answers('b')
@@ -143,7 +145,7 @@ test('a LAN address', (t) =>
         await until('it is given up', async () => (await heldBy(h2)) === 0, 10_000)
         for (const host of hosts)
           await refuses(host, new RegExp(`another machine answers .* ${mac}`))
-        await nas.cutOff()
+        await nas.disconnect()
         const silent = /must stay silent until \d\d:\d\d:\d\d UTC/
         for (const host of hosts) await refuses(host, silent)
         await h1.stopAgent()

@@ -35,7 +35,7 @@ test('a LAN address', (t) =>
     const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()] as const
     const [h1, h2, h3] = hosts
     const outside = await lab.addHost('client')
-    for (const host of lab.hosts) await lab.move(host, 1)
+    for (const host of lab.hosts) await lab.moveToLan(host, 1)
     for (const host of hosts) await host.startAgent(options)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     // Only an announcement can then change what the client knows.
@@ -76,7 +76,7 @@ test('a LAN address', (t) =>
           )
         }
         await own.stop()
-        assert.deepEqual((await h1.ask('Status')).nextHops, ['10.1.0.71', 'fd00:1::71'])
+        assert.deepEqual((await h1.callApi('Status')).nextHops, ['10.1.0.71', 'fd00:1::71'])
         assert.match((await h3.cli('services')).stdout, /LAN +10.1.0.200, held by h1\n/)
         assert.match(
           (await h3.cli('explain', '10.1.0.200')).stdout,
@@ -101,7 +101,7 @@ test('a LAN address', (t) =>
     })
 
     await t.test('is not disturbed by a standby whose switch port was blocked', async () => {
-      const kept = (to: string) => client.reaches(to, { kept: to })
+      const kept = (to: string) => client.respondingServers(to, { kept: to })
       for (const to of addresses) assert.equal(await kept(to), 'a')
       const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
       const from = `type filter hook input priority 0; ether saddr ${mac}`
@@ -110,7 +110,7 @@ test('a LAN address', (t) =>
         `nft 'table arp seen { chain in { ${from} arp saddr ip 10.1.0.200 counter; }; }
         table ip6 seen { chain in { ${from} icmpv6 type nd-neighbor-advert @th,176,16 0x200 counter; }; }'`,
       )
-      await h2.cutOff()
+      await h2.disconnect()
       await holds(h2, 2)
       await until(
         'it is muted',
@@ -134,15 +134,15 @@ test('a LAN address', (t) =>
     })
 
     await t.test('moves when its holder has no ready container, and not back', async () => {
-      await a.peer.listen(false)
+      await a.peer.setHealthPortOpen(false)
       await answers('b')
-      await a.peer.listen(true)
+      await a.peer.setHealthPortOpen(true)
       await waitForBackends(hosts, 'web.shop', 2)
       assert.deepEqual([await heldBy(h1), await heldBy(h2)], [0, 2])
     })
 
     await t.test('survives a restart of the agent', async () => {
-      const after = h2.lines.length
+      const after = h2.logLines.length
       await h2.stopAgent()
       await answers('b')
       await h2.startAgent(options)
@@ -151,7 +151,7 @@ test('a LAN address', (t) =>
         (await h2.ip('address show dev eth0')).match(/valid_lft (19|20)sec/g)?.length
       await until('it is renewed', async () => (await lifetimes()) === 2)
       assert.deepEqual(
-        h2.lines.slice(after).filter(({ msg }) => /LAN address/.test(msg)),
+        h2.logLines.slice(after).filter(({ msg }) => /LAN address/.test(msg)),
         [],
       )
     })
@@ -159,7 +159,7 @@ test('a LAN address', (t) =>
     await t.test(
       'moves when its holder is cut off, and has one holder afterwards, which announces it',
       async () => {
-        await h2.cutOff()
+        await h2.disconnect()
         await answers('a')
         await assertProblem(h2, 'node-down', /h[13]/)
         // As a client on the other side of the split would have learned.
@@ -218,8 +218,8 @@ test('a LAN address', (t) =>
     })
 
     await t.test('goes when its holder leaves', async () => {
-      await h2.ask('Leave', { force: true })
-      await h2.agentEnded()
+      await h2.callApi('Leave', { force: true })
+      await h2.waitForAgentExit()
       assert.doesNotMatch(
         await runShellCommand(h2, 'ip address; nft list tables; ip route; ip -6 route'),
         /200\/|inet starling-services|starling-lan|172\.31/,

@@ -38,6 +38,6 @@ test('a release without services is named, and takes no subnet of theirs', (t) =
     await waitUntilReady(lab.hosts)
     const web = await startServiceContainer(last, { name: 'web', service: 'web.shop' })
     await waitForBackends([last], 'db.shop', 1)
-    assert.equal(await web.peer.reaches('172.16.4.10'), 'db')
+    assert.equal(await web.peer.respondingServers('172.16.4.10'), 'db')
     await assertProblem(first, 'services-unsupported', /^h2 cannot call service addresses/)
   }))

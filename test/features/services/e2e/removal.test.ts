@@ -20,7 +20,7 @@ test('the advice to forget a service can be pasted, whatever its name', () =>
 
 test("the firewall guide's command removes its tables", () =>
   withService('services-by-hand', async (machine) => {
-    await machine.stop('agent', 'SIGKILL')
+    await machine.stopDaemon('agent', 'SIGKILL')
     const commands = readCodeBlockFromGuide(
       'docs/guides/firewall.md',
       'How long the rules stay',
@@ -32,7 +32,7 @@ test("the firewall guide's command removes its tables", () =>
 
 test('down removes the address and all rules, although the agent was killed while it held that', () =>
   withService('services-down', async (machine) => {
-    await machine.stop('agent', 'SIGKILL')
+    await machine.stopDaemon('agent', 'SIGKILL')
     await machine.sh(`CNI_COMMAND=DEL ${call}`)
     const state = 'ip address; ip route; nft list tables'
     assert.match(await machine.sh(state), /10\.0\.1\.200/)
@@ -45,10 +45,10 @@ function withService(
   use: (machine: IsolatedMachine) => Promise<void>,
 ): Promise<void> {
   return withLab(name, async (lab) => {
-    const machine = await IsolatedMachine.on(await lab.addHost())
+    const machine = await IsolatedMachine.bootOn(await lab.addHost())
     try {
       await machine.installStarling()
-      await machine.start('agent', 'starling agent')
+      await machine.startDaemon('agent', 'starling agent')
       await eventually(machine, 'starling status --wait')
       await machine.sh(
         `starling cni install --bin-dir /opt/cni/bin; ip netns add c; CNI_COMMAND=ADD ${call}`,

@@ -62,7 +62,7 @@ test('every call of the service answers as Stellar does, or better', () =>
     for (const host of [h1, h2]) {
       await host.startAgent(['--seed', h1.address, '--grpc-listen', '127.0.0.1:9000'])
     }
-    for (const host of [h1, h2]) await host.note('claim-confirmed')
+    for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
     const own = await subnetOf(h1)
     const other = await subnetOf(h2)

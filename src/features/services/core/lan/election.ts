@@ -64,12 +64,12 @@ export interface RivalForLanAddress {
 /** What this host has seen on the LAN since the election's last step. */
 export interface ObservedUseOfLanAddress {
   /** The MAC addresses of the machines that claim the LAN address, by ARP or NDP replies or announcements. */
-  readonly claims: readonly string[]
+  readonly claimingMacs: readonly string[]
   /**
    * True if a client on the LAN has used the service's LAN address. This host stops watching for clients after the
    * first one.
    */
-  readonly isCalled: boolean
+  readonly isUsedByClient: boolean
 }
 
 export interface LanAddressElectionOutcome {
@@ -87,19 +87,19 @@ export type ActionOnLanAddress = 'probe' | 'announce' | 'hold' | 'release'
  */
 export const lanAddressLifetimeMs = 20_000
 
-const renewMs = 5_000
-const observeMs = 250
+const renewIntervalMs = 5_000
+const observeIntervalMs = 250
 /**
  * Delays between the ARP or NDP announcements that this host holds the LAN address. Announcements are repeated so that
  * a neighbour that missed one still updates its cache.
  */
-const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
-const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
+const announceDelayMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
+const probeIntervalMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /**
  * Right before announcing the address, this host sends a burst of probes as a last check that no other host has it.
  * Earlier probes may have been lost because our switch port was blocked.
  */
-const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
+const probeBurst = { probes: 3, pauseMs: 20, validMs: 1_000 }
 /**
  * How long probes must go unanswered before this host takes the address. The time depends on the address's state:
  * - `held`: another node holds it.
@@ -109,33 +109,33 @@ const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
  *
  * `perRank` is added for each host that is ahead of this host in line.
  */
-const silenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
-const vacatedMs = 5_000
+const takeoverSilenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
+const recentlyVacatedMs = 5_000
 /**
  * If a machine outside the cluster uses the same address for this long, the node that holds the address gives it up.
  * The delay keeps a single packet from having that effect.
  */
-const conflictMs = 2_000
+const conflictGraceMs = 2_000
 /**
  * How long the holder of a floating LAN address keeps acting as if it were cut off after it reconnects to the cluster.
  * The delay lets it learn whether another node has taken the address in the meantime.
  */
-const rejoinedMs = 10_000
+const rejoinGraceMs = 10_000
 /**
  * The initial delay between attempts to hand the address over to another node. A failed attempt interrupts clients for
  * a second, so the delay quadruples each time.
  */
-const handoverMs = 15_000
+const initialHandoverDelayMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
 export class LanAddressElection {
   /** The interface on which this host has the service's LAN address, or last had it. */
   ifindex: number
   /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
-  dueAt: Millis = never
+  nextStepAt: Millis = never
   readonly #foreignMachines: ForeignMachineTracker
   readonly #wallOffsetMs: number
-  #tenure: LanAddressOwnership | undefined
+  #ownership: LanAddressOwnership | undefined
   #takenAt: number
   #probedAt: Millis = never
   /**
@@ -145,38 +145,38 @@ export class LanAddressElection {
   #silentSince: Millis | undefined
   #burstProbes = 0
   #conflictSince: Millis | undefined
-  #isCalled = false
+  #isUsedByClient = false
   /** The last time at which any host was known to hold the LAN address. */
-  #heldAt: Millis = never
+  #lastHeldAt: Millis = never
   #cutOffAt: Millis
   #renewedAt: Millis
   #announceAt: Millis = never
   #announcements = 0
-  #rivals = ''
-  #handovers = { count: 0, againAt: never }
+  #rivalsFingerprint = ''
+  #handovers = { count: 0, retryAt: never }
 
   /**
-   * Resumes the election from `earlier`, its outcome before the agent restarted. `earlier.tenure` says that this host
+   * Resumes the election from `previousOutcome`, its outcome before the agent restarted. `earlier.ownership` says that this host
    * owns the LAN address. It is set only if the host still has the address.
    */
   constructor(
-    earlier: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
+    previousOutcome: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
     now: Millis,
   ) {
-    this.ifindex = earlier.ifindex
-    this.#tenure = earlier.tenure
-    this.#takenAt = earlier.takenAt
-    this.#wallOffsetMs = earlier.wallMs - now
-    this.#foreignMachines = new ForeignMachineTracker(earlier.stranger?.mac, now)
+    this.ifindex = previousOutcome.ifindex
+    this.#ownership = previousOutcome.tenure
+    this.#takenAt = previousOutcome.takenAt
+    this.#wallOffsetMs = previousOutcome.wallMs - now
+    this.#foreignMachines = new ForeignMachineTracker(previousOutcome.stranger?.mac, now)
     this.#cutOffAt = now
-    this.#renewedAt = now - renewMs
+    this.#renewedAt = now - renewIntervalMs
   }
 
   outcome(now: Millis): LanAddressElectionOutcome {
     return {
-      tenure: this.#tenure,
+      tenure: this.#ownership,
       takenAt: this.#takenAt,
-      stranger: this.#foreignMachines.reported(now),
+      stranger: this.#foreignMachines.machineToReport(now),
     }
   }
 
@@ -189,117 +189,129 @@ export class LanAddressElection {
     observation: ObservedUseOfLanAddress | undefined,
     now: Millis,
   ): ActionOnLanAddress[] {
-    this.dueAt = now + observeMs
-    if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
+    this.nextStepAt = now + observeIntervalMs
+    if (!candidacy || !observation || now > this.#probedAt + probeBurst.validMs)
+      this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
-    if (this.#tenure && !candidacy) this.#heldAt = now
+    if (this.#ownership && !candidacy) this.#lastHeldAt = now
     // Release the address if this host is no longer eligible to hold it on this interface. Also release it if we
     // missed its renewal, for example while the agent was paused, because another host may have taken it since.
     const isLost =
       candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
-    if (this.#tenure && isLost) return this.#release()
+    if (this.#ownership && isLost) return this.#release()
     if (!candidacy) return []
-    this.#follow(candidacy, now)
-    if (this.#tenure) return this.#hold(candidacy, { tenure: this.#tenure, observation }, now)
-    return observation ? this.#standBy(candidacy, observation, now) : []
+    this.#updateFromCandidacy(candidacy, now)
+    if (this.#ownership)
+      return this.#stepAsHolder(candidacy, { ownership: this.#ownership, observation }, now)
+    return observation ? this.#stepAsStandby(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: CandidateForLanAddress, now: Millis): void {
-    const rivals = candidacy.rivals
+  #updateFromCandidacy(candidacy: CandidateForLanAddress, now: Millis): void {
+    const rivalsFingerprint = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
       )
       .join()
-    if (rivals !== this.#rivals) {
+    if (rivalsFingerprint !== this.#rivalsFingerprint) {
       this.#announceAt = now
       this.#announcements = 0
     }
-    this.#rivals = rivals
+    this.#rivalsFingerprint = rivalsFingerprint
     this.ifindex = candidacy.ifindex
-    if (holdersOf(candidacy).length > 0) this.#heldAt = now
+    if (activeRivalHolders(candidacy).length > 0) this.#lastHeldAt = now
     if (candidacy.isCutOff) this.#cutOffAt = now
-    if (!candidacy.hasSuccessor) this.#handovers = { count: 0, againAt: never }
+    if (!candidacy.hasSuccessor) this.#handovers = { count: 0, retryAt: never }
   }
 
-  #standBy(
+  #stepAsStandby(
     candidacy: CandidateForLanAddress,
-    { claims }: ObservedUseOfLanAddress,
+    { claimingMacs }: ObservedUseOfLanAddress,
     now: Millis,
   ): ActionOnLanAddress[] {
-    const stranger = this.#foreignMachines.among(claims, candidacy, now)
-    if (stranger) this.#foreignMachines.heard(stranger, now)
-    const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
+    const foreignMac = this.#foreignMachines.findForeignMac(claimingMacs, candidacy, now)
+    if (foreignMac) this.#foreignMachines.recordSighting(foreignMac, now)
+    const isBarred = !candidacy.mayTake || this.#foreignMachines.hasForeignMachine(now)
     // This host takes the LAN address once its probes have gone unanswered for long enough, counted from
     // `#silentSince`. Keep restarting that countdown while the host is not allowed to take the address.
     if (isBarred) this.#silentSince = now
-    if (claims.length > 0) this.#silentSince = undefined
-    if (claims.length > 0 || isBarred) this.#burstProbes = 0
-    const state = this.#stateOf(candidacy, now)
+    if (claimingMacs.length > 0) this.#silentSince = undefined
+    if (claimingMacs.length > 0 || isBarred) this.#burstProbes = 0
+    const state = this.#addressState(candidacy, now)
     // Probe more often just after another host has released the address. We take the address only after a period
     // without answers. A late answer from the previous holder cancels that period, and a new one starts only with our
     // next probe.
-    const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
+    const pauseMs =
+      state === 'vacated' && !isBarred ? probeIntervalMs.vacated : probeIntervalMs.answered
     // `rank` is this host's place in the queue to take over the address. Hosts later in the queue probe less often, to
     // reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
-      return this.#probeAfter(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
-    const burstAt = this.#silentSince + silenceMs[state] + candidacy.rank * silenceMs.perRank
+      return this.#probeIfDue(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
+    const burstAt =
+      this.#silentSince + takeoverSilenceMs[state] + candidacy.rank * takeoverSilenceMs.perRank
     if (now < burstAt) {
-      this.dueAt = Math.min(this.dueAt, burstAt)
-      return this.#probeAfter(probeMs.silent, now)
+      this.nextStepAt = Math.min(this.nextStepAt, burstAt)
+      return this.#probeIfDue(probeIntervalMs.silent, now)
     }
-    return this.#afterBurst(() => this.#take(candidacy, now), now)
+    return this.#runAfterProbeBurst(() => this.#takeAddress(candidacy, now), now)
   }
 
-  #stateOf(candidacy: CandidateForLanAddress, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
-    if (holdersOf(candidacy).length > 0) return 'held'
-    if (now < this.#heldAt + vacatedMs) return 'vacated'
+  #addressState(
+    candidacy: CandidateForLanAddress,
+    now: Millis,
+  ): 'held' | 'vacated' | 'unheld' | 'new' {
+    if (activeRivalHolders(candidacy).length > 0) return 'held'
+    if (now < this.#lastHeldAt + recentlyVacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
+  #takeAddress(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
     const { host, rivals } = candidacy
     const isGivenUp =
-      this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
-    this.#tenure = { since: 0, host, wasCutOff: true }
-    if (isGivenUp || rivals.length === 0) this.#confirm(candidacy, now)
-    this.#takenAt = Math.max(this.#secondsAt(now), this.#takenAt + 1)
+      this.#addressState(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
+    this.#ownership = { since: 0, host, wasCutOff: true }
+    if (isGivenUp || rivals.length === 0) this.#confirmOwnership(candidacy, now)
+    this.#takenAt = Math.max(this.#toEpochSeconds(now), this.#takenAt + 1)
     this.#renewedAt = now
     this.#announcements = 0
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: CandidateForLanAddress, now: Millis): void {
+  #confirmOwnership({ host, rivals, isCutOff }: CandidateForLanAddress, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
-    this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
-    this.#isCalled = false
+    this.#ownership = {
+      since: Math.max(1, this.#toEpochSeconds(now), ...after),
+      host,
+      wasCutOff: isCutOff,
+    }
+    this.#isUsedByClient = false
   }
 
-  #hold(
+  #stepAsHolder(
     candidacy: CandidateForLanAddress,
     {
-      tenure: before,
+      ownership: before,
       observation,
-    }: { tenure: LanAddressOwnership; observation: ObservedUseOfLanAddress | undefined },
+    }: { ownership: LanAddressOwnership; observation: ObservedUseOfLanAddress | undefined },
     now: Millis,
   ): ActionOnLanAddress[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
       !isConfirmedOwnerOfLanAddress(before) ||
-      (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
-    const tenure = { ...before, host, wasCutOff }
-    this.#tenure = tenure
-    const { count, againAt } = this.#handovers
-    const handsOver = hasSuccessor && now >= againAt
-    if (handsOver) this.#handovers = { count: count + 1, againAt: now + handoverMs * 4 ** count }
-    if (handsOver || (observation && this.#mustYield(candidacy, { tenure, observation }, now)))
+      (before.wasCutOff && now < this.#cutOffAt + rejoinGraceMs)
+    const ownership = { ...before, host, wasCutOff }
+    this.#ownership = ownership
+    const { count, retryAt } = this.#handovers
+    const handsOver = hasSuccessor && now >= retryAt
+    if (handsOver)
+      this.#handovers = { count: count + 1, retryAt: now + initialHandoverDelayMs * 4 ** count }
+    if (handsOver || (observation && this.#mustYield(candidacy, { ownership, observation }, now)))
       return this.#release()
-    const moves = observation ? this.#defend(candidacy, now) : []
-    if (now < this.#renewedAt + renewMs) return moves
+    const actions = observation ? this.#defend(candidacy, now) : []
+    if (now < this.#renewedAt + renewIntervalMs) return actions
     this.#renewedAt = now
-    return ['hold', ...moves]
+    return ['hold', ...actions]
   }
 
   /**
@@ -308,62 +320,72 @@ export class LanAddressElection {
    */
   #mustYield(
     candidacy: CandidateForLanAddress,
-    { tenure, observation }: { tenure: LanAddressOwnership; observation: ObservedUseOfLanAddress },
+    {
+      ownership,
+      observation,
+    }: { ownership: LanAddressOwnership; observation: ObservedUseOfLanAddress },
     now: Millis,
   ): boolean {
     // Ignore our own MAC address, because some switches send a host's broadcasts back to it.
-    const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
-    const stranger = this.#foreignMachines.among(claims, candidacy, now)
-    if (observation.isCalled && !isConfirmedOwnerOfLanAddress(tenure) && !this.#isCalled) {
-      this.#isCalled = true
+    const claims = observation.claimingMacs.filter((mac) => mac !== candidacy.mac)
+    const foreignMac = this.#foreignMachines.findForeignMac(claims, candidacy, now)
+    if (
+      observation.isUsedByClient &&
+      !isConfirmedOwnerOfLanAddress(ownership) &&
+      !this.#isUsedByClient
+    ) {
+      this.#isUsedByClient = true
       this.#burstProbes = 0
       this.#announceAt = now
     }
     if (claims.length === 0) return false
     this.#burstProbes = 0
-    this.#announceAt = now + announceMs.afterClaim
+    this.#announceAt = now + announceDelayMs.afterClaim
     this.#conflictSince ??= now
     if (
-      !stranger ||
-      (isConfirmedOwnerOfLanAddress(tenure) && now < this.#conflictSince + conflictMs)
+      !foreignMac ||
+      (isConfirmedOwnerOfLanAddress(ownership) && now < this.#conflictSince + conflictGraceMs)
     )
       return (
-        !isConfirmedOwnerOfLanAddress(tenure) ||
-        holdersOf(candidacy).some((each) => isBetter(each, tenure))
+        !isConfirmedOwnerOfLanAddress(ownership) ||
+        activeRivalHolders(candidacy).some((each) => winsConflict(each, ownership))
       )
-    for (const at of [this.#conflictSince, now]) this.#foreignMachines.heard(stranger, at)
+    for (const at of [this.#conflictSince, now])
+      this.#foreignMachines.recordSighting(foreignMac, at)
     return true
   }
 
   #defend(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
-    const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
+    const isContested =
+      this.#conflictSince !== undefined || activeRivalHolders(candidacy).length > 0
     if (now < this.#announceAt)
-      return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
-    return this.#afterBurst(() => {
-      if (this.#isCalled) this.#confirm(candidacy, now)
+      return this.#probeIfDue(isContested ? probeIntervalMs.answered : probeIntervalMs.holding, now)
+    return this.#runAfterProbeBurst(() => {
+      if (this.#isUsedByClient) this.#confirmOwnership(candidacy, now)
       return [this.#announce(now)]
     }, now)
   }
 
-  #afterBurst(then: () => ActionOnLanAddress[], now: Millis): ActionOnLanAddress[] {
-    if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
-    const moves = this.#probeAfter(burst.pauseMs, now)
-    this.#burstProbes += moves.length
-    return moves
+  #runAfterProbeBurst(then: () => ActionOnLanAddress[], now: Millis): ActionOnLanAddress[] {
+    if (this.#burstProbes >= probeBurst.probes && now >= this.#probedAt + probeBurst.pauseMs)
+      return then()
+    const actions = this.#probeIfDue(probeBurst.pauseMs, now)
+    this.#burstProbes += actions.length
+    return actions
   }
 
-  #probeAfter(pauseMs: Millis, now: Millis): ActionOnLanAddress[] {
+  #probeIfDue(pauseMs: Millis, now: Millis): ActionOnLanAddress[] {
     const isDue = now >= this.#probedAt + pauseMs
     if (isDue) {
       this.#probedAt = now
       this.#silentSince ??= now
     }
-    this.dueAt = Math.min(this.dueAt, this.#probedAt + pauseMs)
+    this.nextStepAt = Math.min(this.nextStepAt, this.#probedAt + pauseMs)
     return isDue ? ['probe'] : []
   }
 
   #announce(now: Millis): ActionOnLanAddress {
-    this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
+    this.#announceAt = now + announceDelayMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
     this.#burstProbes = 0
     this.#conflictSince = undefined
@@ -371,19 +393,19 @@ export class LanAddressElection {
   }
 
   #release(): ActionOnLanAddress[] {
-    this.#tenure = undefined
+    this.#ownership = undefined
     this.#silentSince = undefined
     this.#burstProbes = 0
-    this.#isCalled = false
+    this.#isUsedByClient = false
     return ['release']
   }
 
-  #secondsAt(now: Millis): number {
+  #toEpochSeconds(now: Millis): number {
     return Math.floor((now + this.#wallOffsetMs) / 1_000)
   }
 }
 
-const holdersOf = ({ rivals }: CandidateForLanAddress): LanAddressOwnership[] =>
+const activeRivalHolders = ({ rivals }: CandidateForLanAddress): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
@@ -391,7 +413,7 @@ const holdersOf = ({ rivals }: CandidateForLanAddress): LanAddressOwnership[] =>
  * host that clients most likely use, so prefer one that never lost contact with the cluster, and then the more recent
  * holder.
  */
-const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
+const winsConflict = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||
     compareAddresses(a.host, b.host)) < 0

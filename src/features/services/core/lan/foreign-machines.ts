@@ -12,7 +12,7 @@ export interface ForeignMachine {
   readonly freeAt: Millis | undefined
 }
 
-interface Nodes {
+interface ClusterNodesOnLan {
   readonly mac: string
   readonly rivals: readonly {
     mac: string
@@ -25,29 +25,31 @@ interface Nodes {
  * How long a LAN address counts as taken after a machine outside the cluster last answered for it. Long enough for a
  * NAS or a router to reboot.
  */
-const rememberedMs = 300_000
+const foreignMachineTtlMs = 300_000
 /**
  * A machine outside the cluster counts as silent after this long without answering our ARP or NDP probes for the LAN
  * address. This is longer than the interval between probes.
  */
-const silentMs = 6_000
+const silenceThresholdMs = 6_000
 /**
  * How long to wait before reporting that an unknown machine answers for a service's LAN address. The machine may turn
  * out to be a cluster node whose record has not arrived yet.
  */
-const unreportedMs = 2_000
+const reportDelayMs = 2_000
 /** A machine that was seen for less than this time is assumed to have sent only a stray packet. */
-const strayMs = 300
+const strayPacketWindowMs = 300
 /**
  * How long a MAC address still counts as a cluster node's after the node's record is removed. The node may still
  * answer ARP or NDP, and must not be mistaken for a machine outside the cluster.
  */
-const formerNodeMs = 60_000
+const formerNodeMacTtlMs = 60_000
 
 export class ForeignMachineTracker {
   /** The MAC addresses of cluster nodes, each with the last time that it was known to belong to a node. */
-  readonly #nodes = new Map<string, Millis>()
-  #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
+  readonly #nodeMacsSeenAt = new Map<string, Millis>()
+  #lastSighting:
+    | { readonly mac: string; readonly since: Millis; readonly heardAt: Millis }
+    | undefined
   #wasHeld = false
 
   /**
@@ -55,47 +57,63 @@ export class ForeignMachineTracker {
    * restarted. It is undefined if there was none.
    */
   constructor(mac: string | undefined, now: Millis) {
-    this.#last = mac ? { mac, since: now - unreportedMs, heardAt: now } : undefined
+    this.#lastSighting = mac ? { mac, since: now - reportDelayMs, heardAt: now } : undefined
   }
 
   /**
-   * Returns the MAC address of a machine outside the cluster that uses the LAN address, if there is one. `claims`
+   * Returns the MAC address of a machine outside the cluster that uses the LAN address, if there is one. `claimingMacs`
    * lists the MACs that answered for the address. While another node holds the address, unknown MACs are assumed to be
    * that node's, since it may have several interfaces.
    */
-  among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
+  findForeignMac(
+    claimingMacs: readonly string[],
+    { mac, rivals }: ClusterNodesOnLan,
+    now: Millis,
+  ): string | undefined {
     const holders = rivals.filter(
       ({ tenure, isAway }) => tenure && isConfirmedOwnerOfLanAddress(tenure) && !isAway,
     )
-    const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
+    const ofOldAgents = holders.some((holder) => holder.mac === '') ? claimingMacs : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])
-      this.#nodes.set(each, now)
+      this.#nodeMacsSeenAt.set(each, now)
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
-    for (const [each, at] of this.#nodes)
-      if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
+    for (const [each, at] of this.#nodeMacsSeenAt)
+      if (!hasOldHolder && now > at + formerNodeMacTtlMs) this.#nodeMacsSeenAt.delete(each)
     // `holders` are the nodes whose records say that they hold the LAN address. Those records may be stale, so trust
-    // them only if some machine actually answers ARP or NDP for the address (`claims`).
-    const hasLivingHolder = holders.length > 0 && claims.length > 0
-    if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
+    // them only if some machine actually answers ARP or NDP for the address (`claimingMacs`).
+    const hasLivingHolder = holders.length > 0 && claimingMacs.length > 0
+    if (hasLivingHolder || this.#nodeMacsSeenAt.has(this.#lastSighting?.mac ?? ''))
+      this.#lastSighting = undefined
     const isHeld = this.#wasHeld || holders.length > 0
     this.#wasHeld = holders.length > 0
-    return isHeld || claims.some((each) => this.#nodes.has(each)) ? undefined : claims.toSorted()[0]
+    return isHeld || claimingMacs.some((each) => this.#nodeMacsSeenAt.has(each))
+      ? undefined
+      : claimingMacs.toSorted()[0]
   }
 
-  heard(mac: string, now: Millis): void {
-    this.#last = { mac, since: this.#last?.since ?? now, heardAt: now }
+  recordSighting(mac: string, now: Millis): void {
+    this.#lastSighting = { mac, since: this.#lastSighting?.since ?? now, heardAt: now }
   }
 
-  hasOne(now: Millis): boolean {
-    const { since = 0, heardAt = 0 } = this.#last ?? {}
-    const endAt = heardAt < since + strayMs ? since + unreportedMs : heardAt + rememberedMs
-    if (now >= endAt) this.#last = undefined
-    return this.#last !== undefined
+  hasForeignMachine(now: Millis): boolean {
+    const { since = 0, heardAt = 0 } = this.#lastSighting ?? {}
+    const endAt =
+      heardAt < since + strayPacketWindowMs ? since + reportDelayMs : heardAt + foreignMachineTtlMs
+    if (now >= endAt) this.#lastSighting = undefined
+    return this.#lastSighting !== undefined
   }
 
-  reported(now: Millis): ForeignMachine | undefined {
-    if (!this.hasOne(now) || !this.#last || now < this.#last.since + unreportedMs) return undefined
-    const { mac, heardAt } = this.#last
-    return { mac, freeAt: now < heardAt + silentMs ? undefined : heardAt + rememberedMs }
+  machineToReport(now: Millis): ForeignMachine | undefined {
+    if (
+      !this.hasForeignMachine(now) ||
+      !this.#lastSighting ||
+      now < this.#lastSighting.since + reportDelayMs
+    )
+      return undefined
+    const { mac, heardAt } = this.#lastSighting
+    return {
+      mac,
+      freeAt: now < heardAt + silenceThresholdMs ? undefined : heardAt + foreignMachineTtlMs,
+    }
   }
 }

@@ -81,14 +81,14 @@ export class LanAddressPlanner {
    * The LAN addresses that this agent has added. Tracked here because kernels before 5.18 do not record who added an
    * address.
    */
-  readonly #added = new Map<string, Address>()
+  readonly #addedAddresses = new Map<string, Address>()
   #outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
-  #facts: LanInterfaceInfo = { macs: new Map(), gateways: [] }
-  #dropped: readonly Address[] = []
+  #interfaceInfo: LanInterfaceInfo = { macs: new Map(), gateways: [] }
+  #addressesLosingReplies: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
   #plans: readonly PlanForLanAddress[] = []
-  /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
-  #table:
+  /** The desired nftables table for probing LAN addresses. Undefined until `updatePlans` first runs. */
+  #probeTable:
     | { readonly probed: readonly ProbedLanAddress[]; readonly state: TableContentsWithRevision }
     | undefined
 
@@ -98,27 +98,29 @@ export class LanAddressPlanner {
     this.#directory = directory
     this.requests = new RequestsForLanAddresses(context, base, directory)
     const stored = directory.listingsOf(context.config.self)
-    this.#outcomes = outcomesIn(stored)
+    this.#outcomes = restoreElectionOutcomes(stored)
     for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
-      if (tenure) this.#added.set(address.text, address)
-    base.kernel.keepTable({
+      if (tenure) this.#addedAddresses.set(address.text, address)
+    base.kernel.maintainTable({
       ...nftTableResource(context, lanAddressTable, () => {
-        if (base.kernel.isPurged || this.#table?.probed.length === 0) return undefined
-        return this.#table?.state ?? 'undecided'
+        if (base.kernel.isPurged || this.#probeTable?.probed.length === 0) return undefined
+        return this.#probeTable?.state ?? 'undecided'
       }),
-      spacingMs: 20,
+      writeIntervalMsMin: 20,
     })
   }
 
-  get isRequested(): boolean {
+  get hasLocalRequests(): boolean {
     return this.#plans.length > 0
   }
 
   /** The services' LAN addresses that are currently configured on this host's interfaces. */
-  get held(): HostAddress[] {
+  get heldAddresses(): HostAddress[] {
     return this.#base.kernel.interfaces
       .routableAddresses()
-      .filter(({ address }) => this.#added.has(address.text) && !this.#isHostAddress(address))
+      .filter(
+        ({ address }) => this.#addedAddresses.has(address.text) && !this.#isHostAddress(address),
+      )
   }
 
   /**
@@ -126,15 +128,15 @@ export class LanAddressPlanner {
    * because established connections to them may still lead to this host's containers.
    */
   get formerlyHeld(): Address[] {
-    return [...this.#added.values()].filter((address) => !this.#isHostAddress(address))
+    return [...this.#addedAddresses.values()].filter((address) => !this.#isHostAddress(address))
   }
 
   /**
    * The LAN addresses that need firewall rules. This includes every address that is still on an interface, even if no
    * service uses it. Without rules, the host's own ports would be exposed on that address.
    */
-  get layout(): ServiceRuleInputs['lan'] {
-    const held = this.held.map(({ address }) => address)
+  get ruleInputs(): ServiceRuleInputs['lan'] {
+    const held = this.heldAddresses.map(({ address }) => address)
     const served = this.#plans.filter(({ candidacy }) => candidacy)
     return distinct([...served.map(({ address }) => address), ...held]).map((address) => ({
       address,
@@ -143,7 +145,7 @@ export class LanAddressPlanner {
     }))
   }
 
-  get answerChecks(): LanReachabilityCheck[] {
+  get reachabilityChecks(): LanReachabilityCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
       // Check only IPv4 addresses. The check finds out whether rp_filter drops containers' replies to LAN clients, and
@@ -156,12 +158,14 @@ export class LanAddressPlanner {
   }
 
   get problems(): Problem[] {
-    const unheard = this.#containers.filter(({ backends }) =>
-      backends.some(({ address }) => includesAddress(this.#dropped, address)),
+    const unableToReply = this.#containers.filter(({ backends }) =>
+      backends.some(({ address }) => includesAddress(this.#addressesLosingReplies, address)),
     )
     return [
       ...this.#plans.flatMap(({ problems }) => problems),
-      ...unheard.map(({ name }) => ({ code: 'lan-answers-dropped', container: name }) as const),
+      ...unableToReply.map(
+        ({ name }) => ({ code: 'lan-answers-dropped', container: name }) as const,
+      ),
     ]
   }
 
@@ -169,37 +173,41 @@ export class LanAddressPlanner {
    * Returns the services' LAN addresses for which the nodes must elect a holder. An address stays in the list for a
    * while after its service has stopped, so that address conflicts are not forgotten.
    *
-   * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
+   * `addressesWithRules` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
-  contests(guarded: readonly Address[] | undefined): InputForLanAddressElection[] {
+  electionInputs(addressesWithRules: readonly Address[] | undefined): InputForLanAddressElection[] {
     const { liveness, cluster } = this.#base
-    const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
-    const { held } = this
+    const isCutOff = 2 * liveness.outages.size >= cluster.records.size && liveness.outages.size > 0
+    const { heldAddresses } = this
     const listed = this.#directory.listingsOf(this.#context.config.self)
-    const all = [...this.#plans, ...held, ...fastFlatMap(listed, ({ requests }) => requests)]
+    const all = [
+      ...this.#plans,
+      ...heldAddresses,
+      ...fastFlatMap(listed, ({ requests }) => requests),
+    ]
     return distinct(all.map(({ address }) => address)).map((address) => {
       const { candidacy } = this.#planAt(address) ?? {}
       const { tenure, takenAt = 0, stranger } = this.#outcomes.get(address.text) ?? {}
-      const ifindex = held.find((each) => each.address.text === address.text)?.ifindex ?? 0
-      const mayTake = !!candidacy?.mayTake && includesAddress(guarded ?? [], address)
+      const ifindex = heldAddresses.find((each) => each.address.text === address.text)?.ifindex ?? 0
+      const mayTake = !!candidacy?.mayTake && includesAddress(addressesWithRules ?? [], address)
       return {
         address,
-        candidacy: guarded && candidacy && { ...candidacy, mayTake, isCutOff },
+        candidacy: addressesWithRules && candidacy && { ...candidacy, mayTake, isCutOff },
         earlier: { tenure: ifindex > 0 ? tenure : undefined, takenAt, stranger, ifindex },
       }
     })
   }
 
   handle(event: LanEvent): void {
-    if (event.type === 'lan-read') this.#facts = event
-    if (event.type === 'lan-answers-checked') this.#dropped = event.dropped
+    if (event.type === 'lan-read') this.#interfaceInfo = event
+    if (event.type === 'lan-answers-checked') this.#addressesLosingReplies = event.dropped
     if (event.type !== 'lan-elected') return
     this.#outcomes = event.outcomes
-    for (const [text, address] of this.#added)
-      if (!event.outcomes.has(text) && !this.#base.kernel.interfaces.has(address))
-        this.#added.delete(text)
+    for (const [text, address] of this.#addedAddresses)
+      if (!event.outcomes.has(text) && !this.#base.kernel.interfaces.hasAddress(address))
+        this.#addedAddresses.delete(text)
     for (const { address } of this.#plans)
-      if (event.outcomes.get(address.text)?.tenure) this.#added.set(address.text, address)
+      if (event.outcomes.get(address.text)?.tenure) this.#addedAddresses.set(address.text, address)
   }
 
   /** Returns the LAN-related fields that this node publishes for a service. */
@@ -214,7 +222,7 @@ export class LanAddressPlanner {
    * Recomputes how this host handles each LAN address that its containers ask for. Returns true if the service list
    * that this node publishes needs updating.
    */
-  review(containers = this.#containers): boolean {
+  updatePlans(containers = this.#containers): boolean {
     const listed = () => this.#plans.map(({ requests, forwards }) => [[...requests], forwards])
     const before = listed()
     this.#containers = containers.filter(({ labels }) => labels.lan.length > 0)
@@ -225,28 +233,38 @@ export class LanAddressPlanner {
     return !isEqual(before, listed())
   }
 
-  #planFor(address: Address, published: readonly PublishedLanAddressRequest[]): PlanForLanAddress {
+  #planFor(
+    address: Address,
+    publishedRequests: readonly PublishedLanAddressRequest[],
+  ): PlanForLanAddress {
     const containers = this.#containers.filter((each) =>
       includesAddress(addressesOf(each), address),
     )
-    const cause = this.#whyNever(address)
+    const cause = this.#whyUnusable(address)
     if (cause) {
       const problems = [problemForRefusedLanAddress(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
-    const place = findHostAddressOnLan(this.#base, address)
-    const mac = place && this.#facts.macs.get(place.ifindex)
+    const hostAddressOnLan = findHostAddressOnLan(this.#base, address)
+    const mac = hostAddressOnLan && this.#interfaceInfo.macs.get(hostAddressOnLan.ifindex)
     return planHandlingOfLanAddress(
-      { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
+      {
+        address,
+        containers,
+        publishedRequests,
+        hostAddressOnLan,
+        mac,
+        outcome: this.#outcomes.get(address.text),
+      },
       { context: this.#context, base: this.#base, requests: this.requests },
     )
   }
 
-  #whyNever(address: Address): string | undefined {
+  #whyUnusable(address: Address): string | undefined {
     if (this.#isHostAddress(address)) return 'this host has it for another purpose'
     if (!this.#context.config.pools.some(({ prefix }) => prefix.family === address.family))
       return `the cluster has no IPv${address.family} pool`
-    return whyLanAddressIsReserved(this.#base, address, this.#facts.gateways)
+    return whyLanAddressIsReserved(this.#base, address, this.#interfaceInfo.gateways)
   }
 
   #updateTable(): void {
@@ -263,9 +281,12 @@ export class LanAddressPlanner {
         isMuted: !!tenure && !isConfirmedOwnerOfLanAddress(tenure),
       }
     })
-    if (isEqual(probed, this.#table?.probed)) return
-    const revision = (this.#table?.state.revision ?? 0) + 1
-    this.#table = { probed, state: { revision, contents: buildRulesToProbeLanAddresses(probed) } }
+    if (isEqual(probed, this.#probeTable?.probed)) return
+    const revision = (this.#probeTable?.state.revision ?? 0) + 1
+    this.#probeTable = {
+      probed,
+      state: { revision, contents: buildRulesToProbeLanAddresses(probed) },
+    }
   }
 
   #planAt({ text }: Address): PlanForLanAddress | undefined {
@@ -279,7 +300,7 @@ export class LanAddressPlanner {
       .some(
         ({ address, length, owned }) =>
           address.text === text &&
-          !(length === addressBits(family) && (owned || this.#added.has(text))),
+          !(length === addressBits(family) && (owned || this.#addedAddresses.has(text))),
       )
   }
 }
@@ -291,7 +312,9 @@ const distinct = (all: readonly Address[]): Address[] => [
   ...new Map(all.map((address) => [address.text, address])).values(),
 ]
 
-function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanAddressElectionOutcome> {
+function restoreElectionOutcomes(
+  listings: readonly ServiceListing[],
+): Map<string, LanAddressElectionOutcome> {
   const outcomes = new Map<string, LanAddressElectionOutcome>()
   // If several services request the same address, take its state from the service that had containers most recently.
   for (const { address, takenAt, stranger: mac } of listings

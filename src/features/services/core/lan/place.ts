@@ -14,11 +14,11 @@ export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAd
   const { interfaces } = kernel
   return interfaces.addresses().find((each) => {
     const { up, carrier } = interfaces.link(each.ifindex) ?? {}
-    const isThere = containsAddress(
+    const isOnSameLan = containsAddress(
       prefix(each.address.family, each.address.value, each.length),
       address,
     )
-    return isThere && up && carrier && !each.owned && each.address.text !== address.text
+    return isOnSameLan && up && carrier && !each.owned && each.address.text !== address.text
   })
 }
 

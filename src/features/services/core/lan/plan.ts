@@ -48,8 +48,8 @@ export interface InputForLanAddressPlan {
   readonly address: Address
   /** This host's containers that request `address` in their labels, oldest first. */
   readonly containers: readonly LocalServiceContainer[]
-  readonly published: readonly PublishedLanAddressRequest[]
-  readonly place: HostAddress | undefined
+  readonly publishedRequests: readonly PublishedLanAddressRequest[]
+  readonly hostAddressOnLan: HostAddress | undefined
   /** This host's MAC address on the LAN. Undefined until the interface has been read. */
   readonly mac: string | undefined
   readonly outcome: LanAddressElectionOutcome | undefined
@@ -67,58 +67,62 @@ interface Contender extends RivalForLanAddress {
 }
 
 export function planHandlingOfLanAddress(
-  situation: InputForLanAddressPlan,
+  input: InputForLanAddressPlan,
   deps: PlanDeps,
 ): PlanForLanAddress {
-  const { address, containers, published, place } = situation
+  const { address, containers, publishedRequests, hostAddressOnLan } = input
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
-  const { requests, sharing } = ownRequests(situation, deps)
+  const { requests, sharing } = buildOwnRequests(input, deps)
   const [owner] = sharing.admitted
-  const withOwner = new Set(
-    published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
+  const ownerNodes = new Set(
+    publishedRequests.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
   )
-  const isBesideOwner = ({ service }: LanAddressRequester) =>
+  const sharesNodeWithOwner = ({ service }: LanAddressRequester) =>
     requests.has(owner?.service ?? '') ||
-    withOwner.has(self) ||
-    published.some((each) => each.service === service && withOwner.has(each.node))
-  const forwards = (place ? sharing.admitted.filter(isBesideOwner) : []).flatMap(({ service }) => {
-    const targets = readyAddresses(byService.get(service) ?? [], address.family)
-    return targets.length > 0 ? { service, targets, ports: requests.get(service)?.ports ?? [] } : []
-  })
+    ownerNodes.has(self) ||
+    publishedRequests.some((each) => each.service === service && ownerNodes.has(each.node))
+  const forwards = (hostAddressOnLan ? sharing.admitted.filter(sharesNodeWithOwner) : []).flatMap(
+    ({ service }) => {
+      const targets = readyAddresses(byService.get(service) ?? [], address.family)
+      return targets.length > 0
+        ? { service, targets, ports: requests.get(service)?.ports ?? [] }
+        : []
+    },
+  )
   const served = forwards.map(({ service }) => service)
-  const contenders = contendersIn(published, deps)
+  const contenders = contendersIn(publishedRequests, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
-  const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
+  const holders = input.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
   // Find the services that are reachable at this address. They are the services of the node that holds the address or,
   // if no node does, of the best candidate to hold it.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByOldestService(sharing, { a, b }))
-  const stranger = strangerCause(situation, deps)
+  const foreignConflict = describeForeignConflict(input, deps)
   const causeFor = (service: string, own: readonly LocalServiceContainer[]): string | undefined => {
-    const clash = sharing.clashes.get(service)
-    if (clash) return ownerCause(clash, 'on one of these ports')
-    if (best.includes(service)) return place && stranger
+    const clash = sharing.portConflicts.get(service)
+    if (clash) return describeServiceConflict(clash, 'on one of these ports')
+    if (best.includes(service)) return hostAddressOnLan && foreignConflict
     if (readyAddresses(own, address.family).length === 0) return undefined
-    if (!place || !owner) return 'no host with a ready container is on that LAN'
+    if (!hostAddressOnLan || !owner) return 'no host with a ready container is on that LAN'
     const there = sharing.admitted.filter((each) => best.includes(each.service))
     const other = there.find((each) => !served.includes(each.service)) ?? there[0] ?? owner
-    return ownerCause(other, 'on another host')
+    return describeServiceConflict(other, 'on another host')
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
     return cause ? problemForRefusedLanAddress(address, own, cause) : []
   })
   const candidacy =
-    place && forwards.length > 0
+    hostAddressOnLan && forwards.length > 0
       ? {
-          ifindex: place.ifindex,
-          host: place.address,
-          mac: situation.mac ?? '',
+          ifindex: hostAddressOnLan.ifindex,
+          host: hostAddressOnLan.address,
+          mac: input.mac ?? '',
           rivals: contenders,
-          mayTake: situation.mac !== undefined && stranger === undefined,
-          ...turnOf({ self, served }, contenders, sharing),
+          mayTake: input.mac !== undefined && foreignConflict === undefined,
+          ...rankThisHost({ self, served }, contenders, sharing),
         }
       : undefined
   return { address, requests, forwards, candidacy, problems }
@@ -135,37 +139,44 @@ export const problemForRefusedLanAddress = (
   cause,
 })
 
-function ownRequests(
-  { address, containers, published, place, mac, outcome }: InputForLanAddressPlan,
+function buildOwnRequests(
+  {
+    address,
+    containers,
+    publishedRequests,
+    hostAddressOnLan,
+    mac,
+    outcome,
+  }: InputForLanAddressPlan,
   { context, requests: all }: PlanDeps,
 ): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
   // Start with the published requests for this LAN address. Mark this node's own requests as not running, because they
   // may be out of date. The loop below adds a fresh request for each service that does run here.
-  const applicants: LanAddressRequester[] = published
-    .filter(({ node }) => all.keepsPlace(node))
+  const requesters: LanAddressRequester[] = publishedRequests
+    .filter(({ node }) => all.keepsPriority(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
-    const old = published.find((each) => each.node === self && each.service === service)
+    const old = publishedRequests.find((each) => each.node === self && each.service === service)
     // While this host is off the LAN, make no new request for the LAN address, but keep an existing request. Older
     // requests win, so withdrawing a request and making it again could lose the address.
-    if (!place && !old) continue
+    if (!hostAddressOnLan && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...timestampsForRankingRequest(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...timestampsForRankingRequest(service, requesters, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
       stranger: outcome?.stranger?.mac ?? '',
     }
     requests.set(service, request)
-    applicants.push({ ...request, service, isRunning: true })
+    requesters.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: allocateLanPorts(applicants) }
+  return { requests, sharing: allocateLanPorts(requesters) }
 }
 
 function contendersIn(
@@ -178,13 +189,13 @@ function contendersIn(
     mac: (all.find(({ offer }) => offer) ?? all[0])?.mac ?? '',
     tenure: all.find(({ offer }) => offer?.tenure)?.offer?.tenure,
     takenAt: Math.max(...all.map(({ takenAt }) => takenAt)),
-    isAway: requests.isAway(node),
-    isAlive: base.liveness.of(node) === 'alive',
+    isAway: requests.hasLostLanAddresses(node),
+    isAlive: base.liveness.stateOf(node) === 'alive',
     served: all.flatMap(({ offer, service }) => (offer ? service : [])),
   }))
 }
 
-function turnOf(
+function rankThisHost(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
   sharing: LanPortAllocation,
@@ -198,13 +209,16 @@ function turnOf(
   }
 }
 
-const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string): string =>
+const describeServiceConflict = (
+  { service, isRunning }: LanAddressRequester,
+  where: string,
+): string =>
   isRunning
     ? `the service ${serviceDisplayName(service)} has it ${where}`
     : explainWhyAddressIsReserved(service)
 
-function strangerCause(
-  { outcome, published }: InputForLanAddressPlan,
+function describeForeignConflict(
+  { outcome, publishedRequests }: InputForLanAddressPlan,
   { context, base }: PlanDeps,
 ): string | undefined {
   if (outcome?.stranger) {
@@ -213,7 +227,7 @@ function strangerCause(
     const time = timeOfDay(freeAt + context.config.wallOffsetMs)
     return `the machine with the MAC address ${mac} has answered for it, and must stay silent until ${time} UTC`
   }
-  const witness = published.find(
+  const witness = publishedRequests.find(
     ({ node, stranger, isRunning }) => stranger && isRunning && node !== context.config.self,
   )
   if (!witness) return undefined

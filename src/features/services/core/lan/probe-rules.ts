@@ -43,34 +43,37 @@ export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: 
  */
 export function placeholderAddressForProbe(
   { family, value }: Address,
-  use: 'probe' | 'announce',
+  purpose: 'probe' | 'announce',
 ): Address {
-  const mark = use === 'probe' ? 0n : 127n
+  const mark = purpose === 'probe' ? 0n : 127n
   if (family === 4) return addressOf(4, (mark << 24n) | (value & 0xff_ffffn))
   const draft = (0x100n << 112n) | (mark << 48n) | (value & 0xffff_ffffn)
-  const balance = ((value % 0xffffn) - (draft % 0xffffn) + 0xffffn) % 0xffffn
-  return addressOf(6, draft | (balance << 32n))
+  const checksumAdjustment = ((value % 0xffffn) - (draft % 0xffffn) + 0xffffn) % 0xffffn
+  return addressOf(6, draft | (checksumAdjustment << 32n))
 }
 
 export function buildRulesToProbeLanAddresses(all: readonly ProbedLanAddress[]): NftTableContents {
-  const four = all.filter(({ address }) => address.family === 4)
-  const six = all.filter(({ address }) => address.family === 6)
-  const calls = all.map((each) => {
+  const ipv4Addresses = all.filter(({ address }) => address.family === 4)
+  const ipv6Addresses = all.filter(({ address }) => address.family === 6)
+  const clientTrackingRules = all.map((each) => {
     const to = `${nftFamilyKeyword[each.address.family]} daddr ${each.address.text}`
-    return `${to} ${on('iif', each)} meta pkttype host ct state new ${collect('callers', each)}`
+    return `${to} ${matchInterface('iif', each)} meta pkttype host ct state new ${recordMacStatement('callers', each)}`
   })
   return {
-    sets: [...setsOf('claims', six), ...setsOf('callers', all)],
+    sets: [...macAddressSets('claims', ipv6Addresses), ...macAddressSets('callers', all)],
     chains: [
-      ...chain('prerouting', calls),
-      ...chain('input', six.flatMap(discoveryInput)),
-      ...chain('output', six.flatMap(discoveryOutput)),
+      ...chain('prerouting', clientTrackingRules),
+      ...chain('input', ipv6Addresses.flatMap(ndpInput)),
+      ...chain('output', ipv6Addresses.flatMap(ndpOutput)),
     ],
     frames: {
-      sets: [...setsOf('claims', four), ...setsOf('callers', four)],
+      sets: [
+        ...macAddressSets('claims', ipv4Addresses),
+        ...macAddressSets('callers', ipv4Addresses),
+      ],
       chains: [
-        ...chain('input', four.flatMap(arpInput)),
-        ...chain('output', four.flatMap(arpOutput)),
+        ...chain('input', ipv4Addresses.flatMap(arpInput)),
+        ...chain('output', ipv4Addresses.flatMap(arpOutput)),
       ],
     },
     marker: /update @callers/,
@@ -81,8 +84,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   const { address, isMuted } = probed
   const request = `arp daddr ip ${address.text} arp operation request`
   return [
-    `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
-    `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
+    `${matchInterface('iif', probed)} arp saddr ip ${address.text} ${recordMacStatement('claims', probed, 'arp saddr ether')}`,
+    `${matchInterface('iif', probed)} ${request} arp saddr ip != ${address.text} ${recordMacStatement('callers', probed, 'arp saddr ether')}`,
     // `isMuted` means that this host is not yet confirmed as the LAN address's owner, so drop ARP requests for the
     // address. Drop them on every interface, because Linux would also answer on a second interface in the same LAN.
     ...(isMuted ? [`${request} drop`] : []),
@@ -97,28 +100,28 @@ function arpInput(probed: ProbedLanAddress): string[] {
 function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
-    `${on('oif', probed)} arp daddr ip ${placeholderAddressForProbe(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
+    `${matchInterface('oif', probed)} arp daddr ip ${placeholderAddressForProbe(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
   return [rewrite('probe', host), rewrite('announce', address)]
 }
 
 /** The nftables expression for the target address of a neighbour solicitation or advertisement. */
-const target = '@th,64,128'
+const ndpTargetExpr = '@th,64,128'
 const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
 
-function discoveryInput(probed: ProbedLanAddress): string[] {
-  const about = (type: string) =>
-    `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
+function ndpInput(probed: ProbedLanAddress): string[] {
+  const matchNdp = (type: string) =>
+    `icmpv6 type nd-neighbor-${type} ${matchInterface('iif', probed)} ${ndpTargetExpr} ${hexOf(probed.address)}`
   return [
-    `${about('advert')} ${collect('claims', probed)}`,
-    `${about('solicit')} ${collect('callers', probed)}`,
-    ...(probed.isMuted ? [`${about('solicit')} drop`] : []),
+    `${matchNdp('advert')} ${recordMacStatement('claims', probed)}`,
+    `${matchNdp('solicit')} ${recordMacStatement('callers', probed)}`,
+    ...(probed.isMuted ? [`${matchNdp('solicit')} drop`] : []),
   ]
 }
 
-function discoveryOutput(probed: ProbedLanAddress): string[] {
+function ndpOutput(probed: ProbedLanAddress): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
-    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderAddressForProbe(address, use))} ${target} set ${hexOf(address)}`
+    `icmpv6 type nd-neighbor-solicit ${matchInterface('oif', probed)} ${ndpTargetExpr} ${hexOf(placeholderAddressForProbe(address, use))} ${ndpTargetExpr} set ${hexOf(address)}`
   // To announce the address, rewrite the outgoing neighbour solicitation into an advertisement with the Override flag.
   // The value `ddff` in the reserved bits compensates for the changed fields, so that the ICMPv6 checksum stays valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
@@ -129,16 +132,16 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
  * Matches the interface by name if possible, and otherwise by index. The name is safer, because a saved ruleset that
  * uses an index fails to load until the interface exists.
  */
-const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
+const matchInterface = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
-const collect = (
+const recordMacStatement = (
   kind: MacAddressSetKind,
   { address }: ProbedLanAddress,
   mac = 'ether saddr',
 ): string => `update @${nameOfMacAddressSet(kind, address)} { ${mac} }`
 
-const setsOf = (
+const macAddressSets = (
   kind: MacAddressSetKind,
   all: readonly ProbedLanAddress[],
 ): NftTableObjects['sets'] =>

@@ -45,13 +45,13 @@ export class RequestsForLanAddresses {
    * A service's LAN address expires some time after its holder's agent goes down. This is the earliest upcoming
    * expiry.
    */
-  get expiryAt(): Millis {
-    const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
+  get nextExpiryAt(): Millis {
+    const missed = this.#services.size > 0 ? [...this.#base.liveness.outages.values()] : []
     const ends = missed.map(({ since }) => since + lanAddressLifetimeMs)
     return Math.min(...ends.filter((at) => at > this.#context.now))
   }
 
-  indexed(name: string): void {
+  reindexService(name: string): void {
     const listings = this.#directory.get(name)?.listings ?? []
     if (listings.some(([, { lan, requests }]) => lan.length + requests.length > 0))
       this.#services.add(name)
@@ -64,12 +64,14 @@ export class RequestsForLanAddresses {
    */
   byAddress(): Map<string, PublishedLanAddressRequest[]> {
     const { cluster, own } = this.#base
-    const isHere = (node: NodeId) =>
+    const isAtThisSite = (node: NodeId) =>
       node === this.#context.config.self ||
       isSameNatSite(cluster.records.record(node) ?? {}, own.underlay)
     const all = [...this.#services]
       .flatMap((service) => this.#directory.get(service)?.listings ?? [])
-      .flatMap(([node, listing]) => (isHere(node) ? this.#publishedIn(node, listing) : []))
+      .flatMap(([node, listing]) =>
+        isAtThisSite(node) ? this.#requestsInListing(node, listing) : [],
+      )
     return Map.groupBy(all, ({ address }) => address.text)
   }
 
@@ -77,29 +79,31 @@ export class RequestsForLanAddresses {
    * True if the node must have lost its LAN addresses, regardless of what it last published. Either its host is gone,
    * or its agent has been down long enough for the addresses to expire.
    */
-  isAway(node: NodeId): boolean {
-    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
+  hasLostLanAddresses(node: NodeId): boolean {
+    return (
+      isHostGone(this.#base.liveness.stateOf(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
+    )
   }
 
   /**
    * True while the node's requests for LAN addresses keep their priority over newer requests. They lose it once the
    * node has been down for too long.
    */
-  keepsPlace(node: NodeId): boolean {
+  keepsPriority(node: NodeId): boolean {
     return !this.#isDownFor(node, 1_000 * graceSecondsForEmptyService)
   }
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {
-    const missed = this.#base.liveness.missed.get(node)
+    const missed = this.#base.liveness.outages.get(node)
     return !!missed && isNodeDown(missed.state) && this.#context.now >= missed.since + durationMs
   }
 
-  #publishedIn(
+  #requestsInListing(
     node: NodeId,
     { service, containers, lan, requests }: ServiceListing,
   ): PublishedLanAddressRequest[] {
-    const isRunning = containers.length > 0 && !this.isAway(node)
-    return (requests.length > 0 ? requests : lan.map(impliedRequest)).map((request) => ({
+    const isRunning = containers.length > 0 && !this.hasLostLanAddresses(node)
+    return (requests.length > 0 ? requests : lan.map(requestForLegacyAgent)).map((request) => ({
       ...request,
       service,
       node,
@@ -114,7 +118,7 @@ export class RequestsForLanAddresses {
  * 0.2.0 never shares an address, so the request covers all ports. If the agent already holds the address, the request
  * gets top priority.
  */
-const impliedRequest = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
+const requestForLegacyAgent = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
   address,
   since: tenure ? 1 : 2 ** 32,
   behind: 2 ** 32,

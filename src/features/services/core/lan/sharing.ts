@@ -24,7 +24,7 @@ export interface LanPortAllocation {
    * The services that may not share the LAN address because of a port conflict. Maps each to the older service that
    * uses the port.
    */
-  readonly clashes: ReadonlyMap<string, LanAddressRequester>
+  readonly portConflicts: ReadonlyMap<string, LanAddressRequester>
 }
 
 /**
@@ -35,20 +35,22 @@ export interface LanPortAllocation {
  * - Its ports may go to a service that appears later, because that is probably the same service under a new name.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
-  const all = byAge(requests)
-  const isAwaited = ({ since, ports }: LanAddressRequester, at: number): boolean => {
+  const all = mergeRequestsOldestFirst(requests)
+  const mayBeRestarting = ({ since, ports }: LanAddressRequester, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
-    const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
+    const isReplaced = younger.some(
+      (each) => each.behind > since && portsOverlap(ports, each.ports),
+    )
     return !isReplaced && younger.some(({ behind }) => behind <= since)
   }
   const admitted: LanAddressRequester[] = []
-  const clashes = new Map<string, LanAddressRequester>()
-  for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {
-    const older = admitted.find(({ ports }) => sharePort(ports, each.ports))
-    if (older) clashes.set(each.service, older)
+  const portConflicts = new Map<string, LanAddressRequester>()
+  for (const each of all.filter((one, at) => one.isRunning || mayBeRestarting(one, at))) {
+    const older = admitted.find(({ ports }) => portsOverlap(ports, each.ports))
+    if (older) portConflicts.set(each.service, older)
     else admitted.push(each)
   }
-  return { admitted, clashes }
+  return { admitted, portConflicts }
 }
 
 /**
@@ -58,11 +60,11 @@ export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanP
 export function timestampsForRankingRequest(
   service: string,
   requests: readonly LanAddressRequester[],
-  seconds: number,
+  nowSeconds: number,
 ): Pick<LanAddressRequester, 'since' | 'behind'> {
-  const all = byAge(requests)
+  const all = mergeRequestsOldestFirst(requests)
   const own = all.find((each) => each.service === service)
-  const since = own?.since ?? Math.max(seconds, ...all.map((each) => each.since + 1))
+  const since = own?.since ?? Math.max(nowSeconds, ...all.map((each) => each.since + 1))
   const oldest = all.find(({ isRunning }) => isRunning)
   return { since, behind: Math.min(own?.behind ?? since, oldest?.since ?? since) }
 }
@@ -81,7 +83,9 @@ export function compareHostsByOldestService(
   return a.includes(differing.service) ? -1 : 1
 }
 
-const byAge = (requests: readonly LanAddressRequester[]): LanAddressRequester[] =>
+const mergeRequestsOldestFirst = (
+  requests: readonly LanAddressRequester[],
+): LanAddressRequester[] =>
   [...Map.groupBy(requests, ({ service }) => service)]
     .map(([service, all]) => {
       const running = all.filter(({ isRunning }) => isRunning)
@@ -95,7 +99,7 @@ const byAge = (requests: readonly LanAddressRequester[]): LanAddressRequester[] 
     })
     .sort((a, b) => a.since - b.since || compareStrings(a.service, b.service))
 
-const sharePort = (these: readonly PortRange[], those: readonly PortRange[]): boolean =>
+const portsOverlap = (these: readonly PortRange[], those: readonly PortRange[]): boolean =>
   these.some((a) =>
     those.some((b) => a.protocol === b.protocol && a.first <= b.last && b.first <= a.last),
   )
