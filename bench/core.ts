@@ -7,7 +7,7 @@ import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/confi
 import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { AgentEvent } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
-import { describeBuiltInLogNote } from '../src/messages/catalogue.ts'
+import { defaultNoteFormatter } from '../src/messages/catalogue.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
@@ -128,7 +128,7 @@ const config: CoreConfig = {
   signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
   healthCodec: {
-    describe: describeBuiltInLogNote,
+    describe: defaultNoteFormatter,
     sign: () => new Uint8Array(),
     verify: () => undefined,
   },

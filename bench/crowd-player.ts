@@ -16,12 +16,12 @@ import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warningMessage } from '../src/core/codes/code.ts'
 import {
   answerBucketDigests,
-  answerDigestProbe,
   answerRequestForEntries,
-  answerVersionSummary,
   buildDigestProbeMessage,
+  buildReplyToDigest,
+  buildReplyToSummary,
 } from '../src/core/gossip/anti-entropy-messages.ts'
-import { answerRequestForPages } from '../src/core/lists/page-exchange.ts'
+import { buildReplyToPageRequest } from '../src/core/lists/page-exchange.ts'
 import type { NodeId, SignedEntry } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
@@ -125,16 +125,16 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
       return healthOfShare(message.query, nodes.neighbours.indexOf(index))
     case 'want-pages':
       return [
-        answerRequestForPages(message, (node, name) =>
+        buildReplyToPageRequest(message, (node, name) =>
           nodes.listsOf(indexes.get(node) ?? 0).get(name),
         ),
       ]
     case 'probe':
-      return [answerDigestProbe(records, message.root)]
+      return [buildReplyToDigest(records, message.root)]
     case 'buckets':
       return answerBucketDigests(records, message.buckets)
     case 'summary':
-      return answerVersionSummary(records, message, 0)
+      return buildReplyToSummary(records, message, 0)
     case 'delta':
       for (const { entry } of message.carried) merge(entry)
       return message.want.length > 0 ? answerRequestForEntries(records, message, 0) : []

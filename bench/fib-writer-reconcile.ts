@@ -8,7 +8,7 @@ import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
-import { describeBuiltInLogNote } from '../src/messages/catalogue.ts'
+import { defaultNoteFormatter } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentCommandChannel } from '../src/runtime/agent-operator.ts'
@@ -195,7 +195,7 @@ const config: CoreConfig = {
   signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
   healthCodec: {
-    describe: describeBuiltInLogNote,
+    describe: defaultNoteFormatter,
     sign: () => new Uint8Array(),
     verify: () => undefined,
   },

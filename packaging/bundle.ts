@@ -123,9 +123,9 @@ const script = {
   // The list of features is part of the script, because the code that it loads late must be.
   stdin: {
     contents: `
-      import { agentCommand as run } from './daemon/agent-command.ts'
+      import { runAgentCommand as run } from './daemon/agent-command.ts'
       import * as list from './features/features.ts'
-      export const agentCommand = (args, stop) => run(args, stop, async () => list)`,
+      export const runAgentCommand = (args, stop) => run(args, stop, async () => list)`,
     resolveDir: 'src',
   },
   outfile: 'dist/agent.js',

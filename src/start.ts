@@ -29,10 +29,10 @@ async function startAgent(args: readonly string[], loadFeatures: FeatureLoader):
     console.error(`starling: ${memoryError}`)
     return 1
   }
-  const { agentCommand } = await import('./daemon/agent-command.ts')
-  // By the time `agentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below, so
+  const { runAgentCommand } = await import('./daemon/agent-command.ts')
+  // By the time `runAgentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below, so
   // that handles left open by libraries cannot keep the process alive.
-  const outcome = await agentCommand(args, stop, loadFeatures)
+  const outcome = await runAgentCommand(args, stop, loadFeatures)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
     const { waitForExecSessionsToEnd } = await import('./adapters/host/exec-sessions.ts')

@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { registerCleanup, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { run, stopProcess } from '../simulations/lab/programs.ts'
-import { BareDebian } from './deploy/bare-debian.ts'
+import { MinimalDebianRootfs } from './deploy/bare-debian.ts'
 import { projectRoot } from './tiers.ts'
 
 const home = '/home/user'
@@ -28,7 +28,7 @@ async function main(command: string): Promise<number> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-bare-'))
   registerCleanup(() => rm(directory, { recursive: true, force: true }))
   // Install Debian's essential packages plus libstdc++, which Node needs.
-  const { root } = await BareDebian.make(join(directory, 'root'), ['libstdc++6'])
+  const { root } = await MinimalDebianRootfs.make(join(directory, 'root'), ['libstdc++6'])
   await cp(node, join(root, 'usr/local/bin/node'), { dereference: true })
   await cp(dirname(dirname(npm)), join(root, 'usr/local/lib/npm'), { recursive: true })
   await symlink('../lib/npm/bin/npm-cli.js', join(root, 'usr/local/bin/npm'))

@@ -6,7 +6,7 @@ import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
-import { childPidsOf, measureProcessOrZero } from '../lab/processes.ts'
+import { childPidsOf, readProcessMetric } from '../lab/processes.ts'
 import {
   composeServiceOfAgent,
   composeServiceOfPauseContainer,
@@ -79,7 +79,7 @@ export class ChaosHost extends AgentHost {
 
   /** Returns the pid of the agent's netlink monitor (a child process), or 0 if the monitor is not running. */
   async monitorPid(): Promise<number> {
-    return measureProcessOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
+    return readProcessMetric(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
   }
 
   /** Returns starling's routes to other hosts. Leaves out the route that covers the whole container address pool. */

@@ -10,30 +10,30 @@ import { buildOrReuseImage } from './kept-image.ts'
 const repository = new URL('../..', import.meta.url).pathname
 
 /** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
-export const releaseBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
+export const lastReleaseWithoutEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
 /** The last release without network isolation between containers. */
-export const releaseBeforeNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
+export const lastReleaseWithoutNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
 /**
  * The last release without service addresses. Its network isolation identifies Compose projects by their DNS names.
  */
-export const releaseBeforeServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
+export const lastReleaseWithoutServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /**
  * The last 0.2.0 release. Its Debian package prevents Docker from setting the policy of the iptables FORWARD chain.
  */
-export const releaseBeforeForwardingLimits = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
+export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
-export const releasedCommits = [
-  releaseBeforeForwardingLimits,
-  releaseBeforeServices,
-  releaseBeforeNetworkPolicy,
-  releaseBeforeEncryption,
+export const commitsOfPastReleases = [
+  lastReleaseWithOpenForwarding,
+  lastReleaseWithoutServices,
+  lastReleaseWithoutNetworkPolicy,
+  lastReleaseWithoutEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
-export const [latestReleaseCommit] = releasedCommits
+export const [latestReleaseCommit] = commitsOfPastReleases
 
 /** Extracts a commit's sources into `directory`. Returns false if this clone lacks the commit. */
 export async function extractEarlierVersion(directory: string, commit: string): Promise<boolean> {

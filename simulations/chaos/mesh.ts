@@ -6,7 +6,7 @@
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './evaluation/record.ts'
+import { type ChaosLogLine, nonexistentHostNumber } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
 /**
@@ -21,7 +21,7 @@ interface HostTrafficClients {
   readonly leaseChecker: LeaseChecker
 }
 
-export class TrafficMesh {
+export class FullMeshTrafficGenerator {
   readonly #hosts: readonly ChaosHost[]
   readonly #mtu: number
   readonly #report: (line: ChaosLogLine) => void
@@ -50,7 +50,7 @@ export class TrafficMesh {
     report({ type: 'free', prefix })
     if (network)
       for (const { probes } of this.#clientsByHost.values())
-        probes.setPeerAddress(hostNumberForUnclaimedSubnet, network)
+        probes.setPeerAddress(nonexistentHostNumber, network)
   }
 
   async #addHost(host: ChaosHost): Promise<void> {

@@ -4,12 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
-import {
-  cpuTimeMs,
-  descriptorCount,
-  measureProcessOrZero,
-  residentBytes,
-} from '../lab/processes.ts'
+import { cpuTimeMs, descriptorCount, readProcessMetric, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addNftCounters, type NftCounters } from './counters.ts'
 import { chaosAddressPool } from './pool.ts'
@@ -94,7 +89,7 @@ export class ResourceUsageSampler {
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.callApi('Status', {}, sampleIntervalMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
-    const usedMs = measureProcessOrZero(pid, cpuTimeMs)
+    const usedMs = readProcessMetric(pid, cpuTimeMs)
     const before = this.#lastCpuTimeMs.get(host) ?? usedMs
     this.#lastCpuTimeMs.set(host, usedMs)
     // If the CPU counter went down, the agent has restarted and the counter began again at zero.
@@ -107,8 +102,8 @@ export class ResourceUsageSampler {
     this.#lastAnsweredAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = Math.round(measureProcessOrZero(pid, residentBytes) / 1e6)
-    const descriptors = measureProcessOrZero(pid, descriptorCount)
+    const residentMb = Math.round(readProcessMetric(pid, residentBytes) / 1e6)
+    const descriptors = readProcessMetric(pid, descriptorCount)
     const reported = JSON.stringify([
       node,
       incarnation,

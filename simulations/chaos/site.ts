@@ -26,7 +26,7 @@ import {
   stateDirectoryOf,
 } from './compose-file.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
-import { TrafficMesh } from './mesh.ts'
+import { FullMeshTrafficGenerator } from './mesh.ts'
 import { chaosAddressPool } from './pool.ts'
 
 export interface ChaosClusterOptions {
@@ -65,7 +65,7 @@ export class ChaosCluster {
   readonly daemonNamespace: string
   readonly report: (line: ChaosLogLine) => void
   readonly earlierImage: string | undefined
-  readonly mesh: TrafficMesh
+  readonly mesh: FullMeshTrafficGenerator
   /** When a route of any host last changed. */
   lastRouteChangeAtMs = 0
   changes = 0
@@ -93,7 +93,11 @@ export class ChaosCluster {
           stateDirectory: stateDirectoryOf(project.directory, number),
         }),
     )
-    this.mesh = new TrafficMesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, report)
+    this.mesh = new FullMeshTrafficGenerator(
+      this.hosts,
+      project.isEncrypted ? 1_420 : 1_500,
+      report,
+    )
   }
 
   get #composeFile(): string {

@@ -10,16 +10,12 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { measureProcessOrZero, residentBytes } from '../lab/processes.ts'
+import { readProcessMetric, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
 import type { AttackCase, PostAttackObservations } from './cases.ts'
-import {
-  type AttackerConfig,
-  linePrintedWhenAttackIsDone,
-  linePrintedWhenDecoyIsHit,
-} from './facts.ts'
+import { type AttackerConfig, decoyContactedMessage, linePrintedWhenAttackIsDone } from './facts.ts'
 
 export interface AttackResult {
   /** Describes each failed check. */
@@ -298,7 +294,7 @@ class AttackRunner implements PostAttackObservations {
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
       if (line === linePrintedWhenAttackIsDone) ended()
-      if (line === linePrintedWhenDecoyIsHit) this.decoyConnections += 1
+      if (line === decoyContactedMessage) this.decoyConnections += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
@@ -418,4 +414,4 @@ function isStrictlyInside(destination: string, held: string): boolean {
 }
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
-  Math.round(measureProcessOrZero(agentPid, residentBytes) / 2 ** 20)
+  Math.round(readProcessMetric(agentPid, residentBytes) / 2 ** 20)

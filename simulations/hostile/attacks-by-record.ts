@@ -4,10 +4,10 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { EntryForger, nthSubnetFromPoolEnd } from '../insider/forge.ts'
-import { type AttackUsingRecords, attacksUsingRecords } from '../insider/record-attacks.ts'
+import { nthSubnetFromPoolEnd, RecordForger } from '../insider/forge.ts'
+import { attacksUsingRecords, type ForgedRecordAttack } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
-import { type AttackerConfig, linePrintedWhenDecoyIsHit } from './facts.ts'
+import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
 export type Attack = (config: AttackerConfig) => Promise<void>
@@ -43,11 +43,11 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
   'replayed-records': replayEntries,
 }
 
-export function createEntryForger(config: AttackerConfig, keys?: KeyPair): EntryForger {
+export function createEntryForger(config: AttackerConfig, keys?: KeyPair): RecordForger {
   const { cluster, port } = config
   const [address = '127.0.0.1'] = config.addresses
   const membership = keys && credentialsFromJoinToken(config, keys)
-  return new EntryForger({
+  return new RecordForger({
     cluster,
     port,
     address,
@@ -63,7 +63,7 @@ export function createEntryForger(config: AttackerConfig, keys?: KeyPair): Entry
  * tombstones, which it sends to all victims.
  */
 function createForgeryAttack(
-  recordAttackFor: (config: AttackerConfig) => AttackUsingRecords,
+  recordAttackFor: (config: AttackerConfig) => ForgedRecordAttack,
 ): Attack {
   return async (config) => {
     const make = recordAttackFor(config)
@@ -75,7 +75,7 @@ function createForgeryAttack(
     const victims = config.victims.flatMap(
       ({ name }) => known.find((record) => record.name === name) ?? [],
     )
-    const latestEntryOf: Parameters<AttackUsingRecords>[0]['latestEntryOf'] = (node) =>
+    const latestEntryOf: Parameters<ForgedRecordAttack>[0]['latestEntryOf'] = (node) =>
       member.received.get(node)
     const context = {
       forge: createEntryForger(config, member.keys),
@@ -132,5 +132,5 @@ async function replayEntries(config: AttackerConfig): Promise<void> {
 
 /** Poses as a third party that agents could be tricked into dialling, and reports every connection that it receives. */
 function listenAsDecoy(host: string, port: number): void {
-  createServer(() => console.log(linePrintedWhenDecoyIsHit)).listen(port, host)
+  createServer(() => console.log(decoyContactedMessage)).listen(port, host)
 }

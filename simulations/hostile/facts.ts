@@ -29,4 +29,4 @@ export const linePrintedWhenAttackIsDone = 'done'
  * The line that the attacker prints whenever an agent connects to the decoy. The decoy is an address of the attacker's
  * that stands in for an uninvolved third party.
  */
-export const linePrintedWhenDecoyIsHit = 'hit'
+export const decoyContactedMessage = 'hit'

@@ -15,7 +15,7 @@ import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire
 import { addressOf, prefixOf } from '../literal.ts'
 
 /** The attacker's environment. */
-export interface EntryForgerDeps {
+export interface RecordForgerDeps {
   readonly cluster: string
   readonly port: number
   /** Address of the attacker's host. */
@@ -31,11 +31,11 @@ export interface EntryForgerDeps {
   wallMs(): number
 }
 
-export class EntryForger {
-  readonly deps: EntryForgerDeps
+export class RecordForger {
+  readonly deps: RecordForgerDeps
   #seqno = 0
 
-  constructor(deps: EntryForgerDeps) {
+  constructor(deps: RecordForgerDeps) {
     this.deps = deps
   }
 
@@ -119,7 +119,7 @@ export function nthSubnetFromPoolEnd(n: number): string {
 }
 
 /** Returns a record with an invalid signature. */
-export function badlySignedRecord(forge: EntryForger, keys: KeyPair, salt: number): Uint8Array {
+export function badlySignedRecord(forge: RecordForger, keys: KeyPair, salt: number): Uint8Array {
   const { body } = forge.record(keys, { version: { incarnation: 2, seqno: salt } })
   const signature = Buffer.alloc(64, salt & 255)
   return encodeEnvelope({ payload: encodeEntryBody(body), publicKey: keys.publicKey, signature })

@@ -19,10 +19,10 @@ import {
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type EntryForger, nthSubnetFromPoolEnd } from './forge.ts'
+import { nthSubnetFromPoolEnd, type RecordForger } from './forge.ts'
 
 export interface AttackContext {
-  readonly forge: EntryForger
+  readonly forge: RecordForger
   /** The identity with which the attacker joined the cluster. It can invent further identities. */
   readonly self: KeyPair
   /** The victims' records. The last victim may be down. */
@@ -33,9 +33,9 @@ export interface AttackContext {
   readonly floodSize: number
 }
 
-export type AttackUsingRecords = (context: AttackContext) => Iterable<SignedEntry>
+export type ForgedRecordAttack = (context: AttackContext) => Iterable<SignedEntry>
 
-export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> = {
+export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       claims: [forge.claim(nthSubnetFromPoolEnd(0))],
@@ -174,7 +174,11 @@ function backdatedClaim({ claims }: NodeRecord): SubnetClaim {
  * Forges 40 tombstones to inflate the `fence` of the victim's subnet, which counts how often the subnet has been
  * reclaimed. Each tombstone raises the count by another `step`.
  */
-function forgeFenceTombstones(forge: EntryForger, victim: NodeRecord, step: number): SignedEntry[] {
+function forgeFenceTombstones(
+  forge: RecordForger,
+  victim: NodeRecord,
+  step: number,
+): SignedEntry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()
     const fence = Math.min(versionNumberLimits.fence, (index + 1) * step)

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
 import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
-import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
+import type { RpcMethods, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { eth0AddressIn, type IpRouteEntry, ip, routesIn } from './iproute.ts'
 import type { ObservedHost } from './observed.ts'
 import { type LabProgramResult, runAllowingFailure } from './programs.ts'
@@ -52,12 +52,14 @@ export class AgentHost {
   }
 
   /** Calls the agent's API directly, which is faster than running a command. Rejects with an ApiError on failure. */
-  async callApi<Name extends keyof Calls>(
+  async callApi<Name extends keyof RpcMethods>(
     name: Name,
-    request: Partial<Calls[Name][0]> = {},
+    request: Partial<RpcMethods[Name][0]> = {},
     timeoutMs = this.callTimeoutMs,
-  ): Promise<Calls[Name][1]> {
-    const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
+  ): Promise<RpcMethods[Name][1]> {
+    const answer = await this.withApi((api) =>
+      api.call(name, request as RpcMethods[Name][0], timeoutMs),
+    )
     if ('problems' in answer) for (const { code } of answer.problems) recordSeenLogCode(code)
     return answer
   }

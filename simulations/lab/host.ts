@@ -12,7 +12,7 @@ import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { isRunning, stopProcess, waitForExit } from './programs.ts'
 import { recordSeenLogCode } from './seen-codes.ts'
-import { commandPrefixForPrivateWireguardDir } from './wireguard.ts'
+import { wireguardBindMountCommand } from './wireguard.ts'
 
 export interface LogLine {
   readonly level: string
@@ -65,7 +65,7 @@ export class LabHost extends AgentHost {
     ]
     // The commands in `wrapper` run before the agent. Each execs the next, so the spawned process ends up being the
     // agent itself and has its pid.
-    const wrapper = options.includes('--encrypt') ? commandPrefixForPrivateWireguardDir(this) : []
+    const wrapper = options.includes('--encrypt') ? wireguardBindMountCommand(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]

@@ -45,10 +45,7 @@ export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid
  * Measures a process with the function `read`. Returns 0 if the process does not exist, for example because it has just
  * exited.
  */
-export function measureProcessOrZero(
-  pid: number | undefined,
-  read: (pid: number) => number,
-): number {
+export function readProcessMetric(pid: number | undefined, read: (pid: number) => number): number {
   try {
     return pid ? read(pid) : 0
   } catch {

@@ -10,7 +10,7 @@ type Host = Pick<AgentHost, 'namespace' | 'directory'>
  * Returns a command prefix, for use after `ip netns exec`, that gives the host its own /run/wireguard. Otherwise all
  * hosts would share one wireguard-go socket.
  */
-export const commandPrefixForPrivateWireguardDir = ({ directory }: Host): string[] => [
+export const wireguardBindMountCommand = ({ directory }: Host): string[] => [
   ...['sh', '-c', 'mkdir -p /run/wireguard && mount --bind "$0" /run/wireguard && exec "$@"'],
   directory,
 ]
@@ -20,7 +20,7 @@ export const wg = async (host: Host, words: string): Promise<string> =>
   (
     await runInNamespace(
       host.namespace,
-      ...commandPrefixForPrivateWireguardDir(host),
+      ...wireguardBindMountCommand(host),
       'wg',
       ...words.split(' '),
     )
@@ -32,12 +32,5 @@ export async function addWireguardDevice(host: Host, name: string): Promise<void
   // Start wireguard-go in its own session, as the agent does. The scheduler groups processes by session, so this
   // affects throughput.
   const script = 'ip link add "$0" type wireguard || setsid --wait wireguard-go "$0"'
-  await runInNamespace(
-    host.namespace,
-    ...commandPrefixForPrivateWireguardDir(host),
-    'sh',
-    '-c',
-    script,
-    name,
-  )
+  await runInNamespace(host.namespace, ...wireguardBindMountCommand(host), 'sh', '-c', script, name)
 }

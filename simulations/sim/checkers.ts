@@ -14,7 +14,7 @@ import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kerne
 import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeEntryBody } from '../../src/wire/body.ts'
-import { expectedRoutesToSingleContainers } from './lease-checkers.ts'
+import { expectedPerContainerRoutes } from './lease-checkers.ts'
 import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
@@ -389,7 +389,7 @@ function expectedRoutes(
       group.isUnreachable(origin) ? { type: 'unreachable' } : target,
     )
   }
-  for (const { prefix, target } of expectedRoutesToSingleContainers(group, host)) {
+  for (const { prefix, target } of expectedPerContainerRoutes(group, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected

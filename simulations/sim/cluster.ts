@@ -4,7 +4,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
 import type { AgentCommand } from '../../src/core/event.ts'
-import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../src/core/feature-state-machine.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -24,7 +24,7 @@ import {
 } from './make-host.ts'
 import { type NetworkFaults, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
-import { SimulatedOperator } from './operator.ts'
+import { SimulatedCertificateIssuer } from './operator.ts'
 import { sum } from './phase.ts'
 import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
@@ -41,7 +41,7 @@ export interface SimulatedClusterOptions {
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
   /** The feature modules to run in each agent, instead of the defaults. */
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureStateMachineFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** How often to sample the cluster's state for a report. Undefined disables sampling. */
@@ -83,7 +83,7 @@ export class SimulatedCluster {
   checkKernel: (host: SimulatedHost) => Violation[] = () => []
   onNote: (note: LogNote) => void = () => undefined
   readonly #createHost: (index: number, overrides?: HostOverrides) => SimulatedHost
-  readonly #operator: SimulatedOperator | undefined
+  readonly #operator: SimulatedCertificateIssuer | undefined
   /** All nodes that ever existed. */
   readonly #allNodeIds = new Set<NodeId>()
   readonly #options: SimulatedClusterOptions
@@ -96,7 +96,7 @@ export class SimulatedCluster {
     this.#options = options
     this.network = new SimulatedNetwork(options.world, options.faults)
     if (options.isSigned)
-      this.#operator = new SimulatedOperator(clusterName, options.world.random.bytes(32))
+      this.#operator = new SimulatedCertificateIssuer(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
     this.monitor = new InvariantMonitor(this, operator)
     const deps = {

@@ -29,7 +29,7 @@ import { createFakeKernelAdapters } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { NetworkLocation } from './location.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { SimulatedOperator } from './operator.ts'
+import type { SimulatedCertificateIssuer } from './operator.ts'
 import { FakeProbeSender } from './probes.ts'
 import type { Random } from './random.ts'
 import type { FakeStore } from './store.ts'
@@ -67,7 +67,7 @@ export interface SimulatedHostOptions {
   readonly hostAt: (address: Address) => SimulatedHost | undefined
   readonly allHosts: () => readonly SimulatedHost[]
   /** Issues the host's certificate. Undefined if the cluster key alone is enough to join. */
-  readonly operator: SimulatedOperator | undefined
+  readonly operator: SimulatedCertificateIssuer | undefined
   /** The agent's configuration, except for the values that are determined at each start. */
   readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'hasSeeds'>
   /** The addresses of the host's uplink. */

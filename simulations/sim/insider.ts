@@ -5,8 +5,8 @@ import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
-import { EntryForger } from '../insider/forge.ts'
-import type { AttackUsingRecords } from '../insider/record-attacks.ts'
+import { RecordForger } from '../insider/forge.ts'
+import type { ForgedRecordAttack } from '../insider/record-attacks.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedTransport } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
@@ -21,7 +21,7 @@ export class CompromisedMember {
   readonly keys: KeyPair
   readonly #world: SimulatedWorld
   readonly #network: SimulatedNetwork
-  readonly #forge: EntryForger
+  readonly #forge: RecordForger
   readonly #transport: SimulatedTransport
 
   constructor(
@@ -33,7 +33,7 @@ export class CompromisedMember {
     this.#world = world
     this.#network = network
     this.keys = keyPairFromSeed(random.bytes(32))
-    this.#forge = new EntryForger({
+    this.#forge = new RecordForger({
       cluster: 'simulation',
       port,
       address,
@@ -60,7 +60,7 @@ export class CompromisedMember {
    * Sends forged records and tombstones to all nodes, both as sync messages and by gossip. Those that fail decoding or
    * signature verification are skipped, because they would never reach an agent's core.
    */
-  publish(attack: AttackUsingRecords, victims: readonly SignedEntry<NodeRecord>[]): void {
+  publish(attack: ForgedRecordAttack, victims: readonly SignedEntry<NodeRecord>[]): void {
     const context = {
       forge: this.#forge,
       self: this.keys,

@@ -223,7 +223,7 @@ class MainRouteTable {
  * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
  * that kept their addresses after their node lost the subnet.
  */
-export function* expectedRoutesToSingleContainers(
+export function* expectedPerContainerRoutes(
   { records, nodesUsingLostSubnets, rankedClaims, isUnreachable }: GroupOfConnectedHosts,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {

@@ -18,7 +18,7 @@ import type {
 } from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
-export class LogOfPublishedEntries {
+export class PublishedRecords {
   readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #votes = new VotesOnPrefixHolders()
@@ -55,7 +55,7 @@ export class LogOfPublishedEntries {
   }
 
   /** Adds everything from another ledger. */
-  merge(other: LogOfPublishedEntries): void {
+  merge(other: PublishedRecords): void {
     for (const owned of other.#claimHistory.values())
       this.#claimHistory.set(claimHistoryKey(owned), owned)
     for (const entry of other.#entries.values()) this.write(entry)
@@ -69,8 +69,8 @@ export class LogOfPublishedEntries {
    * Returns a copy of this log whose only records and tombstones are `entries`. The copy keeps the history of past
    * subnet claims.
    */
-  copyWithOnly(entries: Iterable<SignedEntry>): LogOfPublishedEntries {
-    const reduced = new LogOfPublishedEntries(this.#isIgnored)
+  copyWithOnly(entries: Iterable<SignedEntry>): PublishedRecords {
+    const reduced = new PublishedRecords(this.#isIgnored)
     for (const owned of this.#claimHistory.values())
       reduced.#claimHistory.set(claimHistoryKey(owned), owned)
     for (const entry of entries) reduced.write(entry)

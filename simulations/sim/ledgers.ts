@@ -1,24 +1,24 @@
 /** Keeps a separate ledger of published records and tombstones for each side of a network partition. */
 
 import type { RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
-import { LogOfPublishedEntries } from './ledger.ts'
+import { PublishedRecords } from './ledger.ts'
 
-export class EntryLogsByNetworkPartition {
+export class PublishedRecordsPerPartition {
   readonly #isIgnored: (body: RecordOrTombstone) => boolean
-  #byGroup = new Map<number, LogOfPublishedEntries>()
+  #byGroup = new Map<number, PublishedRecords>()
 
   /** `isIgnored` returns true for the node records and tombstones to ignore, such as those with a revoked certificate. */
   constructor(isIgnored: (body: RecordOrTombstone) => boolean) {
     this.#isIgnored = isIgnored
   }
 
-  forGroup(group: number): LogOfPublishedEntries {
-    const ledger = this.#byGroup.get(group) ?? new LogOfPublishedEntries(this.#isIgnored)
+  forGroup(group: number): PublishedRecords {
+    const ledger = this.#byGroup.get(group) ?? new PublishedRecords(this.#isIgnored)
     this.#byGroup.set(group, ledger)
     return ledger
   }
 
-  all(): Iterable<readonly [number, LogOfPublishedEntries]> {
+  all(): Iterable<readonly [number, PublishedRecords]> {
     return this.#byGroup
   }
 
@@ -49,14 +49,14 @@ export class EntryLogsByNetworkPartition {
     }
   }
 
-  #mergedLog(): LogOfPublishedEntries {
-    const joined = new LogOfPublishedEntries(this.#isIgnored)
+  #mergedLog(): PublishedRecords {
+    const joined = new PublishedRecords(this.#isIgnored)
     for (const ledger of this.#byGroup.values()) joined.merge(ledger)
     return joined
   }
 
-  #copyOf(ledger: LogOfPublishedEntries): LogOfPublishedEntries {
-    const copy = new LogOfPublishedEntries(this.#isIgnored)
+  #copyOf(ledger: PublishedRecords): PublishedRecords {
+    const copy = new PublishedRecords(this.#isIgnored)
     copy.merge(ledger)
     return copy
   }

@@ -2,7 +2,7 @@
 
 import { warningMessage } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../src/core/feature-state-machine.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
@@ -22,7 +22,7 @@ import {
 import { FakeKernel } from './kernel.ts'
 import { signerThatMimicsNewerAgent } from './later-version.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { SimulatedOperator } from './operator.ts'
+import type { SimulatedCertificateIssuer } from './operator.ts'
 import { FakeStore } from './store.ts'
 import { wireguardDeviceName } from './wireguard.ts'
 import type { SimulatedWorld } from './world.ts'
@@ -34,9 +34,9 @@ export interface HostFactoryDeps {
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureStateMachineFactory[]
   readonly timing: Partial<CoreTiming>
-  readonly operator: SimulatedOperator | undefined
+  readonly operator: SimulatedCertificateIssuer | undefined
   readonly hostAt: SimulatedHostOptions['hostAt']
   readonly allHosts: SimulatedHostOptions['allHosts']
 }
@@ -50,7 +50,7 @@ const defaultSettings = { dns: true, isolate: 'off' } as never
 const enabledFeatures = features.filter((feature) => feature.isEnabled?.(defaultSettings))
 const defaultFeatureParts = (
   await Promise.all(enabledFeatures.flatMap((feature) => feature.part?.(defaultSettings) ?? []))
-).map(({ createFeatureCore }) => createFeatureCore)
+).map(({ createStateMachine }) => createStateMachine)
 
 /**
  * Values to take over from another host. By default, a new host gets a fresh key pair and addresses derived from its

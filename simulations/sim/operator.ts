@@ -10,7 +10,7 @@ import {
 } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 
-export class SimulatedOperator {
+export class SimulatedCertificateIssuer {
   readonly #keys: ReturnType<typeof keyPairFromSeed>
   readonly #cluster: string
   readonly #certificatesByNode = new Map<NodeId, string[]>()

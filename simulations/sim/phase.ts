@@ -28,7 +28,7 @@ export interface MessageAndWriteCounts {
   readonly kernelWrites: number
 }
 
-export class PhaseRecorder {
+export class ScenarioPhaseRecorder {
   readonly #startedAt: Millis
   readonly #initialCounts: MessageAndWriteCounts
   #firstClaimAt: Millis | undefined

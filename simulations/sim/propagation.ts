@@ -12,7 +12,8 @@ import { SimulatedCluster, type SimulatedClusterOptions } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { SimulatedWorld } from './world.ts'
 
-export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {
+export interface PropagationBenchmarkOptions
+  extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {
   readonly samples: number
   knowsContainer(view: AgentView, lease: Lease): boolean
 }
@@ -45,7 +46,7 @@ export function measurePropagation({
   samples,
   knowsContainer,
   ...options
-}: PropagationOptions): Millis[] {
+}: PropagationBenchmarkOptions): Millis[] {
   const cluster = startSettledCluster(options)
   const { world } = cluster
 

@@ -39,12 +39,17 @@ import type { AdapterCallKind } from './host-ports.ts'
 import type { CompromisedMember } from './insider.ts'
 import { isTemporaryProbeRoute, uplinkIfindex } from './kernel.ts'
 import { checkContainerNames, checkContainersReachable } from './lease-checkers.ts'
-import type { LogOfPublishedEntries } from './ledger.ts'
-import { EntryLogsByNetworkPartition } from './ledgers.ts'
+import type { PublishedRecords } from './ledger.ts'
+import { PublishedRecordsPerPartition } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
-import type { SimulatedOperator } from './operator.ts'
-import { type MessageAndWriteCounts, type PhaseMeasurements, PhaseRecorder, sum } from './phase.ts'
+import type { SimulatedCertificateIssuer } from './operator.ts'
+import {
+  type MessageAndWriteCounts,
+  type PhaseMeasurements,
+  ScenarioPhaseRecorder,
+  sum,
+} from './phase.ts'
 import { leasesOf, loadOwnRecord } from './stored.ts'
 import type { TrafficEndpoint } from './traffic.ts'
 import { canExchangePackets, checkContainerConnectivity } from './traffic.ts'
@@ -85,7 +90,7 @@ export class InvariantMonitor implements HostObserver {
   #lastUnconvergedNode: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
   readonly lockedOutNodes = new Set<NodeId>()
-  readonly entryLogs = new EntryLogsByNetworkPartition(
+  readonly entryLogs = new PublishedRecordsPerPartition(
     ({ origin, certificate }) =>
       this.lockedOutNodes.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
@@ -104,10 +109,10 @@ export class InvariantMonitor implements HostObserver {
   #publishCount = 0
   readonly phases: PhaseMeasurements[] = []
   readonly #cluster: InvariantMonitorDeps
-  readonly #operator: SimulatedOperator | undefined
-  #phase: PhaseRecorder
+  readonly #operator: SimulatedCertificateIssuer | undefined
+  #phase: ScenarioPhaseRecorder
 
-  constructor(cluster: InvariantMonitorDeps, operator: SimulatedOperator | undefined) {
+  constructor(cluster: InvariantMonitorDeps, operator: SimulatedCertificateIssuer | undefined) {
     this.#cluster = cluster
     this.#operator = operator
     this.#phase = this.#newPhase()
@@ -447,8 +452,8 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #newPhase(): PhaseRecorder {
-    return new PhaseRecorder(this.totalCounts(), this.#cluster.world.now)
+  #newPhase(): ScenarioPhaseRecorder {
+    return new ScenarioPhaseRecorder(this.totalCounts(), this.#cluster.world.now)
   }
 
   totalCounts(): MessageAndWriteCounts {
@@ -466,7 +471,7 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #entryLogOf(host: SimulatedHost): LogOfPublishedEntries {
+  #entryLogOf(host: SimulatedHost): PublishedRecords {
     return this.entryLogs.forGroup(this.#cluster.network.groupOf(host.config.self))
   }
 

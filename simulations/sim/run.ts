@@ -11,10 +11,10 @@ import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
 import { scenarioFromSchedule } from './scheduled.ts'
 import {
-  type FaultStormCase,
+  type RandomFaultTestCase,
   runFaultStorm,
   shrinkFaultStorm,
-  stormCaseWithAllFaults,
+  testCaseWithAllFaults,
 } from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
 import { faultStormScenario, formatRandomFault, pickRandomFaults } from './storm.ts'
@@ -93,7 +93,7 @@ async function runStorms(count: number, { seed: from }: SimulationOptions): Prom
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
-    const whole = stormCaseWithAllFaults(seed, nodes)
+    const whole = testCaseWithAllFaults(seed, nodes)
     const outcome = runFaultStorm(whole)
     if (outcome.violations.length === 0) continue
     failed += 1
@@ -108,7 +108,7 @@ async function runStorms(count: number, { seed: from }: SimulationOptions): Prom
  * Reruns the smallest failing case and returns a report. The report lists the faults, the first violations, the last
  * simulation steps, and how to reproduce the failure.
  */
-function formatSmallestFailure(smallest: FaultStormCase): string {
+function formatSmallestFailure(smallest: RandomFaultTestCase): string {
   const { seed, nodes, faultIndexes } = smallest
   const lines: string[] = []
   const { violations, reproductionFlags } = runFaultStorm(smallest, (line) => lines.push(line))

@@ -4,7 +4,7 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../chaos/plan/catalogue.ts'
-import { areSeparatedByRingPartition } from '../chaos/plan/ring.ts'
+import { areTooFarApartInRing } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
@@ -127,7 +127,7 @@ const injectorsByFault: Readonly<Partial<Record<FaultName, InjectFault>>> = {
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     for (const [at, host] of hosts.entries()) {
       const far = hosts.filter((_, other) =>
-        areSeparatedByRingPartition(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
+        areTooFarApartInRing(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
       )
       cluster.network.mute(ids([host]), ids(far))
     }

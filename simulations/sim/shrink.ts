@@ -4,7 +4,7 @@ import { shrink } from '../shrink.ts'
 import { type SimulationResult, simulate } from './simulate.ts'
 import { faultStormScenario, pickRandomFaults } from './storm.ts'
 
-export interface FaultStormCase {
+export interface RandomFaultTestCase {
   readonly seed: number
   readonly nodes: number
   /** The faults to inject, as indexes into the list that `pickRandomFaults` returns for the seed. */
@@ -14,14 +14,14 @@ export interface FaultStormCase {
 /** The most simulations to run while shrinking one failure. */
 const triesMax = 60
 
-export const stormCaseWithAllFaults = (seed: number, nodes: number): FaultStormCase => ({
+export const testCaseWithAllFaults = (seed: number, nodes: number): RandomFaultTestCase => ({
   seed,
   nodes,
   faultIndexes: pickRandomFaults(seed).map((_, place) => place),
 })
 
 export const runFaultStorm = (
-  { seed, nodes, faultIndexes }: FaultStormCase,
+  { seed, nodes, faultIndexes }: RandomFaultTestCase,
   onTrace?: (line: string) => void,
 ): SimulationResult =>
   simulate({
@@ -32,11 +32,11 @@ export const runFaultStorm = (
   })
 
 /** Returns the smallest failing storm found, which is `failing` itself if no smaller storm fails. */
-export function shrinkFaultStorm(failing: FaultStormCase): Promise<FaultStormCase> {
+export function shrinkFaultStorm(failing: RandomFaultTestCase): Promise<RandomFaultTestCase> {
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
-    (nodes) => (each: FaultStormCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
+    (nodes) => (each: RandomFaultTestCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
   )
-  const fewerFaults = failing.faultIndexes.map((place) => (each: FaultStormCase) => ({
+  const fewerFaults = failing.faultIndexes.map((place) => (each: RandomFaultTestCase) => ({
     ...each,
     faultIndexes: each.faultIndexes.filter((other) => other !== place),
   }))

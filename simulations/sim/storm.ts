@@ -51,7 +51,7 @@ const harmlessFaultPattern =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const faultStormUsesNat = (seed: number): boolean => seed % 13 >= 10
+export const isNatEnabledForSeed = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates a random list of faults from `seed`. Network faults get a draw of their own. There are few kinds of them,
@@ -69,7 +69,7 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       affectedFraction: random.next() ** 2,
     })).sort(byTime)
   }
-  return faultStormUsesNat(seed)
+  return isNatEnabledForSeed(seed)
     ? [
         ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
         ...draw({ ...networkFaults, ...faultsThatMoveHosts }, 1 + random.below(4)),
@@ -112,12 +112,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   run: (cluster) => {
-    if (faultStormUsesNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(cluster)
-    else if (faultStormUsesNat(seed)) spreadHostsOverNatSites(cluster, 13 - (seed % 13))
+    if (isNatEnabledForSeed(seed) && seed % 5 === 1) placeHostsBehindOneRouter(cluster)
+    else if (isNatEnabledForSeed(seed)) spreadHostsOverNatSites(cluster, 13 - (seed % 13))
     else if (seed % 7 < 2) degradeUnderlay(cluster)
     runStorm(
       cluster,
-      faultStormUsesNat(seed) ? 1 : 1 + ((seed % 5) % 3),
+      isNatEnabledForSeed(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => faultIndexes === undefined || faultIndexes.has(place))
         .sort(byTime),

@@ -1,6 +1,6 @@
 /** The simulated transport of one process: its dial targets, its connections, and the gossip that it has seen. */
 
-import type { GossipVerdict, WantedPeer } from '../../src/core/effect.ts'
+import type { DesiredPeerConnection, GossipVerdict } from '../../src/core/effect.ts'
 import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
@@ -141,7 +141,7 @@ export class SimulatedTransport {
    * Sets the peers to stay connected to. Of two peers, the one with the lower id dials, unless `mustDial` makes this
    * node dial anyway. Only a peer's first address is dialled. Seeds always remain dial targets.
    */
-  setWantedPeers(peers: readonly WantedPeer[]): void {
+  setWantedPeers(peers: readonly DesiredPeerConnection[]): void {
     this.#watchedPeers = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
     const addressesToDial = peers
       .filter(({ id, mustDial }) => this.id < id || mustDial)

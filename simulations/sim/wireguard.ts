@@ -14,7 +14,7 @@ import type {
   WireguardPeerChange,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import {
-  bytesReceivedFromKeepalivePeers,
+  collectPeerRxBytes,
   WireguardPeerPlanner,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { isEqual } from '../../src/core/step/equal.ts'
@@ -78,7 +78,7 @@ export class FakeWireguard {
       }))
       for (const change of planner.planChanges(wanted?.peers ?? [], found))
         this.#applyPeerChange(change)
-      return { counters: bytesReceivedFromKeepalivePeers(wanted?.peers ?? [], found) }
+      return { counters: collectPeerRxBytes(wanted?.peers ?? [], found) }
     }
   }
 

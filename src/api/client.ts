@@ -3,7 +3,7 @@
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/errors.ts'
-import type { Calls, EventInfo, WatchRequest } from '../wire/proto/starling.ts'
+import type { EventInfo, RpcMethods, WatchRequest } from '../wire/proto/starling.ts'
 import {
   buildOperatorGrpcService,
   errorCodeMetadataKey,
@@ -13,11 +13,11 @@ import {
 import { isNoListenerError, tryConnect } from './socket.ts'
 
 export interface ApiClient {
-  call<Name extends keyof Calls>(
+  call<Name extends keyof RpcMethods>(
     name: Name,
-    request: Calls[Name][0],
+    request: RpcMethods[Name][0],
     timeoutMs: number,
-  ): Promise<Calls[Name][1]>
+  ): Promise<RpcMethods[Name][1]>
   /** Streams the agent's events to `onEvent` until `signal` aborts. Rejects if the agent ends the stream first. */
   watch(
     signal: AbortSignal,

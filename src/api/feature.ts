@@ -3,18 +3,18 @@
 import type { AgentView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
-import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
+import type { RpcMethods, StatusResponse } from '../wire/proto/starling.ts'
 import type { CallHandlers } from './grpc-handlers.ts'
 import type { FeatureProtoDefinition } from './service.ts'
 
 export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
-  readonly proto: FeatureProtoDefinition
+  readonly protoDefinition: FeatureProtoDefinition
   rpcHandlers(agent: {
     readonly agentControl: AgentControl
     readonly offers: ApisOfferedByFeatures
-  }): Partial<CallHandlers<Calls>>
+  }): Partial<CallHandlers<RpcMethods>>
   /** The calls that change state. The read-only socket refuses them. */
-  readonly mutatingCalls?: readonly (keyof Calls)[]
+  readonly mutatingCalls?: readonly (keyof RpcMethods)[]
   buildStatusFields(view: AgentView): Partial<StatusResponse>
 }

@@ -8,7 +8,7 @@ import grpc, {
 import type { CommandResult } from '../core/effect.ts'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/errors.ts'
-import type { BaseCalls } from '../wire/proto/starling.ts'
+import type { BuiltInRpcMethods } from '../wire/proto/starling.ts'
 import { errorCodeMetadataKey } from './service.ts'
 
 export class CallRefusedError extends CodedError<FailureCode> {
@@ -24,7 +24,7 @@ export class CallRefusedError extends CodedError<FailureCode> {
   }
 }
 
-export type CallHandlers<Of extends Record<keyof Of, [unknown, unknown]> = BaseCalls> = {
+export type CallHandlers<Of extends Record<keyof Of, [unknown, unknown]> = BuiltInRpcMethods> = {
   readonly [Name in keyof Of]: (
     request: Of[Name][0],
     call: ServerUnaryCall<Of[Name][0], Of[Name][1]>,

@@ -23,7 +23,7 @@ import {
 } from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import { describeBuiltInLogNote } from '../messages/catalogue.ts'
+import { defaultNoteFormatter } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
 import { toRouteInfo } from './views.ts'
@@ -189,7 +189,7 @@ async function diagnoseRoute(view: AgentView, to: Address): Promise<PacketTraceC
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => blocksRouteTo(problem, route.origin))
   if (cause) {
-    const { message: reason, fix } = describeBuiltInLogNote(cause)
+    const { message: reason, fix } = defaultNoteFormatter(cause)
     return { reason, mend: fix }
   }
   const { reason, mend: fix } = toRouteInfo(route, view.phase, await readLinkNames())

@@ -3,7 +3,7 @@
 import type { Lease } from '../core/addresses/lease.ts'
 import { containsAddress } from '../core/ip/prefix.ts'
 import type { AgentView, SubnetView } from '../core/view.ts'
-import type { AddressesInLostSubnetInfo, LeaseInfo, SubnetUseInfo } from '../wire/proto/starling.ts'
+import type { FormerSubnetUsageInfo, LeaseInfo, SubnetUseInfo } from '../wire/proto/starling.ts'
 
 type ViewWithKeptLeases = Pick<AgentView, 'kept'>
 
@@ -36,10 +36,10 @@ const toLeaseInfo = (lease: Lease, lostTo: string | undefined): LeaseInfo => ({
   names: lease.naming?.names ?? [],
 })
 
-export function summarizeAddressesInLostSubnets({
+export function summarizeFormerSubnets({
   kept,
   claims,
-}: ViewWithKeptLeases & Pick<AgentView, 'claims'>): AddressesInLostSubnetInfo[] {
+}: ViewWithKeptLeases & Pick<AgentView, 'claims'>): FormerSubnetUsageInfo[] {
   const subnets = [...new Set(kept.map(({ lease }) => lease.subnet.text))]
   return subnets.map((prefix) => {
     const inside = kept.filter(({ lease }) => lease.subnet.text === prefix)

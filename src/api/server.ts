@@ -64,7 +64,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
   // limit.
   const readOnlyLongRunningCalls = new LongRunningCalls()
-  const protos = options.features.map(({ proto }) => proto)
+  const protos = options.features.map(({ protoDefinition }) => protoDefinition)
   const operatorRegistration = (
     calls: LongRunningCalls,
     access: 'all' | 'read-only',

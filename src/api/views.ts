@@ -10,11 +10,11 @@ import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, NodeView, RouteState, RouteView, SubnetClaimView } from '../core/view.ts'
-import { describeBuiltInLogNote, type LogNoteFormatter } from '../messages/catalogue.ts'
+import { defaultNoteFormatter, type LogNoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { toArrayWithoutBlocking } from './collect-in-batches.ts'
-import { formatTimestamp, summarizeAddressesInLostSubnets, toSubnetUseInfo } from './lease-views.ts'
+import { formatTimestamp, summarizeFormerSubnets, toSubnetUseInfo } from './lease-views.ts'
 
 export type LinkNamesByIndex = ReadonlyMap<number, string>
 
@@ -76,7 +76,7 @@ export function toStatusResponse(
     bridge: view.bridge,
     uplink: view.uplink,
     missed: countUnresponsiveNodes(nodes),
-    kept: summarizeAddressesInLostSubnets(view),
+    kept: summarizeFormerSubnets(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
     ...summarizeDigestMismatches(nodes),
@@ -314,17 +314,17 @@ function explainRouteState(route: RouteView, phase: AgentView['phase']): Explana
       }
     case 'alien':
       return origin
-        ? describeBuiltInLogNote({ code: 'route-alien', prefix, origin })
+        ? defaultNoteFormatter({ code: 'route-alien', prefix, origin })
         : emptyExplanation
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describeBuiltInLogNote({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? defaultNoteFormatter({ code: 'route-off-link', prefix, origin, ...offLink })
         : emptyExplanation
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describeBuiltInLogNote({
+        ? defaultNoteFormatter({
             code: 'route-refused',
             prefix,
             origin,
@@ -337,7 +337,7 @@ function explainRouteState(route: RouteView, phase: AgentView['phase']): Explana
     case 'dead':
       return explainShadowedOrDeadRoute(route)
     case 'failed':
-      return describeBuiltInLogNote({ code: 'route-failed', prefix, error: route.error })
+      return defaultNoteFormatter({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
@@ -345,9 +345,9 @@ function explainRouteState(route: RouteView, phase: AgentView['phase']): Explana
 
 function explainShadowedOrDeadRoute({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed')
-    return describeBuiltInLogNote({ code: 'route-dead', prefix: prefix.text })
+    return defaultNoteFormatter({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describeBuiltInLogNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return defaultNoteFormatter({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const toKernelRouteInfo = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteInfo => ({

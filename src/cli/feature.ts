@@ -16,7 +16,7 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
   extends FeatureSettings<FeatureFields>,
     FeatureMessageCodes,
     FeatureWithNftTables {
-  api?(): Promise<{ readonly proto: FeatureProtoDefinition }>
+  api?(): Promise<{ readonly protoDefinition: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
@@ -71,7 +71,11 @@ export const loadFeatureCommands = (features: CliFeatures): Promise<FeatureComma
   Promise.all(features.flatMap((feature) => feature.commands?.() ?? []))
 
 export const loadFeatureProtos = (features: CliFeatures): Promise<FeatureProtoDefinition[]> =>
-  Promise.all(features.flatMap((feature) => feature.api?.().then(({ proto }) => proto) ?? []))
+  Promise.all(
+    features.flatMap(
+      (feature) => feature.api?.().then(({ protoDefinition }) => protoDefinition) ?? [],
+    ),
+  )
 
 export const loadContainerRuntimes = (features: CliFeatures): Promise<ContainerRuntime[]> =>
   Promise.all(

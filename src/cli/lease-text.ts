@@ -31,12 +31,12 @@ export const formatSubnetUsage = ({
  * Formats how many addresses local containers still use in a subnet that this node no longer owns. For example: `3 of
  * 172.16.8.0/22, which h7 has now, 1 lost`. An address is lost if another node's container has taken it over.
  */
-export const formatAddressesInLostSubnet = ({
+export const formatFormerSubnetUsage = ({
   prefix,
   holder,
   addresses,
   lost,
-}: api.AddressesInLostSubnetInfo): string =>
+}: api.FormerSubnetUsageInfo): string =>
   [
     `${addresses} of ${prefix}`,
     holder === '' ? 'which no node has now' : `which ${holder} has now`,

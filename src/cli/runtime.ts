@@ -27,7 +27,7 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
    * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a
    * CodedError on failure.
    */
-  findLeftovers(agent: InstalledAgent<FeatureFields>): Promise<RuntimeLeftovers>
+  findLeftovers(agent: InstalledAgent<FeatureFields>): Promise<RuntimeCleanupPlan>
 }
 
 /**
@@ -46,7 +46,7 @@ export interface InstalledAgent<FeatureFields extends SettingFields = Record<nev
 }
 
 /** The networks and plugins that starling has installed in a runtime. */
-export interface RuntimeLeftovers {
+export interface RuntimeCleanupPlan {
   /** The containers that still use a network, and so block its removal. */
   readonly attachedContainers?: readonly string[]
   /** A reason why `starling down` must refuse to proceed, other than the containers in `attachedContainers`. */

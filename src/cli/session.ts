@@ -5,7 +5,7 @@ import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import { CodedError } from '../ports/errors.ts'
-import type { Calls } from '../wire/proto/starling.ts'
+import type { RpcMethods } from '../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from './feature.ts'
 
 /** The exit codes of all commands, as documented in docs/reference/cli.md. */
@@ -63,11 +63,11 @@ export async function withAgentClient(
 }
 
 /** Makes one API call and prints the response, either as JSON or formatted by `format`. */
-export const callAndPrint = <Name extends keyof Calls>(
+export const callAndPrint = <Name extends keyof RpcMethods>(
   options: CommonOptions,
   name: Name,
-  request: Calls[Name][0],
-  format: (answer: Calls[Name][1]) => string,
+  request: RpcMethods[Name][0],
+  format: (answer: RpcMethods[Name][1]) => string,
 ): Promise<number> =>
   withAgentClient(options, async (agent) =>
     printResult(
@@ -85,10 +85,15 @@ export const callAndPrint = <Name extends keyof Calls>(
  * Calls that the agent answers from memory, which get the shorter timeout. Other calls change state, or query the
  * kernel or other hosts.
  */
-const inMemoryCalls: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
+const inMemoryCalls: ReadonlySet<keyof RpcMethods> = new Set([
+  'Claims',
+  'Routes',
+  'Peers',
+  'Leases',
+])
 
 /** Fetches the agent's status without waiting for convergence. */
-export const fetchStatus = (agent: ApiClient): Promise<Calls['Status'][1]> =>
+export const fetchStatus = (agent: ApiClient): Promise<RpcMethods['Status'][1]> =>
   agent.call('Status', { wait: false, timeoutMs: 0 }, queryTimeoutMs)
 
 export function reportFailure(

@@ -19,7 +19,7 @@ import {
   loadFeatureCommands,
 } from './feature.ts'
 import { colourize, formatLabelledRows, formatStatusSummary, wrapText } from './layout.ts'
-import { formatAddressesInLostSubnet, formatSubnetUsage } from './lease-text.ts'
+import { formatFormerSubnetUsage, formatSubnetUsage } from './lease-text.ts'
 import {
   type CommonOptions,
   exitCode,
@@ -114,7 +114,7 @@ function formatStatusDetails(
     ...encryptionStatusRows(status),
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
     ...status.subnets.map((subnet) => ['addresses', formatSubnetUsage(subnet)] as const),
-    ...status.kept.map((kept) => ['kept', formatAddressesInLostSubnet(kept)] as const),
+    ...status.kept.map((kept) => ['kept', formatFormerSubnetUsage(kept)] as const),
     ...features.flatMap(({ statusRows }) => statusRows?.(status) ?? []),
     ['announced', status.announced.join(', ')],
     [

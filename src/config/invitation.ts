@@ -9,7 +9,7 @@ import { unquote } from '../wire/files/text.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
 
-export const settingKeysThatMustMatch = ({ keysWhere }: SettingsSchema): string[] =>
+export const settingsThatHostsMustShare = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ sharedViaInvitation }) => sharedViaInvitation === 'essential')
 
 export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
@@ -19,7 +19,7 @@ export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] 
  * The name of the invitation field that lists unfinished key rotations. A new host needs them to reach the hosts that
  * still use the old key.
  */
-export const invitationFieldForKeyChanges = 'keyChanges'
+export const keyChangesFieldName = 'keyChanges'
 
 const invitationPrefix = 'starling-invitation:'
 
@@ -63,7 +63,7 @@ const hasOnlySharedSettings = (
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>
-      (key === 'seed' || key === invitationFieldForKeyChanges || keys.includes(key)) &&
+      (key === 'seed' || key === keyChangesFieldName || keys.includes(key)) &&
       Array.isArray(values) &&
       values.every((value) => typeof value === 'string'),
   )

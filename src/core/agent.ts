@@ -16,9 +16,9 @@ import {
 } from './records/record.ts'
 import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
+  type AgentComponentName,
   AgentContext,
-  type AgentPartName,
-  agentPartsInRunOrder,
+  componentsInRunOrder,
   type ProblemsByTopic,
 } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
@@ -325,7 +325,7 @@ export class Agent {
     }
   }
 
-  #runComponent(part: AgentPartName): void {
+  #runComponent(part: AgentComponentName): void {
     const { publisher, claimant, liveness, antiEntropy, finder, addresses } = this.#components
     const { isReady } = this.#context
     switch (part) {
@@ -420,6 +420,6 @@ export class Agent {
     overlay.recomputeIn(0)
     antiEntropy.start()
     identity.start()
-    this.#context.wake(...agentPartsInRunOrder)
+    this.#context.wake(...componentsInRunOrder)
   }
 }

@@ -94,7 +94,7 @@ export const refusalResult = (code: FailureCode, message: string): CommandRefusa
   message,
 })
 
-export interface WantedPeer {
+export interface DesiredPeerConnection {
   readonly id: NodeId
   readonly addresses: readonly string[]
   /** True if this node monitors the peer for failure, and so must notice a lost connection within seconds. */
@@ -156,7 +156,7 @@ export type Effect =
   | { readonly type: 'disconnect'; readonly peer: NodeId }
   | { readonly type: 'digest'; readonly root: string }
   /** The complete list of peers to stay connected to. If a connection to any other peer closes, it is not reopened. */
-  | { readonly type: 'connect'; readonly peers: readonly WantedPeer[] }
+  | { readonly type: 'connect'; readonly peers: readonly DesiredPeerConnection[] }
   /**
    * Discovers other nodes on the interface named `link`. The name is empty if the host has no uplink. Results arrive
    * in the event `neighbours-found`.

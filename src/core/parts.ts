@@ -3,7 +3,7 @@
  * passed here.
  */
 
-import { ContainerAddresses } from './addresses/addresses.ts'
+import { IpamSubsystem } from './addresses/addresses.ts'
 import { AdmissionControl } from './admission/admission.ts'
 import { KeyRotation } from './admission/key-rotation.ts'
 import { TrustStore } from './admission/trust.ts'
@@ -13,7 +13,7 @@ import { MembershipReporter } from './claims/membership-reporter.ts'
 import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, FeaturePartFactory, ProblemCheckWhileFeatureIsOff } from './feature-part.ts'
+import type { Base, FeatureStateMachineFactory, ProblemDetector } from './feature-state-machine.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
 import { ClusterHealthCollector, type ClusterHealthCollectorDeps } from './gossip/health-survey.ts'
 import { DuplicateIdentityGuard } from './gossip/identity.ts'
@@ -22,7 +22,7 @@ import { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import { PeerOverlay } from './gossip/overlay.ts'
 import { RecordPublisher } from './gossip/publisher.ts'
 import { GossipEntryReceiver } from './gossip/receiver.ts'
-import { SponsorOfJoiningNodes } from './gossip/sponsor.ts'
+import { JoinSponsor } from './gossip/sponsor.ts'
 import { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnetOfPool } from './ip/pool.ts'
@@ -46,9 +46,9 @@ import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureStateMachineFactory[]
   /** Checks that run only while a feature is disabled, to detect problems caused by its absence. */
-  readonly offChecks?: readonly ProblemCheckWhileFeatureIsOff[]
+  readonly offChecks?: readonly ProblemDetector[]
 }
 
 /**
@@ -180,7 +180,7 @@ export function createAgentComponents(
     callbacks.onJoined,
   )
   const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joiner }, former)
-  const sponsor = new SponsorOfJoiningNodes(context, { ...membership, claimant })
+  const sponsor = new JoinSponsor(context, { ...membership, claimant })
   const overlay = new PeerOverlay(context, { ...membership, joiner })
   const gossip = {
     ...membership,
@@ -214,7 +214,7 @@ export function createAgentComponents(
     hasDevice: () => kernel.resources.hasWireguardDevice,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
-  const addresses: ContainerAddresses = new ContainerAddresses(
+  const addresses: IpamSubsystem = new IpamSubsystem(
     context,
     { ...gossip, kernel },
     restored.leases,

@@ -2,7 +2,7 @@
 
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { ListPage } from './lists/pages.ts'
+import type { ContainerListPage } from './lists/pages.ts'
 import type { PathTestMessage } from './paths/probe.ts'
 import type { NodeId, SignedEntry } from './records/record.ts'
 
@@ -119,7 +119,7 @@ export type ListSyncMessage =
   | {
       readonly type: 'pages'
       readonly id: number
-      readonly lists: readonly (readonly ListPage[])[]
+      readonly lists: readonly (readonly ContainerListPage[])[]
       readonly isCut: boolean
     }
 

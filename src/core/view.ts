@@ -48,7 +48,7 @@ export interface AgentView {
   readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
   /** The leases that containers still hold in subnets that this node no longer owns. */
-  readonly kept: readonly ViewOfLeaseInLostSubnet[]
+  readonly kept: readonly LeaseInFormerSubnetView[]
   /** If a feature is preventing containers from starting, returns the reason. Otherwise returns undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
@@ -70,7 +70,7 @@ export interface DiscoveryView {
   readonly heard: number
 }
 
-export interface ViewOfLeaseInLostSubnet {
+export interface LeaseInFormerSubnetView {
   readonly lease: Lease
   /**
    * The node whose container has taken over the lease's address. Empty if the local container still owns the address.

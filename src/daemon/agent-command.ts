@@ -7,7 +7,7 @@ import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
 import type { AgentExit } from './hooks.ts'
 
-export async function agentCommand(
+export async function runAgentCommand(
   args: readonly string[],
   stop: AbortSignal,
   loadFeatureList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,

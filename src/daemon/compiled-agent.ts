@@ -21,14 +21,14 @@ const saveCodeCacheDelayMs = 5_000
 const headerBytes = 8
 
 /**
- * The exports of the bundled agent script. The list of features is built into the bundle, so `agentCommand` does not
+ * The exports of the bundled agent script. The list of features is built into the bundle, so `runAgentCommand` does not
  * take it as an argument.
  */
 interface AgentBundleExports {
-  agentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
+  runAgentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
 }
 
-export const agentCommand: AgentBundleExports['agentCommand'] = async (args, stop) => {
+export const runAgentCommand: AgentBundleExports['runAgentCommand'] = async (args, stop) => {
   const filename = join(import.meta.dirname, bundleFileName)
   // The build emits only single-byte characters, so the script can be read as latin1.
   const source = readFileSync(filename, 'latin1')
@@ -46,14 +46,14 @@ export const agentCommand: AgentBundleExports['agentCommand'] = async (args, sto
   })
   const isCacheAccepted = cachedData && !script.cachedDataRejected
   const agent = runAsCommonJsModule(script, filename)
-  if (!cacheFile || (isCacheAccepted && startupCache)) return agent.agentCommand(args, stop)
+  if (!cacheFile || (isCacheAccepted && startupCache)) return agent.runAgentCommand(args, stop)
 
   let isStarted = false
   const start = setTimeout(() => {
     isStarted = true
     void saveCodeCache({ ...cacheFile, path: `${cacheFile.path}-start` }, script.createCachedData())
   }, saveCodeCacheDelayMs)
-  const outcome = await agent.agentCommand(args, stop)
+  const outcome = await agent.runAgentCommand(args, stop)
   clearTimeout(start)
   // Save the code cache now if the agent exited before the timer above could save it. This happens when the agent is
   // run during a container image build.

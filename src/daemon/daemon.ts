@@ -235,7 +235,7 @@ class Daemon {
       socket: config.socket,
       socketGroup: config.socketGroup,
       readOnlySocketGroup: config.socketReadGroup,
-      services: features.hooks.flatMap((hooks) => hooks.service?.(shared) ?? []),
+      services: features.hooks.flatMap((hooks) => hooks.createGrpcService?.(shared) ?? []),
       inspector: {
         ...this.#kernelInspector,
         isReachable: isHostResponding,
@@ -246,7 +246,7 @@ class Daemon {
             ownTables,
           ),
         lastWrittenTables: this.#firewall.lastWrittenTables,
-        traceHooks: features.hooks.flatMap(({ explain }) => explain ?? []),
+        traceHooks: features.hooks.flatMap(({ traceFlow }) => traceFlow ?? []),
       },
       features: apis,
       readKeyring: () => this.#deps.clusterKeys.reload(),

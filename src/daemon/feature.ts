@@ -5,7 +5,7 @@ import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { FeaturePartFactory, ProblemCheckWhileFeatureIsOff } from '../core/feature-part.ts'
+import type { FeatureStateMachineFactory, ProblemDetector } from '../core/feature-state-machine.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
 import type { FeatureMessageCodes, LogNoteFormatter } from '../messages/catalogue.ts'
 import { buildMessageCatalogue } from '../messages/catalogue.ts'
@@ -20,11 +20,11 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
    * is always enabled.
    */
   isEnabled?(config: Config & SettingValuesOf<FeatureFields>): boolean
-  readonly checkWhileOff?: ProblemCheckWhileFeatureIsOff
+  readonly checkWhileOff?: ProblemDetector
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
     config: SettingValuesOf<FeatureFields>,
-  ): Promise<{ readonly createFeatureCore: FeaturePartFactory }>
+  ): Promise<{ readonly createStateMachine: FeatureStateMachineFactory }>
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
@@ -35,8 +35,8 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 }
 
 export interface LoadedFeatures {
-  readonly parts: readonly FeaturePartFactory[]
-  readonly offChecks: readonly ProblemCheckWhileFeatureIsOff[]
+  readonly parts: readonly FeatureStateMachineFactory[]
+  readonly offChecks: readonly ProblemDetector[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
@@ -51,7 +51,7 @@ export async function loadFeatures(
   const off = features.filter((feature) => !on.includes(feature))
   const parts = await Promise.all(on.flatMap((feature) => feature.part?.(config) ?? []))
   return {
-    parts: parts.map(({ createFeatureCore }) => createFeatureCore),
+    parts: parts.map(({ createStateMachine }) => createStateMachine),
     offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),

@@ -33,15 +33,15 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExit | undefined>
   /** Tells the core about sources of peers other than the seeds. */
   readonly coreConfigOverrides?: Pick<CoreConfig, 'isDiscoveryEnabled' | 'hasInventory'>
-  discovery?(options: DiscoveryOptions): Discovery
-  service?(
+  createDiscovery?(options: DiscoveryOptions): Discovery
+  createGrpcService?(
     context: Pick<DaemonContext<FeatureFields>, 'config' | 'agentControl' | 'peerRpc'>,
   ): FeatureGrpcService
   /** Opens listeners. Runs before the agent changes the host, so that a port conflict aborts start-up early. */
   listen?(context: DaemonContext<FeatureFields>): Promise<RunningFeature | undefined>
   start?(context: DaemonContext<FeatureFields>): Promise<RunningFeature | undefined>
   /** Contributes the feature's steps to `starling explain`. */
-  readonly explain?: FlowTraceHook
+  readonly traceFlow?: FlowTraceHook
   readonly metrics?: readonly FeatureMetric[]
 }
 

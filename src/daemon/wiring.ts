@@ -132,7 +132,8 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
 export const createDiscovery = (
   { features }: CoreDeps,
   options: DiscoveryOptions,
-): Discovery | undefined => features.hooks.find((hooks) => hooks.discovery)?.discovery?.(options)
+): Discovery | undefined =>
+  features.hooks.find((hooks) => hooks.createDiscovery)?.createDiscovery?.(options)
 
 /**
  * The offset from the monotonic clock to the wall clock. It is fixed at start-up, so that later clock changes do not

@@ -1,17 +1,17 @@
 /** The list of all features. This is the only file outside the feature folders that imports them. */
 
-import { cni } from './cni/feature.ts'
-import { discovery } from './discovery/feature.ts'
-import { docker } from './docker/feature.ts'
+import { cniFeature } from './cni/feature.ts'
+import { discoveryFeature } from './discovery/feature.ts'
+import { dockerFeature } from './docker/feature.ts'
 import type { Feature } from './feature.ts'
-import { kubernetes } from './kubernetes/feature.ts'
-import { metrics } from './metrics/feature.ts'
-import { names } from './names/feature.ts'
-import { page } from './page/feature.ts'
-import { podman } from './podman/feature.ts'
-import { policy } from './policy/feature.ts'
-import { services } from './services/feature.ts'
-import { stellar } from './stellar/feature.ts'
+import { kubernetesFeature } from './kubernetes/feature.ts'
+import { metricsFeature } from './metrics/feature.ts'
+import { namesFeature } from './names/feature.ts'
+import { pageFeature } from './page/feature.ts'
+import { podmanFeature } from './podman/feature.ts'
+import { policyFeature } from './policy/feature.ts'
+import { servicesFeature } from './services/feature.ts'
+import { stellarFeature } from './stellar/feature.ts'
 
 /**
  * Features start in this order, so each comes after the features that it uses:
@@ -23,15 +23,15 @@ import { stellar } from './stellar/feature.ts'
  * features are dropped first.
  */
 export const features: readonly Feature[] = [
-  policy,
-  services,
-  docker,
-  names,
-  podman,
-  cni,
-  kubernetes,
-  stellar,
-  discovery,
-  metrics,
-  page,
+  policyFeature,
+  servicesFeature,
+  dockerFeature,
+  namesFeature,
+  podmanFeature,
+  cniFeature,
+  kubernetesFeature,
+  stellarFeature,
+  discoveryFeature,
+  metricsFeature,
+  pageFeature,
 ]

@@ -58,7 +58,7 @@ const isMessage = (
 ): entry is [string, LogEventDefinition] => 'describe' in entry[1]
 
 /** Returns the message for a built-in log event. Does not cover the events that features define. */
-export const describeBuiltInLogNote: LogNoteFormatter = buildMessageCatalogue([]).describe
+export const defaultNoteFormatter: LogNoteFormatter = buildMessageCatalogue([]).describe
 
 export const isProblem = (definition: LogEventDefinition): definition is ProblemDefinition =>
   'check' in definition

@@ -3,7 +3,7 @@
  * how subnets are claimed.
  */
 
-import type { GossipVerdict, WantedPeer } from '../core/effect.ts'
+import type { DesiredPeerConnection, GossipVerdict } from '../core/effect.ts'
 import type { AgentEvent, DiscoveredHost } from '../core/event.ts'
 import type { NodeId, SignedEntry } from '../core/records/record.ts'
 import type { SyncMessage } from '../core/sync-message.ts'
@@ -53,7 +53,7 @@ export interface Transport {
    * Sets the complete list of peers to stay connected to. In each pair, the node with the lower id redials, with a
    * backoff of up to 10 s.
    */
-  setWantedPeers(peers: readonly WantedPeer[]): void
+  setWantedPeers(peers: readonly DesiredPeerConnection[]): void
   /**
    * Replaces the list of agents discovered on the LAN. The transport keeps dialling each agent until it connects, as
    * it does with seeds. Addresses outside the `dialNetworks` setting are not dialled.

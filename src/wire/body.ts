@@ -10,9 +10,9 @@ import type { Pool } from '../core/ip/pool.ts'
 import { replicatedListLimits } from '../core/lists/pages.ts'
 import {
   type AddressOwnershipDecision,
+  type ContainerListHeader,
   createTombstoneFor,
   type FailureReport,
-  type ListVersionHeader,
   type NodeFailureState,
   type NodeId,
   type NodeRecord,
@@ -147,7 +147,7 @@ const packRecord = (record: NodeRecord) => ({
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
-const packListHeader = ({ name, root, added, removed }: ListVersionHeader) => [
+const packListHeader = ({ name, root, added, removed }: ContainerListHeader) => [
   name,
   root,
   added,
@@ -250,7 +250,7 @@ function decodeStagedSetting(value: unknown): StagedSetting {
   }
 }
 
-function decodeListHeaders(value: unknown): ListVersionHeader[] {
+function decodeListHeaders(value: unknown): ContainerListHeader[] {
   const heads = expectList(value, replicatedListLimits.lists, 'lists', (each) => {
     const [name, root, added, removed] = expectTuple(each, 16, 'a list')
     return {

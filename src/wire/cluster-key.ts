@@ -53,7 +53,7 @@ export function hashNodeIdsWithKey(key: string, nodes: readonly NodeId[]): strin
   return nodes.map((node) => keyedHashOfNodeId(clusterKey, node))
 }
 
-export const encodedKeyChangePrefix = 'starling-key:'
+export const keyChangeTokenPrefix = 'starling-key:'
 
 /** Encodes a key change as dot-separated fields, ending in a checksum. The result needs no shell quoting. */
 export function encodeKeyChange({
@@ -64,7 +64,7 @@ export function encodeKeyChange({
   lockedOut,
 }: ClusterKeyChange): string {
   const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
-  return `${encodedKeyChangePrefix}${body}.${checksumOf(body)}`
+  return `${keyChangeTokenPrefix}${body}.${checksumOf(body)}`
 }
 
 /**
@@ -72,8 +72,8 @@ export function encodeKeyChange({
  * breaks added by email.
  */
 export function parseKeyChange(text: string): ClusterKeyChange | string {
-  const [, encoded] = text.replace(/[\s'"]/g, '').split(encodedKeyChangePrefix)
-  if (encoded === undefined) return `does not start with "${encodedKeyChangePrefix}"`
+  const [, encoded] = text.replace(/[\s'"]/g, '').split(keyChangeTokenPrefix)
+  if (encoded === undefined) return `does not start with "${keyChangeTokenPrefix}"`
   const body = encoded.slice(0, -9)
   if (encoded.slice(-9) !== `.${checksumOf(body)}`) return 'is damaged or cut off'
   const [format, key = '', serial = '', replaces = '', roster = '', lockedOut = ''] =

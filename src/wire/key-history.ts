@@ -18,7 +18,7 @@ export interface KeyHistory {
  * Returns the key rotations that are still in progress, meaning that their previous key is still accepted. `keyIds`
  * lists the keys that the running agent accepts.
  */
-export const unfinishedKeyChanges = (
+export const keyRotationsInProgress = (
   changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
 ): AppliedKeyChange[] =>
@@ -41,7 +41,7 @@ export function createKeyChange(
   const { key, wallMs, keyIds, staying, leaving } = request
   // Carry over the locked-out nodes from earlier key rotations that are still in progress. A host that missed one of
   // those rotations will then still lock those nodes out.
-  const earlier = unfinishedKeyChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
+  const earlier = keyRotationsInProgress(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,
     serial: Math.max(Math.round(wallMs), (changes.at(-1)?.serial ?? 0) + 1),
@@ -90,6 +90,6 @@ export function applyKeyChange(
   change: ClusterKeyChange,
   keyIds: readonly string[] | undefined,
 ): KeyHistory {
-  const kept = keyIds ? unfinishedKeyChanges(changes, keyIds) : changes
+  const kept = keyIds ? keyRotationsInProgress(changes, keyIds) : changes
   return { key: change.key, changes: [...kept, { ...change, former: key }] }
 }

@@ -5,7 +5,7 @@
 
 import { hash } from 'node:crypto'
 import {
-  type ListPage,
+  type ContainerListPage,
   type PagedList,
   replicatedListLimits,
   type StringHasher,
@@ -92,7 +92,7 @@ const decodeHashes = (value: unknown): string[] =>
     expectString(each, 64, 'a hash'),
   )
 
-function decodePage(value: unknown): ListPage {
+function decodePage(value: unknown): ContainerListPage {
   const [index, packed] = expectTuple(value, 2, 'a page')
   const lines = expectString(packed, replicatedListLimits.pageBytes, 'a page')
   if (

@@ -13,7 +13,7 @@ import {
 } from '../../src/api/service.ts'
 import { type EventStream, streamLogNotes } from '../../src/api/watchers.ts'
 import type { LogNote } from '../../src/core/note.ts'
-import { describeBuiltInLogNote } from '../../src/messages/catalogue.ts'
+import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import type { EventInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'
 
@@ -204,7 +204,7 @@ describe('watching', () => {
     let listener: (note: LogNote) => void = () => {}
     const stop = streamLogNotes(
       {
-        describe: describeBuiltInLogNote,
+        describe: defaultNoteFormatter,
         agentControl: {
           view: healthyView,
           command: async () => ({ ok: true, message: '' }),

@@ -33,15 +33,20 @@ export function generateMessageTypes(
   const head = isFeature
     ? [
         "declare module '../../../wire/proto/starling.ts' {",
-        ...['interface Calls {', ...calls, '}', 'interface StatusResponse {', ...added, '}'].map(
-          (line) => `  ${line}`,
-        ),
+        ...[
+          'interface RpcMethods {',
+          ...calls,
+          '}',
+          'interface StatusResponse {',
+          ...added,
+          '}',
+        ].map((line) => `  ${line}`),
         '}',
       ]
     : [
         '/** The unary calls, each with its request and response. Features add theirs. */',
-        'export interface Calls extends BaseCalls {}\n',
-        ...['export interface BaseCalls {', ...calls, '}'],
+        'export interface RpcMethods extends BuiltInRpcMethods {}\n',
+        ...['export interface BuiltInRpcMethods {', ...calls, '}'],
       ]
   return [
     '/** Generated from starling.proto by test/api/descriptor.test.ts. */\n',
@@ -72,7 +77,7 @@ const clearerNames = new Map([
   ['Differing', 'PeerWithDifferentDigest'],
   ['Hop', 'TraceHopInfo'],
   ['Inability', 'MissingPrivilegeInfo'],
-  ['KeptUse', 'AddressesInLostSubnetInfo'],
+  ['KeptUse', 'FormerSubnetUsageInfo'],
   ['Lookup', 'RouteLookupInfo'],
   ['Missed', 'UnresponsiveNodeCounts'],
   ['Step', 'TraceStepInfo'],

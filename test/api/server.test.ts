@@ -10,7 +10,7 @@ import { after, beforeEach, describe, test } from 'node:test'
 import { connectApi } from '../../src/api/client.ts'
 import { type AgentApiServer, readOnlySocketPath, serveApi } from '../../src/api/server.ts'
 import { SocketError } from '../../src/api/socket.ts'
-import { describeBuiltInLogNote } from '../../src/messages/catalogue.ts'
+import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import {
   failingPeerRpc,
@@ -49,7 +49,7 @@ const serve = (
     settings: [],
     features: [],
     offers: {},
-    describe: describeBuiltInLogNote,
+    describe: defaultNoteFormatter,
     recentNotes: () => [],
     agentControl,
     clock: realClock,

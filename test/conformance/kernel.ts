@@ -17,7 +17,7 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 
 /** Changes the kernel's state as another program would, bypassing the adapter under test. */
-export interface ExternalKernelEditor {
+export interface OutOfBandNetworkChanges {
   addRoute(route: ExternalRoute): Promise<void>
   removeRoute(route: ExternalRoute): Promise<void>
   setLink(name: string, state: 'up' | 'down'): Promise<void>
@@ -50,7 +50,7 @@ export interface ExternalRoute {
 export interface KernelFixture {
   /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
-  readonly externalEditor: ExternalKernelEditor
+  readonly externalEditor: OutOfBandNetworkChanges
   /**
    * The name of the only interface apart from loopback. It is up and has 10.0.1.70/24. Initially there are no routes
    * within 172.16.0.0/12.

@@ -51,10 +51,10 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
     it(
       'still has after a crash what it reported as durable',
       withFixture(async ({ store, crashAndReopen }) => {
-        await store.persistOwnState(sampleOwnState(7))
+        await store.persistOwnState(makeOwnNodeState(7))
         assert.deepEqual(
           await ownStateAfterCrash(crashAndReopen),
-          comparableOwnState(sampleOwnState(7)),
+          comparableOwnState(makeOwnNodeState(7)),
         )
       }),
     )
@@ -101,11 +101,11 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       'ends with the newest of many own states written at once, and answers every writer',
       withFixture(async ({ store, crashAndReopen }) => {
         await Promise.all(
-          Array.from({ length: 50 }, (_, index) => store.persistOwnState(sampleOwnState(index))),
+          Array.from({ length: 50 }, (_, index) => store.persistOwnState(makeOwnNodeState(index))),
         )
         assert.deepEqual(
           await ownStateAfterCrash(crashAndReopen),
-          comparableOwnState(sampleOwnState(49)),
+          comparableOwnState(makeOwnNodeState(49)),
         )
       }),
     )
@@ -114,10 +114,10 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       'keeps the newest of several own states',
       withFixture(async ({ store, crashAndReopen }) => {
         for (let index = 0; index < 5; index += 1)
-          await store.persistOwnState(sampleOwnState(index))
+          await store.persistOwnState(makeOwnNodeState(index))
         assert.deepEqual(
           await ownStateAfterCrash(crashAndReopen),
-          comparableOwnState(sampleOwnState(4)),
+          comparableOwnState(makeOwnNodeState(4)),
         )
       }),
     )
@@ -125,8 +125,8 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
     it(
       'has the old or the new own state after a crash during a write, never another',
       withFixture(async ({ store, crashAndReopen }) => {
-        await store.persistOwnState(sampleOwnState(1))
-        const write = store.persistOwnState(sampleOwnState(2))
+        await store.persistOwnState(makeOwnNodeState(1))
+        const write = store.persistOwnState(makeOwnNodeState(2))
         const after = await crashAndReopen()
         await Promise.allSettled([write])
         const { incarnation } = (await after.load()).own
@@ -167,7 +167,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       withFixture(async ({ store, crashAndReopen }) => {
         await Promise.all([
           store.persistKnownEntries(knownEntries),
-          store.persistOwnState(sampleOwnState(9)),
+          store.persistOwnState(makeOwnNodeState(9)),
         ])
         assert.equal((await (await crashAndReopen()).load()).own.incarnation, 9)
       }),
@@ -196,7 +196,7 @@ const comparableEntry = (entry: SignedEntry): SignedEntry => ({
 const hashes = (known: readonly SignedEntryWithTtl[]): string[] =>
   known.map(({ entry }) => entry.hash)
 
-export function sampleOwnState(incarnation: number): OwnNodeState {
+export function makeOwnNodeState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {

@@ -14,7 +14,7 @@ import type {
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { createTombstoneFor as endOf } from '../../src/core/records/record.ts'
-import { describeBuiltInLogNote } from '../../src/messages/catalogue.ts'
+import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
@@ -81,7 +81,7 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   software: 'test',
   signEntry: node.signer,
   hash: hashText,
-  healthCodec: createHealthReportCodec(node.keys, describeBuiltInLogNote),
+  healthCodec: createHealthReportCodec(node.keys, defaultNoteFormatter),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),

@@ -33,7 +33,7 @@ const mergedUsrDirectories = ['bin', 'sbin', 'lib', 'lib64']
 /** Paths that are not copied, because no program under test reads them. */
 const skippedPaths = /^\/usr\/share\/(doc|man|info|locale|zoneinfo)\//
 
-export class BareDebian {
+export class MinimalDebianRootfs {
   readonly root: string
   readonly #packages = new Set<string>()
 
@@ -41,12 +41,12 @@ export class BareDebian {
     this.root = root
   }
 
-  static async make(root: string, packages: readonly string[] = []): Promise<BareDebian> {
+  static async make(root: string, packages: readonly string[] = []): Promise<MinimalDebianRootfs> {
     for (const name of mergedUsrDirectories) {
       await mkdir(join(root, 'usr', name), { recursive: true })
       await symlink(`usr/${name}`, join(root, name))
     }
-    const machine = new BareDebian(root)
+    const machine = new MinimalDebianRootfs(root)
     await machine.addPackages(packages)
     for (const name of ['passwd', 'group']) {
       const template = join(root, `usr/share/base-passwd/${name}.master`)
@@ -61,11 +61,11 @@ export class BareDebian {
    * Unpacks a complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in this
    * machine's packages.
    */
-  static async unpack(root: string, archive: string): Promise<BareDebian> {
+  static async unpack(root: string, archive: string): Promise<MinimalDebianRootfs> {
     await mkdir(root, { recursive: true })
     await run('tar', ['--extract', '--numeric-owner', '--file', archive, '--directory', root])
     await mkdir(join(root, 'mnt'), { recursive: true })
-    return new BareDebian(root)
+    return new MinimalDebianRootfs(root)
   }
 
   /** Adds packages and all their dependencies. */

@@ -7,7 +7,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { removeControlGroups, removeDockerdLeftovers } from '../../simulations/lab/leftovers.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { LabProgramResult } from '../../simulations/lab/programs.ts'
-import { type BareDebian, runAndCapture } from './bare-debian.ts'
+import { type MinimalDebianRootfs, runAndCapture } from './bare-debian.ts'
 
 /**
  * The systemd targets whose default units are disabled before booting. Those units would change the real machine's
@@ -26,17 +26,17 @@ const unitDirectory = '/usr/lib/systemd/system'
 
 export class BootedSystem {
   readonly #host: LabHost
-  readonly #debian: BareDebian
+  readonly #debian: MinimalDebianRootfs
   readonly #process: ChildProcess
   #pid = 0
 
-  private constructor(host: LabHost, debian: BareDebian, process: ChildProcess) {
+  private constructor(host: LabHost, debian: MinimalDebianRootfs, process: ChildProcess) {
     this.#host = host
     this.#debian = debian
     this.#process = process
   }
 
-  static async boot(host: LabHost, debian: BareDebian): Promise<BootedSystem> {
+  static async boot(host: LabHost, debian: MinimalDebianRootfs): Promise<BootedSystem> {
     for (const name of targetsToClear)
       await rm(join(debian.root, unitDirectory, `${name}.target.wants`), {
         recursive: true,

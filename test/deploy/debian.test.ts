@@ -16,7 +16,7 @@ import { Lab } from '../../simulations/lab/topology.ts'
 import { encodeInvitation } from '../../src/config/invitation.ts'
 import { statusOf, until, waitForConvergence, waitUntilReady } from '../e2e/lab.ts'
 import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
-import { BareDebian, rootLoginEnvironment } from './bare-debian.ts'
+import { MinimalDebianRootfs, rootLoginEnvironment } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
 
 const run = promisify(execFile)
@@ -26,7 +26,7 @@ const unit = 'starling.service'
 
 describe('the Debian package', () => {
   const lab = new Lab({ name: 'starling-debian' })
-  let debian: BareDebian
+  let debian: MinimalDebianRootfs
   let version: string
   let seed: LabHost
   let host: LabHost
@@ -44,7 +44,7 @@ describe('the Debian package', () => {
     const later = await makeDeb({ ...wanted, destination: lab.directory, version: `${version}+1` })
     const { stdout } = await run('dpkg-deb', ['--field', file, 'Depends'])
     const depends = stdout.split(',').map((part) => part.trim().replace(/ .*/, ''))
-    debian = await BareDebian.make(join(lab.directory, 'debian'), depends)
+    debian = await MinimalDebianRootfs.make(join(lab.directory, 'debian'), depends)
     for (const each of [file, later]) await cp(each, join(debian.root, 'mnt', basename(each)))
     await waitUntilReady([seed])
   })
@@ -52,7 +52,10 @@ describe('the Debian package', () => {
 
   const deb = (which: string): string => `/mnt/starling_${which}_amd64.deb`
   /** Rejects if the command fails. */
-  const done = async (words: readonly string[], on: BareDebian | BootedSystem = debian) => {
+  const done = async (
+    words: readonly string[],
+    on: MinimalDebianRootfs | BootedSystem = debian,
+  ) => {
     const { exitCode, stdout, stderr } = await on.run(...words)
     assert.equal(exitCode, 0, `${words.join(' ')}:\n${stdout}${stderr}`)
     return stdout

@@ -15,7 +15,7 @@ import { version } from '../../src/config/version.ts'
 import { statusOf, until } from '../e2e/lab.ts'
 import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
 import { projectRoot } from '../tiers.ts'
-import { BareDebian } from './bare-debian.ts'
+import { MinimalDebianRootfs } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
 
 const { architecture } = platformNamed(ownPlatform)
@@ -38,7 +38,7 @@ describe('the tarball', () => {
     await lab.up()
     host = await lab.addHost()
     const packages = ['libstdc++6', 'systemd', 'nftables', 'iptables', 'iproute2']
-    const debian = await BareDebian.make(join(lab.directory, 'debian'), packages)
+    const debian = await MinimalDebianRootfs.make(join(lab.directory, 'debian'), packages)
     // A space in the path must not matter.
     const destination = join(debian.root, 'root/my downloads')
     await mkdir(destination, { recursive: true })

@@ -10,7 +10,7 @@ import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
 import { fetchProblems, runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   canPing,
   dualStackPoolFlags,
@@ -68,7 +68,7 @@ describe('encryption', { concurrency: 2 }, () => {
           for (const [at, side] of sides.entries()) {
             await restart(side, mode)
             await waitUntilAllHealthy(lab)
-            await using captured = await startCanaryPacketCapture(lab)
+            await using captured = await startPlaintextDetector(lab)
             await traffic.waitForEchoes()
             if (isPlain[at]) await until('plaintext shows', async () => captured.plaintextCount > 0)
             else assert.equal(captured.plaintextCount, 0)
@@ -89,7 +89,7 @@ describe('encryption', { concurrency: 2 }, () => {
   test('leaks nothing through restarts, a lost device, a purge, a new key, a boot and a leave', () =>
     withLab('leaks-nothing', async (lab) => {
       const [near, far] = await startHostPair(lab, { options: required })
-      await using captured = await startCanaryPacketCapture(lab)
+      await using captured = await startPlaintextDetector(lab)
       await using traffic = await startCanaryTraffic(near, far)
       const recovers = async () => {
         await waitUntilAllHealthy(lab)
@@ -309,7 +309,7 @@ describe('encryption', { concurrency: 2 }, () => {
     () =>
       withLab('no-wireguard', async (lab) => {
         const [near, far] = await startHostPair(lab, { options: ['--encrypt', 'on'] })
-        await using captured = await startCanaryPacketCapture(lab)
+        await using captured = await startPlaintextDetector(lab)
         await using _talk = await startCanaryTraffic(near, far)
         const bin = join(lab.directory, 'bin')
         const program = join(lab.directory, 'agent')

@@ -7,7 +7,7 @@ import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import type { Connection } from '@libp2p/interface'
 import { HostileMember } from '../../simulations/hostile/member.ts'
-import { badlySignedRecord, EntryForger } from '../../simulations/insider/forge.ts'
+import { badlySignedRecord, RecordForger } from '../../simulations/insider/forge.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
 import type { NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
@@ -45,7 +45,7 @@ const member = await HostileMember.start({
   addresses: [address],
   victims: [],
 })
-const forge = new EntryForger({
+const forge = new RecordForger({
   cluster: 'starling',
   port: 7_871,
   address,

@@ -8,7 +8,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
 import { runShellCommand, until } from './lab.ts'
-import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
 import {
   mandatoryEncryptionFlags,
@@ -122,7 +122,7 @@ async function writeSeedToHostsFiles(
  * node with a policy rule that sends all traffic to the host's router.
  */
 async function checkExitNodeLeaksNothing({ lab, near, far }: UnderlayTestContext): Promise<void> {
-  await using captured = await startCanaryPacketCapture(lab)
+  await using captured = await startPlaintextDetector(lab)
   await using traffic = await startCanaryTraffic(near, far)
   await traffic.waitForEchoes()
   await runShellCommand(

@@ -10,7 +10,7 @@ import type { HostWithContainer } from './pair.ts'
 
 export const plaintextCanary = 'a-secret-of-the-containers'
 
-export interface CanaryPacketCapture extends AsyncDisposable {
+export interface PlaintextDetector extends AsyncDisposable {
   /** How many times `plaintextCanary` has appeared in the captured packets. */
   readonly plaintextCount: number
 }
@@ -19,7 +19,7 @@ export interface CanaryPacketCapture extends AsyncDisposable {
  * Starts tcpdump on all interfaces of the lab's switch, and counts how often the plaintext marker appears. The switch
  * is also the lab's router.
  */
-export async function startCanaryPacketCapture({ hosts }: Lab): Promise<CanaryPacketCapture> {
+export async function startPlaintextDetector({ hosts }: Lab): Promise<PlaintextDetector> {
   const words = [
     'netns',
     'exec',

@@ -7,7 +7,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
 import { runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -64,7 +64,7 @@ describe('behind NAT', () => {
       await addNatSite(lab, 3, 2)
       await addNatSite(lab, 4, 1)
       await addNatSite(lab, 5, 1, '10.0.0')
-      await using captured = await startCanaryPacketCapture(lab)
+      await using captured = await startPlaintextDetector(lab)
       for (const host of lab.hosts) await host.startAgent(encrypted)
       await waitUntilAllHealthy(lab)
       const sides = await Promise.all(lab.hosts.map(addContainerTo))

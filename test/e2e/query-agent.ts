@@ -6,7 +6,7 @@
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { recordSeenLogCode } from '../../simulations/lab/seen-codes.ts'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
-import type { Calls } from '../../src/wire/proto/starling.ts'
+import type { RpcMethods } from '../../src/wire/proto/starling.ts'
 
 /** The read-only API calls. */
 type ReadOnlyCall = 'Status' | 'Claims' | 'Routes' | 'Leases' | 'Peers'
@@ -30,14 +30,14 @@ const idleConnections = new Map<number, IdleConnection>()
 export async function queryAgent<Name extends ReadOnlyCall>(
   host: LabHost,
   name: Name,
-  request: Partial<Calls[Name][0]> = {},
+  request: Partial<RpcMethods[Name][0]> = {},
   timeoutMs = 10_000,
-): Promise<Calls[Name][1]> {
+): Promise<RpcMethods[Name][1]> {
   const pid = host.agentPid
   if (pid === undefined) return host.callApi(name, request, timeoutMs)
   const api = takeIdleConnection(pid) ?? (await connectApi(host.socket))
   try {
-    const answer = await api.call(name, request as Calls[Name][0], timeoutMs)
+    const answer = await api.call(name, request as RpcMethods[Name][0], timeoutMs)
     if ('problems' in answer) for (const { code } of answer.problems) recordSeenLogCode(code)
     takeIdleConnection(pid)?.close()
     idleConnections.set(pid, {

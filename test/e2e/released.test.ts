@@ -9,8 +9,8 @@ import { after, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import {
   buildEarlierVersion,
-  releaseBeforeEncryption,
-  releasedCommits,
+  commitsOfPastReleases,
+  lastReleaseWithoutEncryption,
 } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startAgentWithDns } from '../../simulations/lab/dns.ts'
@@ -25,7 +25,7 @@ import {
   withLab,
 } from './lab.ts'
 
-const [latest] = releasedCommits
+const [latest] = commitsOfPastReleases
 const repository = join(import.meta.dirname, '../..')
 
 /** What its commands printed with --json. */
@@ -43,7 +43,7 @@ async function builtOnce(commit: string): Promise<string | undefined> {
   return programs.get(commit)
 }
 
-for (const commit of releasedCommits) {
+for (const commit of commitsOfPastReleases) {
   test(`agents of ${commit.slice(0, 7)} and of this version route to each other, and replace each other`, (t) =>
     withLab('released', async (lab) => {
       const released = await builtOnce(commit)
@@ -72,7 +72,7 @@ for (const commit of releasedCommits) {
       assert.ok(before.every(({ routes }) => routes.length === 2))
       await second.cli('announce', '10.1.0.0/16')
       // The host with this version answers, so one mixed cluster is enough.
-      for (const { command, exitCode, answer } of commit === releasedCommits.at(-1)
+      for (const { command, exitCode, answer } of commit === commitsOfPastReleases.at(-1)
         ? answers
         : []) {
         const now = await second.cli(...command, '--json')
@@ -104,7 +104,7 @@ for (const commit of releasedCommits) {
 
 for (const [commit, device, settings] of [
   [latest, 'starling-w', ['--encrypt', 'required']],
-  [releaseBeforeEncryption, 'starling-x', []],
+  [lastReleaseWithoutEncryption, 'starling-x', []],
 ] as const) {
   test(`no packet through ${device} is lost while ${commit.slice(0, 7)} and this version replace each other`, (t) =>
     withLab('upgrade', async (lab) => {
@@ -180,7 +180,7 @@ test('the latest release and this version answer for the same names, and replace
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await builtOnce(releaseBeforeEncryption)
+    const released = await builtOnce(lastReleaseWithoutEncryption)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
@@ -204,7 +204,9 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
   }))
 
 // These know no names.
-for (const commit of releasedCommits.slice(releasedCommits.indexOf(releaseBeforeEncryption))) {
+for (const commit of commitsOfPastReleases.slice(
+  commitsOfPastReleases.indexOf(lastReleaseWithoutEncryption),
+)) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)

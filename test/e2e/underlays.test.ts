@@ -10,7 +10,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { internetScenarios } from './internets.ts'
 import { runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -223,7 +223,7 @@ async function assertSecret(
   near: HostWithContainer,
   far: HostWithContainer,
 ): Promise<void> {
-  await using captured = await startCanaryPacketCapture(lab)
+  await using captured = await startPlaintextDetector(lab)
   await using traffic = await startCanaryTraffic(near, far)
   await traffic.waitForEchoes()
   assert.equal(captured.plaintextCount, 0)

@@ -11,7 +11,7 @@ import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/ker
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
 import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { runShellCommand, until, withLab } from './lab.ts'
-import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from './pair.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
@@ -67,7 +67,7 @@ test('agents encrypt both families with it', (t) =>
       assert.match(await host.ip('link show type wireguard'), /starling-w/)
       assert.equal((await host.callApi('Status')).encryption?.userspace, false)
     }
-    await using captured = await startCanaryPacketCapture(lab)
+    await using captured = await startPlaintextDetector(lab)
 
     await t.test('no packet is lost while agents are killed and prefixes change', async () => {
       const streams = await Promise.all(

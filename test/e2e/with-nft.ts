@@ -7,7 +7,7 @@ import { executable } from '../../simulations/lab/host.ts'
 /**
  * Writes a wrapper script that runs starling with the given `nft` command on its PATH, and returns the script's path.
  */
-export async function writeStarlingWrapperWithCustomNft(
+export async function writeLauncherWithCustomNft(
   nft: readonly string[],
   directory: string,
 ): Promise<string> {

@@ -81,7 +81,7 @@ function keepAllBut(deleted: readonly string[]): void {
       if (name.split('+').some((part) => deleted.includes(part)))
         rmSync(join(copy, folder, name), { recursive: true })
   }
-  const line = new RegExp(`^(import \\{ |  )(${deleted.join('|')})\\b.*\\n`, 'gm')
+  const line = new RegExp(`^(import \\{ |  )(${deleted.join('|')})Feature\\b.*\\n`, 'gm')
   writeFileSync(join(copy, list), readFileSync(join(projectRoot, list), 'utf8').replace(line, ''))
 }
 

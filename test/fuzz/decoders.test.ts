@@ -38,7 +38,7 @@ import {
   prefixOf,
   testNode,
 } from '../core/fixtures.ts'
-import { callIgnoringAllowedErrors, fuzz } from './fuzz.ts'
+import { fuzz, ignoreExpectedErrors } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = testNode(1)
@@ -163,7 +163,7 @@ fuzz({
   },
   body(random) {
     const value = unpack(encodeEntryBody(random.pick(bodies)))
-    const body = callIgnoringAllowedErrors([MalformedError, RangeError, Error], () =>
+    const body = ignoreExpectedErrors([MalformedError, RangeError, Error], () =>
       decodeEntryBody(packedChange(value, random), author.id, context),
     )
     if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, context), body)
@@ -184,14 +184,14 @@ fuzz({
     decodeStateFile(Buffer.from(bytes), file)
   },
   'own state'(random) {
-    const read = callIgnoringAllowedErrors([MalformedError], () =>
+    const read = ignoreExpectedErrors([MalformedError], () =>
       decodeOwnState(mutateValue(packOwnState(own), random)),
     )
     if (read) assert.deepEqual(decodeOwnState(packOwnState(read)), read)
   },
   'known nodes'(random) {
     const one = [random.pick(carried)]
-    const read = callIgnoringAllowedErrors([MalformedError], () =>
+    const read = ignoreExpectedErrors([MalformedError], () =>
       decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), random)),
     )
     if (read) assert.deepEqual(decodeCachedNodeEntries(packCachedNodeEntries(read)), read)

@@ -21,7 +21,7 @@ export function fuzz(decoders: Readonly<Record<string, (random: FuzzRandom) => v
 }
 
 /** Calls `decode`. Returns undefined if it throws one of the `allowed` error types, and rethrows any other error. */
-export function callIgnoringAllowedErrors<T>(
+export function ignoreExpectedErrors<T>(
   allowed: readonly (abstract new (...words: never[]) => Error)[],
   decode: () => T,
 ): T | undefined {

@@ -13,7 +13,7 @@ import { projectRoot } from '../tiers.ts'
 import { DockerHost, saveStubImage } from './docker-host.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
-import { commandToFetchHostname } from './names.ts'
+import { commandToIdentifyWebServer } from './names.ts'
 import { testExamplesInServicesGuide } from './services.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/docker.md')
@@ -52,7 +52,7 @@ async function startBystanders(host: DockerHost): Promise<void> {
 /** Returns what the bystanders resolve and reach. */
 async function seenBy(host: DockerHost, lan: LabHost): Promise<string[]> {
   const lookUps = 'for name in nas db.lan example.test; do getent ahostsv4 $name | head -1; done'
-  const inApp = `${commandToFetchHostname('cache')}; ${commandToFetchHostname('db')}; musl-lookup nas.lan; ${lookUps}`
+  const inApp = `${commandToIdentifyWebServer('cache')}; ${commandToIdentifyWebServer('db')}; musl-lookup nas.lan; ${lookUps}`
   const outputs = await Promise.all([
     ...[
       `docker exec wiki-app-1 sh -c '${inApp}'`,
@@ -167,18 +167,18 @@ test('starling is a guest', (t) =>
       const compose = 'docker compose --project-directory blog'
       await h1.sh(`${compose} up -d`)
       const inProxy = 'docker exec blog-proxy-1'
-      assert.equal(await h1.sh(`${inProxy} ${commandToFetchHostname('web')}`), 'blog-web')
+      assert.equal(await h1.sh(`${inProxy} ${commandToIdentifyWebServer('web')}`), 'blog-web')
       // This lookup comes before Docker has reported the container to the agent.
       assert.equal(
-        await h1.sh(`${compose} run --rm -T proxy ${commandToFetchHostname('web')}`),
+        await h1.sh(`${compose} run --rm -T proxy ${commandToIdentifyWebServer('web')}`),
         'blog-web',
       )
       assert.equal(
-        await h1.sh(`${inWeb} ${commandToFetchHostname('web')}`),
+        await h1.sh(`${inWeb} ${commandToIdentifyWebServer('web')}`),
         await idOf(h1, 'shop-web'),
       )
       assert.equal(
-        await h1.sh(`${inProxy} ${commandToFetchHostname('cache')}`),
+        await h1.sh(`${inProxy} ${commandToIdentifyWebServer('cache')}`),
         await idOf(h2, '^cache'),
       )
       await h1.sh('iptables -I INPUT -i br-+ -p udp --dport 53 -j DROP')
@@ -210,7 +210,7 @@ test('starling is a guest', (t) =>
       await awaitBystanders()
       await eventually(
         h1,
-        `${inWeb} ${commandToFetchHostname('db:6379')}`,
+        `${inWeb} ${commandToIdentifyWebServer('db:6379')}`,
         new RegExp(await idOf(h2, 'shop-db')),
       )
       await eventually(h1, 'starling ip list --json | grep -c \'"address"\'', /^1$/)
@@ -243,7 +243,7 @@ test('starling is a guest', (t) =>
       await Promise.all([withoutAgent(), dockerFirst()])
       await eventually(
         h1,
-        `${inWeb} ${commandToFetchHostname('db:6379')}`,
+        `${inWeb} ${commandToIdentifyWebServer('db:6379')}`,
         new RegExp(await idOf(h2, 'shop-db')),
       )
     })

@@ -7,7 +7,7 @@ import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { type LabProgramResult, run } from '../../simulations/lab/programs.ts'
-import { BareDebian } from '../deploy/bare-debian.ts'
+import { MinimalDebianRootfs } from '../deploy/bare-debian.ts'
 import { BootedSystem } from '../deploy/booted.ts'
 import { runShellCommand } from '../e2e/lab.ts'
 import { addWebServer } from './images.ts'
@@ -33,10 +33,10 @@ export async function saveStubImage(directory: string): Promise<string> {
 }
 
 export class DockerHost extends MachineWithShell {
-  readonly #debian: BareDebian
+  readonly #debian: MinimalDebianRootfs
   #booted: BootedSystem | undefined
 
-  private constructor(host: LabHost, debian: BareDebian) {
+  private constructor(host: LabHost, debian: MinimalDebianRootfs) {
     super(host)
     this.#debian = debian
   }
@@ -54,8 +54,8 @@ export class DockerHost extends MachineWithShell {
     const root = join(host.directory, 'debian')
     const debian =
       release === 12
-        ? await BareDebian.make(root, [...packages, ...extraPackages])
-        : await BareDebian.unpack(
+        ? await MinimalDebianRootfs.make(root, [...packages, ...extraPackages])
+        : await MinimalDebianRootfs.unpack(
             root,
             await debian13([...packages, ...extraPackages, 'docker-cli']),
           )

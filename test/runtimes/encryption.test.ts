@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import { addNatSite, addPublicHost } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
-import { plaintextCanary, startCanaryPacketCapture } from '../e2e/markers.ts'
+import { plaintextCanary, startPlaintextDetector } from '../e2e/markers.ts'
 import { settingsSchema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
@@ -29,7 +29,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       [Symbol.asyncDispose]: async () =>
         void (await Promise.all(machines.map((each) => each.powerOff()))),
     }
-    await using captured = await startCanaryPacketCapture(lab)
+    await using captured = await startPlaintextDetector(lab)
     for (const machine of machines) {
       await machine.installStarling()
       await machine.sh('sysctl -w net.ipv4.ip_forward=0')

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import type { IsolatedMachine } from './machine.ts'
 
 /** Returns a shell command that prints the host name of the web server at `name`. */
-export const commandToFetchHostname = (name: string): string =>
+export const commandToIdentifyWebServer = (name: string): string =>
   `busybox wget -qO- http://${name}/cgi-bin/who | cut -d " " -f 1`
 
 /**
@@ -17,7 +17,7 @@ export async function assertNameResolvesQuickly(
   execPrefix: string,
   start: () => Promise<string>,
 ): Promise<number> {
-  const calls = `touch /tmp/calling; for i in $(seq 600); do timeout 1 ${commandToFetchHostname('db')} | grep . && exit; sleep .1; done; false`
+  const calls = `touch /tmp/calling; for i in $(seq 600); do timeout 1 ${commandToIdentifyWebServer('db')} | grep . && exit; sleep .1; done; false`
   const answer = machine
     .sh(`${execPrefix} sh -c '${calls}'`)
     .then((who) => ({ who, at: performance.now() }))

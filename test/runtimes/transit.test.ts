@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { makeDeb } from '../../packaging/debian.ts'
 import {
   buildEarlierVersion,
-  releaseBeforeForwardingLimits,
+  lastReleaseWithOpenForwarding,
 } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import { version } from '../../src/config/version.ts'
@@ -39,7 +39,7 @@ async function makePackages(destination: string): Promise<string[]> {
   const wanted = { platform: 'linux-x64', node, destination } as const
   const own = await makeDeb({ ...wanted, project: projectRoot })
   const sources = join(destination, 'released')
-  if (!(await buildEarlierVersion(sources, releaseBeforeForwardingLimits))) return [own]
+  if (!(await buildEarlierVersion(sources, lastReleaseWithOpenForwarding))) return [own]
   const released: { makeDeb: typeof makeDeb } = await import(join(sources, 'packaging/debian.ts'))
   return [own, await released.makeDeb({ ...wanted, project: sources })]
 }

@@ -6,7 +6,7 @@ import { startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type IsolatedMachine } from './machine.ts'
-import { assertNameResolvesQuickly, commandToFetchHostname } from './names.ts'
+import { assertNameResolvesQuickly, commandToIdentifyWebServer } from './names.ts'
 import {
   assertConnected,
   containerIpv4Address,
@@ -104,7 +104,7 @@ test('starling up connects the containers of two hosts', (t) =>
         .split('\n')
       await first.sh(db.replace('-d', '-d --network-alias sql'))
       await eventually(second, ping.replace('--rm', '--rm --cap-add NET_RAW'))
-      await second.sh(`podman exec web ${commandToFetchHostname('sql')} | grep .`)
+      await second.sh(`podman exec web ${commandToIdentifyWebServer('sql')} | grep .`)
       await first.sh('podman rm -f db')
       const start = async () => (await second.sh(db)).slice(0, 12)
       t.diagnostic(`after ${await assertNameResolvesQuickly(first, 'podman exec web', start)} ms`)
@@ -126,7 +126,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
         const inWeb = 'docker exec shop-web-1'
         assert.equal(
-          await first.sh(`${inWeb} ${commandToFetchHostname('db')}`),
+          await first.sh(`${inWeb} ${commandToIdentifyWebServer('db')}`),
           await idOf(first, 'docker compose'),
         )
         await first.sh(`${shop}; docker compose rm -sf db`)
@@ -136,11 +136,11 @@ test('starling up connects the containers of two hosts', (t) =>
         }
         t.diagnostic(`after ${await assertNameResolvesQuickly(first, inWeb, start)} ms`)
         assert.equal(
-          await first.sh(`docker exec blog_web_1 ${commandToFetchHostname('db')}`),
+          await first.sh(`docker exec blog_web_1 ${commandToIdentifyWebServer('db')}`),
           await idOf(first, blog),
         )
         // This lookup comes before Docker has reported the container to the agent.
-        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${commandToFetchHostname('db')}`
+        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${commandToIdentifyWebServer('db')}`
         assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
       },

@@ -8,8 +8,8 @@ import { parseInterfaceAddress, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { HostAddress, KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Kernel, KernelEvent } from '../../src/ports/kernel.ts'
 import {
-  type ExternalKernelEditor,
   type ExternalRoute,
+  type OutOfBandNetworkChanges,
   testKernelConformance,
 } from '../conformance/kernel.ts'
 
@@ -110,7 +110,7 @@ function portOf(kernel: FakeKernel): Kernel {
   }
 }
 
-function handOf(kernel: FakeKernel): ExternalKernelEditor {
+function handOf(kernel: FakeKernel): OutOfBandNetworkChanges {
   const on = (link: string, text: string): HostAddress => {
     const ifindex = kernel.linkIndex(link)
     assert.ok(ifindex, link)

@@ -5,7 +5,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { describe, it } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { scenarios } from '../../simulations/sim/scenarios.ts'
-import { runFaultStorm, stormCaseWithAllFaults } from '../../simulations/sim/shrink.ts'
+import { runFaultStorm, testCaseWithAllFaults } from '../../simulations/sim/shrink.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 
 const nodes = 8
@@ -25,13 +25,13 @@ const storms = [
 describe('a seed', () => {
   it('plays storms of random faults', () => {
     for (const [seed, hosts] of storms) {
-      const { violations, reproductionFlags } = runFaultStorm(stormCaseWithAllFaults(seed, hosts))
+      const { violations, reproductionFlags } = runFaultStorm(testCaseWithAllFaults(seed, hosts))
       assert.deepEqual(violations, [], `npm run sim -- ${reproductionFlags}`)
     }
   })
 
   it('gives one trace of a storm', () => {
-    const [one, other] = [1, 2].map(() => runFaultStorm(stormCaseWithAllFaults(6, 3)).traceHash)
+    const [one, other] = [1, 2].map(() => runFaultStorm(testCaseWithAllFaults(6, 3)).traceHash)
     assert.equal(one, other)
   })
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { FakeStore } from '../../simulations/sim/store.ts'
 import type { Store } from '../../src/ports/store.ts'
-import { sampleOwnState, testStoreConformance } from '../conformance/store.ts'
+import { makeOwnNodeState, testStoreConformance } from '../conformance/store.ts'
 
 testStoreConformance('simulated', async () => {
   const store = new FakeStore({ scheduleSync: setImmediate })
@@ -23,7 +23,7 @@ describe('the simulated store', () => {
     const synced: (() => void)[] = []
     const store = new FakeStore({ scheduleSync: (action) => synced.push(action) })
     const isNever = () => assert.fail('a process that has ended heard of it')
-    store.persistOwn(sampleOwnState(1)).then(isNever, isNever)
+    store.persistOwn(makeOwnNodeState(1)).then(isNever, isNever)
     store.crash()
     for (const action of synced) action()
     assert.equal(store.load().own.incarnation, 0)
@@ -34,7 +34,7 @@ describe('the simulated store', () => {
     const answers: string[] = []
     const store = new FakeStore({ scheduleSync: (action) => synced.push(action) })
     const write = (incarnation: number) => {
-      store.persistOwn(sampleOwnState(incarnation)).then(
+      store.persistOwn(makeOwnNodeState(incarnation)).then(
         () => answers.push(`wrote ${incarnation}`),
         (error) => answers.push(String(error)),
       )

@@ -190,7 +190,7 @@ export const anyTombstoneAuthoredBy = (author: Tombstone['author']): fc.Arbitrar
     }),
   )
 
-export const anyRecordOrTombstoneBy = (
+export const anyRecordOrTombstoneByAuthor = (
   author: RecordOrTombstone['origin'],
 ): fc.Arbitrary<RecordOrTombstone> =>
   fc.oneof(anyRecordAuthoredBy(author), anyTombstoneAuthoredBy(author))

@@ -6,7 +6,7 @@ import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type RecordOrTombstone,
-  readListFromLegacyField,
+  readLegacyContainerList,
   recordLimits,
   recordUnlessTombstone,
   versionNumberLimits,
@@ -34,7 +34,7 @@ import {
   testNode,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
-import { anyNode, anyRecordOrTombstoneBy, anySyncMessage } from './arbitraries.ts'
+import { anyNode, anyRecordOrTombstoneByAuthor, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
@@ -61,7 +61,7 @@ describe('an entry', () => {
     const lasting = new VerifiedEntryCache()
     fc.assert(
       fc.property(
-        anyNode.chain((of) => fc.tuple(fc.constant(of), anyRecordOrTombstoneBy(of.id))),
+        anyNode.chain((of) => fc.tuple(fc.constant(of), anyRecordOrTombstoneByAuthor(of.id))),
         ([of, body]) => {
           const entry = of.signer(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
@@ -154,7 +154,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
-      return readListFromLegacyField(recordUnlessTombstone(decoded.value), field)
+      return readLegacyContainerList(recordUnlessTombstone(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)

@@ -5,7 +5,7 @@ import { features } from '../../../src/features/features.ts'
 import { buildMessageCatalogue } from '../../../src/messages/catalogue.ts'
 import { type FaultName, faultDefinitionOf, shortestRecoveryDeadlineMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
-import { type InjectedFault, maxLostEchoesExcusedByFaults } from './excuse.ts'
+import { type InjectedFault, packetLossBudgetFor } from './excuse.ts'
 import { checkEchoLosses, checkTcpStreams } from './losses.ts'
 import { checkIcmpUnreachableReplies } from './probes.ts'
 import type { ChaosLogLine } from './record.ts'
@@ -63,11 +63,7 @@ export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
       ...echoTotals(lines),
       excused: losses.excused,
       unexcused: losses.unexcused,
-      excusableMax: maxLostEchoesExcusedByFaults(
-        injectedFaults,
-        schedule.hosts,
-        lastObservationTime(lines),
-      ),
+      excusableMax: packetLossBudgetFor(injectedFaults, schedule.hosts, lastObservationTime(lines)),
     },
     recoveryTimesMs: recoveryTimesByFault(lines, schedule, injectedFaults),
     faultCounts: countOccurrences(injectedFaults.map(({ fault }) => fault.name)),

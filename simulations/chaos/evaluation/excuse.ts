@@ -5,7 +5,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../plan/catalogue.ts'
-import { areSeparatedByRingPartition } from '../plan/ring.ts'
+import { areTooFarApartInRing } from '../plan/ring.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 
 /** An injected fault with its recorded times. */
@@ -32,7 +32,7 @@ export interface TimeSpan {
 /**
  * Identifies a stream of echo packets by its source host, its destination host, and whether the packets are MTU-sized.
  */
-export interface EchoStreamId {
+export interface TestTrafficFlow {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
@@ -61,7 +61,7 @@ export interface PeriodOfExcusedPacketLoss extends TimeSpan {
  */
 export function periodsOfExcusedPacketLoss(
   injectedFaults: readonly InjectedFault[],
-  stream: EchoStreamId,
+  stream: TestTrafficFlow,
 ): PeriodOfExcusedPacketLoss[] {
   const delayFaults = injectedFaults.filter(
     ({ fault: { name, hosts } }) =>
@@ -88,7 +88,7 @@ function periodsExcusedByFault(
     repairStartedAtMs = Number.POSITIVE_INFINITY,
     recoverableAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
   }: InjectedFault,
-  { from, to, isFull }: EchoStreamId,
+  { from, to, isFull }: TestTrafficFlow,
   flightTimeMs: Millis,
 ): readonly TimeSpan[] {
   const { allowedLoss, recoveryLimitMs } = faultDefinitionOf(fault.name)
@@ -121,7 +121,7 @@ function isStreamAffected(
     case 'between':
       return hits === 2
     case 'ring':
-      return areSeparatedByRingPartition(hosts, from, to)
+      return areTooFarApartInRing(hosts, from, to)
   }
 }
 
@@ -144,7 +144,7 @@ function subtractTimeSpan(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 const echoesPerSecond = 21
 
 /** Returns an upper bound on how many lost test packets (echoes) the faults in `injectedFaults` could explain. */
-export function maxLostEchoesExcusedByFaults(
+export function packetLossBudgetFor(
   injectedFaults: readonly InjectedFault[],
   hosts: number,
   endMs: Millis,

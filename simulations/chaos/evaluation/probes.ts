@@ -6,7 +6,7 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { faultDefinitionOf } from '../plan/catalogue.ts'
 import { type InjectedFault, periodsOfExcusedPacketLoss, subtractTimeSpans } from './excuse.ts'
-import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './record.ts'
+import { type ChaosLogLine, nonexistentHostNumber } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type LostProbeLine = Extract<ChaosLogLine, { type: 'lost' }>
@@ -33,16 +33,14 @@ export function checkIcmpUnreachableReplies(
     ...silent.flatMap((line): ChaosViolation[] => {
       const { from, to, firstMs } = line
       const rest =
-        to === hostNumberForUnclaimedSubnet
+        to === nonexistentHostNumber
           ? wasClaimed
             ? []
             : unexcusedSilentPeriods(line, injectedFaults)
           : faultsKeepingTargetDead(line, injectedFaults)
       if (rest.length === 0) return []
       const whom =
-        to === hostNumberForUnclaimedSubnet
-          ? 'an address that nobody has'
-          : `host ${to}, which is dead,`
+        to === nonexistentHostNumber ? 'an address that nobody has' : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
       return [{ checker: 'probe', what, atMs: firstMs, hosts: [from] }]
     }),
@@ -58,7 +56,7 @@ function unexcusedSilentPeriods(
   injectedFaults: readonly InjectedFault[],
 ) {
   if (mayBeRateLimited(injectedFaults, firstMs, lastMs)) return []
-  const stream = { from, to: hostNumberForUnclaimedSubnet, isFull: false }
+  const stream = { from, to: nonexistentHostNumber, isFull: false }
   const spans = periodsOfExcusedPacketLoss(injectedFaults, stream)
   return subtractTimeSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }

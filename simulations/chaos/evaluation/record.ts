@@ -7,7 +7,7 @@ import type { ChaosSchedule } from '../plan/schedule.ts'
  * A dummy host number, which the log uses as the destination of probes to a subnet that no host has claimed. 63 is the
  * highest peer number that the echo program, which sends the probes, supports.
  */
-export const hostNumberForUnclaimedSubnet = 63
+export const nonexistentHostNumber = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
 export interface EvidenceThatFaultTookEffect {

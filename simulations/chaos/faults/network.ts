@@ -7,7 +7,7 @@ import { LineBasedProcess } from '../../lab/line-program.ts'
 import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addNftCounters } from '../counters.ts'
-import { areSeparatedByRingPartition } from '../plan/ring.ts'
+import { areTooFarApartInRing } from '../plan/ring.ts'
 import type { ChaosCluster } from '../site.ts'
 import type { FaultInjector, FaultRepairFunction } from './fault.ts'
 
@@ -29,7 +29,7 @@ export const partitionNetworkIntoRing: FaultInjector = async ({ cluster, fault, 
   const all = macs(hosts)
   const rules = hosts.flatMap((one, at) => {
     const far = hosts.flatMap((other, index) =>
-      areSeparatedByRingPartition(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
+      areTooFarApartInRing(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
     )
     const set = `{ ${far.join(', ')} }`
     return far.length === 0 ? [] : [`ether saddr ${all[at]} ether daddr ${set} counter drop`]

@@ -19,7 +19,7 @@ import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
 import { HostFirewallRulesCache } from './host-rules.ts'
-import { type FirewallLeftovers, findFirewallLeftovers } from './leftovers.ts'
+import { findFirewallLeftovers, type LeftoverFirewallRules } from './leftovers.ts'
 import { ManagedNftTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
 import { AcceptRuleInstaller } from './opening.ts'
@@ -98,7 +98,7 @@ export function createFirewall({
   })
   /** The names of the firewall resources (tables and accept rules) that this process may have written. */
   const writtenResources = new Set<string>()
-  let listing: Promise<FirewallLeftovers> | undefined
+  let listing: Promise<LeftoverFirewallRules> | undefined
   let isSurveying = false
   let tables: LastWrittenNftTables = {}
   const handleCommit = (changes: readonly NftChange[]): void => {

@@ -10,7 +10,7 @@ import { kernelTableNames, removeTable } from './table.ts'
 import { passThroughChainName } from './transit/pass-chain.ts'
 import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
-export interface FirewallLeftovers {
+export interface LeftoverFirewallRules {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
   readonly mayHaveAcceptRules: boolean
   readonly hasAny: boolean
@@ -26,7 +26,7 @@ export interface FirewallLeftovers {
 export async function findFirewallLeftovers(
   name: string,
   ownTables: readonly NftTableDefinition[],
-): Promise<FirewallLeftovers> {
+): Promise<LeftoverFirewallRules> {
   const lines = await listChains()
   const chains = [iptablesChainOfAgent(name).chain, nameOfAcceptChain(name)]
   // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that

@@ -7,9 +7,9 @@ import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type {
   BlockingFirewallRule,
+  ContainerToHostFlow,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
-  InboundFlowToCheck,
   TunnelPortAndFamily,
 } from '../../core/kernel/resources.ts'
 import type { HostFirewallRulesCache } from './host-rules.ts'
@@ -53,7 +53,7 @@ export async function surveyHostFirewall(
 
 export function findRuleBlockingInbound(
   chains: readonly BaseChain[],
-  { bridge, from, to, port }: InboundFlowToCheck,
+  { bridge, from, to, port }: ContainerToHostFlow,
 ): FirewallSurveyFindings['inboundBlockage'] {
   const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')

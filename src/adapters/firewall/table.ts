@@ -3,7 +3,7 @@
  * another program has changed the table, it rewrites the whole table.
  */
 
-import { flattenTableParts, flattenTablesForDiff } from '../../core/kernel/tables/parts.ts'
+import { flattenTableParts, prepareTablesForDiff } from '../../core/kernel/tables/parts.ts'
 import type {
   NftTableContents,
   NftTableDefinition,
@@ -79,7 +79,7 @@ export class ManagedNftTable {
     const before = this.#lastWritten
     if (before && !this.needsRepair) {
       const changes = this.#buildScript(wanted, (name, after, at) =>
-        scriptToApplyTableDiff(name, ...flattenTablesForDiff(before[at] ?? after, after)),
+        scriptToApplyTableDiff(name, ...prepareTablesForDiff(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!isFullRewriteFaster(changes, before)) {

@@ -54,7 +54,7 @@ const limitersMax = 4_096
 type ExceededLimit = 'forged signatures' | 'new nodes' | 'signatures to check'
 
 export class PeerRateLimiter implements RateLimitOnSignatureChecks {
-  readonly #deps: RateLimitersByPeerDeps
+  readonly #deps: PeerRateLimitingDeps
   readonly #onLimitExceeded: (excess: ExceededLimit) => void
   readonly #limits: PeerRateLimits
   readonly #signatureChecks: TokenBucket
@@ -63,7 +63,7 @@ export class PeerRateLimiter implements RateLimitOnSignatureChecks {
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
   constructor(
-    deps: RateLimitersByPeerDeps,
+    deps: PeerRateLimitingDeps,
     limits: PeerRateLimits,
     onLimitExceeded: (excess: ExceededLimit) => void,
   ) {
@@ -110,7 +110,7 @@ export class PeerRateLimiter implements RateLimitOnSignatureChecks {
   }
 }
 
-export interface RateLimitersByPeerDeps {
+export interface PeerRateLimitingDeps {
   readonly clock: Clock
   readonly isKnownNode: (node: NodeId) => boolean
   readonly isJoining: () => boolean
@@ -124,7 +124,7 @@ const reportedPeersMax = 16
 const floodQuietPeriodMs = 60_000
 
 export class RateLimitersByPeer {
-  readonly #deps: RateLimitersByPeerDeps
+  readonly #deps: PeerRateLimitingDeps
   readonly #limiters = new QuickLRU<string, PeerRateLimiter>({ maxSize: limitersMax })
   /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
   readonly #lastExceededAt = new Map<string, Millis>()
@@ -134,7 +134,7 @@ export class RateLimitersByPeer {
    */
   readonly #timerCancellers = new Map<string, () => void>()
 
-  constructor(deps: RateLimitersByPeerDeps) {
+  constructor(deps: PeerRateLimitingDeps) {
     this.#deps = deps
   }
 

@@ -20,7 +20,7 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
 import type { RateLimitOnSignatureChecks, VerifiedEntryCache } from '../../wire/verified.ts'
 import type { InboundMessageQueue } from './inbox.ts'
-import { patchToOpenStreamsConcurrently } from './internals/gossip-streams.ts'
+import { enableConcurrentStreamOpening } from './internals/gossip-streams.ts'
 
 /** The gossipsub protocol id that all agents of this version support. */
 export const gossipProtocol = multicodec
@@ -29,7 +29,7 @@ export const gossipService =
   (topic: string) =>
   (components: Parameters<ReturnType<typeof gossipsub>>[0]): GossipSub => {
     const router = configureGossipsub(topic)(components)
-    patchToOpenStreamsConcurrently(router)
+    enableConcurrentStreamOpening(router)
     return router
   }
 

@@ -8,7 +8,7 @@
  */
 
 import type { Connection } from '@libp2p/interface'
-import type { WantedPeer } from '../../core/effect.ts'
+import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -102,7 +102,7 @@ export class HeartbeatMonitor {
   }
 
   /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
-  setWatchedPeers(peers: readonly WantedPeer[]): void {
+  setWatchedPeers(peers: readonly DesiredPeerConnection[]): void {
     const now = this.#deps.clock.now()
     const before = this.#watched
     this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))

@@ -12,7 +12,7 @@ import type { Clock } from '../../ports/clock.ts'
  * Processes one message in steps. Each step yields its cost. The unit of cost is validating one entry (a signed record
  * or tombstone).
  */
-export type IncrementalMessageReader = Iterator<number, void>
+export type MessageProcessingSteps = Iterator<number, void>
 
 /**
  * How many entries (signed records or tombstones) are normally processed per turn of the event loop. One entry takes
@@ -44,7 +44,7 @@ export function estimateMessageCost(message: SyncMessage): number {
 export class InboundMessageQueue {
   #queue: {
     readonly peer: NodeId
-    readonly reader: IncrementalMessageReader
+    readonly reader: MessageProcessingSteps
     readonly queuedBytes: number
   }[] = []
   readonly #clock: Pick<Clock, 'now'>
@@ -61,7 +61,7 @@ export class InboundMessageQueue {
   }
 
   /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */
-  push(peer: NodeId, reader: IncrementalMessageReader, bytes: number): void {
+  push(peer: NodeId, reader: MessageProcessingSteps, bytes: number): void {
     this.#queue.push({ peer, reader, queuedBytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
     this.#processQueue()
@@ -72,7 +72,7 @@ export class InboundMessageQueue {
    * uses two units of it: one for validation and one for forwarding.
    */
   pushGossip(peer: NodeId, bytes: number, read: () => void): void {
-    function* reading(): IncrementalMessageReader {
+    function* reading(): MessageProcessingSteps {
       read()
       yield 2
     }

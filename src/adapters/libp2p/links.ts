@@ -4,7 +4,7 @@
  */
 
 import type { Connection, Stream } from '@libp2p/interface'
-import type { WantedPeer } from '../../core/effect.ts'
+import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { addToMessageCounts, type SyncMessageKind } from '../../ports/traffic.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
@@ -58,7 +58,7 @@ export class PeerLinks {
   }
 
   /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
-  setWatchedPeers(peers: readonly WantedPeer[]): void {
+  setWatchedPeers(peers: readonly DesiredPeerConnection[]): void {
     this.#heartbeats.setWatchedPeers(peers)
   }
 

@@ -5,7 +5,7 @@
 
 import type { Connection, ConnectionGater, MultiaddrConnection, PeerId } from '@libp2p/interface'
 import QuickLRU from 'quick-lru'
-import type { WantedPeer } from '../../core/effect.ts'
+import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
@@ -73,7 +73,7 @@ export async function openTransportSession(
   let isOnline = false
   /** Resolves once the core has decided whether this node goes online. Inbound connections wait for that decision. */
   const onlineDecision = Promise.withResolvers<void>()
-  let wanted: readonly WantedPeer[] = []
+  let wanted: readonly DesiredPeerConnection[] = []
 
   // Passes an event to the core. Drops the results of dials and lookups that finish after the session has stopped.
   const deliver = (event: TransportEvent): void => {
@@ -217,7 +217,7 @@ export async function openTransportSession(
   const createSeedDialler = createSeedDiallerFactory(setting, diallerDeps)
   seedDiallers = createSeedDiallers(setting, diallerDeps, createSeedDialler)
   const dialWantedPeers = createDiallerForWantedPeers({ ...diallerDeps, self: keys.id, redial })
-  const stayConnected = (peers: readonly WantedPeer[]): void => {
+  const stayConnected = (peers: readonly DesiredPeerConnection[]): void => {
     links.setWatchedPeers(peers)
     dialWantedPeers(peers)
   }

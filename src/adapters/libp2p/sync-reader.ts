@@ -9,7 +9,7 @@ import type { PeerRateLimiter } from './accounts.ts'
 import {
   entriesPerEventLoopTurn,
   estimateMessageCost,
-  type IncrementalMessageReader,
+  type MessageProcessingSteps,
 } from './inbox.ts'
 
 import type { PeerConnection, PeerLink } from './link.ts'
@@ -38,7 +38,7 @@ export function* readSyncFrame(
   frame: Uint8Array,
   source: FrameSource,
   deps: SyncReaderDeps,
-): IncrementalMessageReader {
+): MessageProcessingSteps {
   const { link, connection } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps

@@ -1,7 +1,7 @@
 /** Dials the peers that the core wants to be connected to, using only the permitted addresses from their records. */
 
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import type { WantedPeer } from '../../core/effect.ts'
+import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { DialAllowlist } from './dial-networks.ts'
 import type { DiallerFactoryDeps } from './dialler-factories.ts'
@@ -29,7 +29,7 @@ export function createDiallerForWantedPeers(
     if (address !== undefined) report(address, true)
     forbidden = address
   }
-  return (peers: readonly WantedPeer[]): void => {
+  return (peers: readonly DesiredPeerConnection[]): void => {
     const outside = peers.find(
       ({ id, addresses }) =>
         addresses.length > 0 &&

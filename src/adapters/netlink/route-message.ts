@@ -348,7 +348,7 @@ export function decodeTableIdFromIpRule(message: NetlinkMessage): number | undef
   const { view } = message
   const at = message.start + rt.netlinkHeaderLength
   if (at + ruleHeaderBytes > message.end) return undefined
-  if (view.getUint8(at + 7) !== rt.ipRuleActionLookup) return undefined
+  if (view.getUint8(at + 7) !== rt.ipRuleActionUseTable) return undefined
   let table = view.getUint8(at + 4)
   walkAttributes(view, { from: at + ruleHeaderBytes, end: message.end }, (type, value) => {
     if (type === rt.ruleAttribute.table) table = view.getUint32(value, true)

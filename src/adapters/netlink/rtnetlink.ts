@@ -161,7 +161,7 @@ export const addressAttribute = {
 } as const
 /** Attributes that follow struct fib_rule_hdr. */
 export const ruleAttribute = { table: 15 } as const
-export const ipRuleActionLookup = 1
+export const ipRuleActionUseTable = 1
 export const neighbourAttribute = { destination: 1, macAddress: 2, protocol: 12 } as const
 export const neighbourFlagProxy = 0x08
 export const neighbourTableAttribute = { name: 1, parameters: 6 } as const

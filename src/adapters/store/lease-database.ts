@@ -17,7 +17,7 @@ import { parsePrefix } from '../../core/ip/prefix.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { temporaryPathOf } from './durable-file.ts'
 import {
-  leaseDetailKinds,
+  leaseMetadataKinds,
   type SerializedLeaseDetails,
   serializeLeaseDetails,
   withStoredLeaseDetails,
@@ -175,7 +175,7 @@ export class LeaseDatabase {
         return
       case 'forget':
         this.#deleteLease.run(change.address.text)
-        for (const kind of leaseDetailKinds) this.#deleteMeta.run(metaKeyOf(kind, change))
+        for (const kind of leaseMetadataKinds) this.#deleteMeta.run(metaKeyOf(kind, change))
         return
       default:
         return unreachable(change)
@@ -184,7 +184,7 @@ export class LeaseDatabase {
 
   #storeDetails(lease: Lease): void {
     const texts = serializeLeaseDetails(lease)
-    for (const kind of leaseDetailKinds) {
+    for (const kind of leaseMetadataKinds) {
       const text = texts[kind]
       if (text) this.#setMeta.run(metaKeyOf(kind, lease), text)
       else this.#deleteMeta.run(metaKeyOf(kind, lease))

@@ -18,10 +18,10 @@ import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
  * The kinds of lease details that are stored in the database's `meta` table. Each key is a kind followed by the
  * lease's address, such as `names 10.48.0.2`.
  */
-export const leaseDetailKinds = ['names', 'details'] as const
+export const leaseMetadataKinds = ['names', 'details'] as const
 
 export type SerializedLeaseDetails = Readonly<
-  Record<(typeof leaseDetailKinds)[number], string | undefined>
+  Record<(typeof leaseMetadataKinds)[number], string | undefined>
 >
 
 /**

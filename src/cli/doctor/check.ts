@@ -50,12 +50,12 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
 }
 
 /**
- * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gatherFeatureFacts`.
+ * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gatherExtraFacts`.
  */
 export interface FeatureChecks {
   readonly checks?: readonly DoctorCheck[]
-  gatherFeatureFacts?(facts: DoctorFacts): Promise<object>
-  requiredModules?(setup: DoctorSettings): readonly ModuleRequirement[]
+  gatherExtraFacts?(facts: DoctorFacts): Promise<object>
+  requiredModules?(setup: DoctorSettings): readonly KernelModuleRequirement[]
 }
 
 export type OneOrMoreFindings = CheckFinding | readonly CheckFinding[]
@@ -69,7 +69,7 @@ export interface DoctorFacts {
   readonly ownSoftware: string
   readonly netAdmin: HostFact<boolean>
   readonly kernel: KernelModules
-  readonly featureNeeds: readonly ModuleRequirement[]
+  readonly featureNeeds: readonly KernelModuleRequirement[]
   readonly state: HostFact<StateDirectorySpace>
   readonly write: FsyncResult
   /** The MTU of each interface in this network namespace, by name. */
@@ -98,7 +98,7 @@ export interface DoctorFacts {
 }
 
 /** Kernel modules that a setting requires. */
-export interface ModuleRequirement {
+export interface KernelModuleRequirement {
   readonly modules: readonly KernelModule[]
   /** A clause that says what breaks if one of the modules is missing. */
   readonly consequence: string

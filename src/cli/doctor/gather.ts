@@ -123,8 +123,8 @@ export async function gatherFacts(
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : undefined,
   }
-  for (const { gatherFeatureFacts } of featureChecks)
-    Object.assign(facts, await gatherFeatureFacts?.(facts))
+  for (const { gatherExtraFacts } of featureChecks)
+    Object.assign(facts, await gatherExtraFacts?.(facts))
   return facts
 }
 

@@ -16,7 +16,7 @@ import {
   type DoctorSettings,
   failureFinding,
   inconclusiveFinding,
-  type ModuleRequirement,
+  type KernelModuleRequirement,
   type OneOrMoreFindings,
   okFinding,
   warningFinding,
@@ -40,7 +40,7 @@ function moduleRequirementsOf({
   isTunnelEnabled,
   wireguardPort,
   valuesByKey,
-}: DoctorSettings): ModuleRequirement[] {
+}: DoctorSettings): KernelModuleRequirement[] {
   const tunnelFilterModules = [
     ...natModules,
     'nft_masq',
@@ -48,7 +48,7 @@ function moduleRequirementsOf({
     'nft_ct',
     'nft_fib_inet',
   ] as const
-  const needs: (ModuleRequirement | false)[] = [
+  const needs: (KernelModuleRequirement | false)[] = [
     bridge !== '' && {
       modules: ['bridge', 'veth'],
       consequence: consequencesOfMissingModules.bridge,

@@ -8,7 +8,7 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
-import type { RuntimeLeftovers } from '../runtime.ts'
+import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import { unrestrictedForwardingWarning } from '../unlimited-forwarding.ts'
@@ -46,7 +46,7 @@ async function takeDown(
   features: CliFeatures,
   steps: StepReporter,
 ): Promise<void> {
-  const leftovers: RuntimeLeftovers[] = []
+  const leftovers: RuntimeCleanupPlan[] = []
   for (const runtime of await loadContainerRuntimes(features))
     leftovers.push(await runtime.findLeftovers(installation))
   await assertNetworkNotInUse(installation, leftovers)
@@ -71,7 +71,7 @@ async function takeDown(
 
 async function assertNetworkNotInUse(
   { config, status }: Installation,
-  leftovers: readonly RuntimeLeftovers[],
+  leftovers: readonly RuntimeCleanupPlan[],
 ): Promise<void> {
   const users = leftovers.flatMap((each) => each.attachedContainers ?? []).sort()
   const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)

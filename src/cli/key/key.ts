@@ -4,11 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { ProblemCode } from '../../core/note.ts'
-import {
-  type NodeId,
-  predatesHealthAndKeyRotation,
-  recordLimits,
-} from '../../core/records/record.ts'
+import { isLegacyVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
   type ClusterKeyChange,
@@ -237,7 +233,7 @@ function reportPendingHosts(staying: readonly PeerInfo[], steps: StepReporter): 
   const namesOf = (nodes: readonly PeerInfo[]) =>
     formatShortList(nodes.map(({ name }) => name).sort())
   if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
-  const old = others.filter(({ software }) => predatesHealthAndKeyRotation(software))
+  const old = others.filter(({ software }) => isLegacyVersion(software))
   if (old.length > 0)
     steps.print('warning', `upgrade starling on ${namesOf(old)} before you run the line there`)
 }

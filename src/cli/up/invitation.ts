@@ -7,12 +7,12 @@ import { isExplicitlySet } from '../../config/config.ts'
 import {
   clusterWideSettingKeys,
   encodeInvitation,
-  invitationFieldForKeyChanges,
-  settingKeysThatMustMatch,
+  keyChangesFieldName,
+  settingsThatHostsMustShare,
 } from '../../config/invitation.ts'
 import { formatKeyChanges } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import { unfinishedKeyChanges } from '../../wire/key-history.ts'
+import { keyRotationsInProgress } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
@@ -37,7 +37,7 @@ export function buildJoinInvitation(
   const keys = clusterWideSettingKeys(plan.schema).filter(
     (key) =>
       isExplicitlySet(plan, key) ||
-      (settingKeysThatMustMatch(plan.schema).includes(key) &&
+      (settingsThatHostsMustShare(plan.schema).includes(key) &&
         effectiveSettingValues(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, effectiveSettingValues(plan, key)]))
@@ -46,8 +46,8 @@ export function buildJoinInvitation(
   // key rotations. It does not need the finished ones, and older versions of starling would reject them.
   const pending = {
     staged: status?.staged ?? staged,
-    [invitationFieldForKeyChanges]: formatKeyChanges(
-      status ? unfinishedKeyChanges(keyChanges, status.keyIds) : keyChanges,
+    [keyChangesFieldName]: formatKeyChanges(
+      status ? keyRotationsInProgress(keyChanges, status.keyIds) : keyChanges,
     ),
   }
   for (const [key, all] of Object.entries(pending)) {

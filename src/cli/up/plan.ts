@@ -15,7 +15,7 @@ import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { invitationFieldForKeyChanges, settingKeysThatMustMatch } from '../../config/invitation.ts'
+import { keyChangesFieldName, settingsThatHostsMustShare } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
 import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -66,8 +66,8 @@ export interface UpCommandPlan extends LoadedConfig {
 export function planSettings(request: UpCommandRequest): UpCommandPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
-  invitation?.delete(invitationFieldForKeyChanges)
-  const essential = settingKeysThatMustMatch(schema)
+  invitation?.delete(keyChangesFieldName)
+  const essential = settingsThatHostsMustShare(schema)
   const env = normalizeEnvironment(request.env)
   const flags = readFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
   const given = mergeSettingSources([readEnvironment(schema, env), flags])
@@ -200,7 +200,7 @@ function planNewSettings(
   const filesToCreate = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
-    const changes = invitation?.get(invitationFieldForKeyChanges) ?? []
+    const changes = invitation?.get(keyChangesFieldName) ?? []
     if (!parseKeyChanges(changes))
       throw new CommandError(
         'usage',

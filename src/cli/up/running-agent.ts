@@ -87,7 +87,7 @@ export async function waitUntilUp(
     const hasTimedOut = performance.now() >= until
     if (
       !(status instanceof ApiError) &&
-      (hasTimedOut || isNetworkUp(status) || encryptionConflictsWithAllPeers(status))
+      (hasTimedOut || isNetworkUp(status) || hasClusterWideEncryptionMismatch(status))
     )
       return status
     if (hasTimedOut || (status instanceof ApiError && (await hasFailed())))
@@ -132,7 +132,7 @@ export function isNetworkUp({
 }
 
 /** True if this host's `encrypt` setting is incompatible with every other host's. */
-export function encryptionConflictsWithAllPeers({ problems, nodes }: StatusResponse): boolean {
+export function hasClusterWideEncryptionMismatch({ problems, nodes }: StatusResponse): boolean {
   const code: ProblemCode = 'encryption-refused'
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }

@@ -26,8 +26,8 @@ import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from '
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
-  encryptionConflictsWithAllPeers,
   fetchNodes,
+  hasClusterWideEncryptionMismatch,
   hasDifferentClusterKey,
   isNetworkUp,
   isRunningWithPlannedSettings,
@@ -248,7 +248,7 @@ async function waitForWorkingNetwork(
     )
   if (isNetworkUp(status)) return status
   const fix = 'fix what starling status names, and run starling up again'
-  if (encryptionConflictsWithAllPeers(status)) {
+  if (hasClusterWideEncryptionMismatch(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToChangeSetting(plan, 'encrypt', 'required')
     const steps = hasService

@@ -6,21 +6,21 @@ import type { OwnStateStore } from '../records/own-state.ts'
 import { recordUnlessTombstone, type SubnetClaim } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
-import { AddressesInLostSubnets, type AddressesInLostSubnetsDeps } from './kept.ts'
+import { FormerSubnetTracker, type FormerSubnetTrackerDeps } from './kept.ts'
 import { LeaseLeakDetector } from './leaks.ts'
 import type { StoredLeases } from './lease.ts'
 import { UnleasedAddressScanner } from './unleased.ts'
 
-interface ContainerAddressesDeps extends Omit<AddressesInLostSubnetsDeps, 'ipam'> {
+interface ContainerAddressesDeps extends Omit<FormerSubnetTrackerDeps, 'ipam'> {
   readonly identity: DuplicateIdentityGuard
   readonly store: OwnStateStore
 }
 
-export class ContainerAddresses {
+export class IpamSubsystem {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
-  readonly keptAddresses: AddressesInLostSubnets
+  readonly keptAddresses: FormerSubnetTracker
   readonly #context: AgentContext
   readonly #deps: ContainerAddressesDeps
 
@@ -31,7 +31,7 @@ export class ContainerAddresses {
     this.ipam = ipam
     this.leaks = new LeaseLeakDetector(context, ipam)
     this.unleased = new UnleasedAddressScanner(context, ipam)
-    this.keptAddresses = new AddressesInLostSubnets(
+    this.keptAddresses = new FormerSubnetTracker(
       context,
       { ...deps, ipam },
       recordUnlessTombstone(deps.store.stored.entry),

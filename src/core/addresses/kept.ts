@@ -42,7 +42,7 @@ import type { Lease } from './lease.ts'
  */
 const deferredPublishMs = 5_000
 
-export interface LeaseInLostSubnet {
+export interface LeaseInFormerSubnet {
   readonly lease: Lease
   /**
    * Set if a container on another node has the same address, and that node won the conflict. Holds the winner's id.
@@ -51,7 +51,7 @@ export interface LeaseInLostSubnet {
 }
 
 interface KeptAddresses {
-  readonly leases: readonly LeaseInLostSubnet[]
+  readonly leases: readonly LeaseInFormerSubnet[]
   /** The addresses in `leases`, packed for publishing in this node's record. */
   readonly packedLists: readonly PackedAddressList[]
 }
@@ -65,7 +65,7 @@ interface AssignedAddress {
   readonly owner: NodeId
 }
 
-export interface AddressesInLostSubnetsDeps {
+export interface FormerSubnetTrackerDeps {
   readonly cluster: ClusterState
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
@@ -73,9 +73,9 @@ export interface AddressesInLostSubnetsDeps {
   readonly publisher: Pick<RecordPublisher, 'scheduleNonUrgentPublish'>
 }
 
-export class AddressesInLostSubnets {
+export class FormerSubnetTracker {
   readonly #context: AgentContext
-  readonly #deps: AddressesInLostSubnetsDeps
+  readonly #deps: FormerSubnetTrackerDeps
   /**
    * The addresses that local containers were using in subnets that this node has lost, as published before the agent
    * restarted. Normally this list is recomputed from the leases. If the lease file is unreadable, this old copy is
@@ -99,7 +99,7 @@ export class AddressesInLostSubnets {
 
   constructor(
     context: AgentContext,
-    deps: AddressesInLostSubnetsDeps,
+    deps: FormerSubnetTrackerDeps,
     previousRecord: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context
@@ -108,7 +108,7 @@ export class AddressesInLostSubnets {
     this.#ownershipDecisions = previousRecord?.awarded ?? []
   }
 
-  get leases(): readonly LeaseInLostSubnet[] {
+  get leases(): readonly LeaseInFormerSubnet[] {
     return this.#kept.leases
   }
 
@@ -385,10 +385,10 @@ export class AddressesInLostSubnets {
   }
 }
 
-const areSameLeases = (leases: readonly Lease[], before: readonly LeaseInLostSubnet[]): boolean =>
+const areSameLeases = (leases: readonly Lease[], before: readonly LeaseInFormerSubnet[]): boolean =>
   leases.length === before.length && leases.every((lease, at) => lease === before[at]?.lease)
 
-const isLost = ({ lostTo }: LeaseInLostSubnet): boolean => lostTo !== undefined
+const isLost = ({ lostTo }: LeaseInFormerSubnet): boolean => lostTo !== undefined
 
 function packLeasesBySubnet(leases: readonly Lease[]): PackedAddressList[] {
   const subnets = new Map(leases.map(({ subnet }) => [subnet.text, subnet]))

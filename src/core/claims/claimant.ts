@@ -21,8 +21,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
 import {
-  countFreeSubnetsToSkip,
   excludedFractionOfPool,
+  positionAmongLosers,
   subnetsOverlappingHostNetworks,
 } from './subnets.ts'
 
@@ -339,7 +339,7 @@ export class SubnetClaimant {
     const { now, config } = this.#context
     const waitedMs = now - (this.#awaitingTurnSince.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return countFreeSubnetsToSkip(
+    return positionAmongLosers(
       this.#deps.cluster.ownership.tentativeLosersIn(pool.prefix),
       config.self,
     )

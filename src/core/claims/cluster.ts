@@ -26,7 +26,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type AnnouncedPrefix, AnnouncersByPrefix, type PrefixOwnerLookup } from './extras.ts'
-import { AddressOwnersInLostSubnets } from './kept-address-index.ts'
+import { AddressOwnerIndex } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
 import { type ContestedClaim, PrefixHolderTracker, VotesOnPrefixHolders } from './tenure.ts'
 
@@ -56,7 +56,7 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
   readonly holderTracker: PrefixHolderTracker
-  readonly keptAddressOwners: AddressOwnersInLostSubnets
+  readonly keptAddressOwners: AddressOwnerIndex
   readonly #announcers = new AnnouncersByPrefix()
   readonly #votes = new VotesOnPrefixHolders()
   readonly #context: AgentContext
@@ -88,7 +88,7 @@ export class ClusterState implements PrefixOwnerLookup {
       isPinned: ({ origin, claim }: ClaimWithOwner) =>
         context.requiresCertificates && trust.assigneeOf(claim.prefix) === origin,
     }
-    this.keptAddressOwners = new AddressOwnersInLostSubnets(rules.isPoolSubnet)
+    this.keptAddressOwners = new AddressOwnerIndex(rules.isPoolSubnet)
     this.ownership = new PrefixOwnership({
       ...rules,
       isProtected: (owned) => this.holderTracker.isProtected(owned, context.now),

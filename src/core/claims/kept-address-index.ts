@@ -27,7 +27,7 @@ const keepingNodesMax = 256
 
 const emptyAddressLists: NodeAddressLists = { kept: [], awarded: [] }
 
-export class AddressOwnersInLostSubnets {
+export class AddressOwnerIndex {
   readonly #isPoolSubnet: (prefix: Prefix) => boolean
   /**
    * The two address lists that each node publishes, after validation:

@@ -42,7 +42,7 @@ export function findFreeSubnet(
  * the same list of `losers`. The k-th of them takes the k-th free subnet, so they do not collide again. A node that has
  * not claimed anything yet comes after all of them.
  */
-export function countFreeSubnetsToSkip(losers: readonly NodeId[], self: NodeId): number {
+export function positionAmongLosers(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)
   return place < 0 ? losers.length : place
 }

@@ -41,7 +41,7 @@ export interface ContestedClaim extends VoteOnPrefixHolder {
   readonly rival: NodeId
 }
 
-export interface ChangesInContestedPrefixes {
+export interface PrefixConflictChanges {
   /** True if this node's votes on who holds contested prefixes have changed and need publishing. */
   readonly haveVotesChanged: boolean
   readonly newlyContested: readonly ContestedClaim[]
@@ -125,7 +125,7 @@ export class PrefixHolderTracker {
    * Updates who holds each prefix, and casts or withdraws this node's votes on contested ones. Must be called with
    * every prefix whose claims were re-evaluated.
    */
-  updateHoldersAndVotes(prefixes: Iterable<Prefix>, now: Millis): ChangesInContestedPrefixes {
+  updateHoldersAndVotes(prefixes: Iterable<Prefix>, now: Millis): PrefixConflictChanges {
     const newlyContested: ContestedClaim[] = []
     const noLongerContested: Prefix[] = []
     for (const prefix of prefixes) {

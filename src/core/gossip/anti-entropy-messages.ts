@@ -25,7 +25,7 @@ export const buildDigestProbeMessage = (records: RecordMap): SyncMessage => ({
   root: records.root,
 })
 
-export function answerDigestProbe(records: RecordMap, root: string): SyncMessage {
+export function buildReplyToDigest(records: RecordMap, root: string): SyncMessage {
   return root === records.root
     ? { type: 'match', root }
     : { type: 'buckets', root: records.root, buckets: records.buckets }
@@ -63,7 +63,7 @@ export function answerBucketDigests(
  * Builds the reply to a peer's summary of its entry ids and versions. The reply carries the entries that the peer
  * lacks, and requests those that this node lacks.
  */
-export function answerVersionSummary(
+export function buildReplyToSummary(
   records: RecordMap,
   summary: Extract<SyncMessage, { type: 'summary' }>,
   now: Millis,

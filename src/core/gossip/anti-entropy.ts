@@ -25,16 +25,16 @@ import type { Timer } from '../step/timer.ts'
 import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '../sync-message.ts'
 import {
   answerBucketDigests,
-  answerDigestProbe,
   answerRequestForEntries,
-  answerVersionSummary,
   buildDigestProbeMessage,
+  buildReplyToDigest,
+  buildReplyToSummary,
 } from './anti-entropy-messages.ts'
 import { PeerClockOffsets } from './clocks.ts'
 import type { ClusterJoiner } from './joining.ts'
 import type { PeerOverlay } from './overlay.ts'
 import type { GossipEntryReceiver } from './receiver.ts'
-import type { SponsorOfJoiningNodes } from './sponsor.ts'
+import type { JoinSponsor } from './sponsor.ts'
 
 /**
  * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip
@@ -59,7 +59,7 @@ export interface AntiEntropyDeps {
   readonly receiver: GossipEntryReceiver
   readonly joiner: ClusterJoiner
   readonly claimant: SubnetClaimant
-  readonly sponsor: SponsorOfJoiningNodes
+  readonly sponsor: JoinSponsor
   readonly overlay: PeerOverlay
 }
 
@@ -232,7 +232,7 @@ export class AntiEntropy {
     if ('root' in message) this.#recordPeerDigest(peer, message.root)
     switch (message.type) {
       case 'probe': {
-        const answer = answerDigestProbe(records, message.root)
+        const answer = buildReplyToDigest(records, message.root)
         this.#context.send(peer, answer)
         if (answer.type === 'match') joiner.completeInitialSync('peer')
         return
@@ -252,7 +252,7 @@ export class AntiEntropy {
       case 'summary':
         // Answer the peer, but do not mark our initial synchronization as complete. The peer started this exchange, so
         // we cannot tell when all of its entries have arrived.
-        return this.#sendReplies(peer, answerVersionSummary(records, message, this.#context.now))
+        return this.#sendReplies(peer, buildReplyToSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)
       case 'trust':

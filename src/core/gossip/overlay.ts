@@ -3,7 +3,7 @@
  * on the list of members.
  */
 
-import type { WantedPeer } from '../effect.ts'
+import type { DesiredPeerConnection } from '../effect.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
@@ -160,7 +160,7 @@ export class PeerOverlay {
     const mayBeBehindNat = this.#mayBeBehindNat
     this.#selectedPeers = new Set(this.#peersToConnectNow(wanted))
     const peers = [...this.#selectedPeers].map(
-      (id): WantedPeer => ({
+      (id): DesiredPeerConnection => ({
         id,
         watched: liveness.needsHeartbeats(id),
         addresses: sites.dialableAddresses(id, this.#deps.records.record(id)?.addresses ?? []),

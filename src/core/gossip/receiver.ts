@@ -31,7 +31,7 @@ import type { Timer } from '../step/timer.ts'
 import type { SignedEntryWithTtl } from '../sync-message.ts'
 import type { DuplicateIdentityGuard } from './identity.ts'
 import type { LeaveAnnouncer } from './leave-announcer.ts'
-import type { SponsorOfJoiningNodes } from './sponsor.ts'
+import type { JoinSponsor } from './sponsor.ts'
 
 /**
  * Rate limits on forwarding node records by gossip. `lists` applies if only a record's container lists changed, and
@@ -59,7 +59,7 @@ export interface GossipEntryReceiverDeps {
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
   readonly identity: DuplicateIdentityGuard
-  readonly sponsor: SponsorOfJoiningNodes
+  readonly sponsor: JoinSponsor
   readonly leaveAnnouncer: LeaveAnnouncer
   scheduleEarlyRound(): void
 }

@@ -29,16 +29,16 @@ const relayIntervalMs = 20
  */
 const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
-export interface SponsorOfJoiningNodesDeps {
+export interface JoinSponsorDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly liveness: Pick<LivenessTracker, 'stateOf'>
   readonly claimant: Pick<SubnetClaimant, 'handleClusterAgreement' | 'findSubnetsToOffer'>
 }
 
-export class SponsorOfJoiningNodes {
+export class JoinSponsor {
   readonly #context: AgentContext
-  readonly #deps: SponsorOfJoiningNodesDeps
+  readonly #deps: JoinSponsorDeps
   readonly #timer: Timer
   /**
    * The peers that are joining through this node, each with the time at which this node stops relaying updates for it.
@@ -63,7 +63,7 @@ export class SponsorOfJoiningNodes {
   #lastAgreedDigest = ''
   #lastRelayedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: AgentContext, deps: SponsorOfJoiningNodesDeps) {
+  constructor(context: AgentContext, deps: JoinSponsorDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.createTimer('sponsor', () => this.#flush())

@@ -7,12 +7,12 @@ import type { Address } from '../ip/address.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
-  type ConfigForTrafficActivityTable,
   type PrefixesWithRecentTraffic,
   recentTrafficWindowSeconds,
+  type TrafficTrackingConfig,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
-import type { Path } from '../paths/path.ts'
+import type { PathToPeer } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
@@ -47,7 +47,7 @@ interface PathActivityDeps {
 }
 
 export class PathActivityMonitor {
-  readonly resource: KernelResource<ConfigForTrafficActivityTable | undefined>
+  readonly resource: KernelResource<TrafficTrackingConfig | undefined>
   readonly #context: AgentContext
   readonly #deps: PathActivityDeps
   readonly #timer: Timer
@@ -56,7 +56,7 @@ export class PathActivityMonitor {
   constructor(context: AgentContext, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const throttledCache = createThrottledCache<ConfigForTrafficActivityTable>(
+    const throttledCache = createThrottledCache<TrafficTrackingConfig>(
       context,
       recheck,
       updateThrottleMs,
@@ -94,7 +94,7 @@ export class PathActivityMonitor {
       this.#deps.finder.prober.handleTraffic(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #buildTableConfig(): ConfigForTrafficActivityTable {
+  #buildTableConfig(): TrafficTrackingConfig {
     const { bridge, pools, port: probePort } = this.#context.config
     const others = this.#deps.router.reachablePrefixes
       .filter((prefix) => !pools.some((pool) => isSubnetOfPool(pool, prefix)))
@@ -110,10 +110,7 @@ export class PathActivityMonitor {
     return { groups, bridge, probePort }
   }
 
-  #handleApplied(
-    desired: ConfigForTrafficActivityTable | undefined,
-    error: string | undefined,
-  ): void {
+  #handleApplied(desired: TrafficTrackingConfig | undefined, error: string | undefined): void {
     if (desired && error === undefined) this.#timer.dueIn(readIntervalMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
@@ -137,7 +134,7 @@ export class PathActivityMonitor {
     )
   }
 
-  #pathsTo(addresses: readonly Address[]): Set<Path> {
+  #pathsTo(addresses: readonly Address[]): Set<PathToPeer> {
     const { announced, paths } = this.#deps.router
     return new Set(
       addresses.flatMap((address) =>

@@ -5,9 +5,9 @@
 
 import type { Family } from '../ip/address.ts'
 import type {
+  ContainerToHostFlow,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
-  InboundFlowToCheck,
   ResourceReconcileResult,
   TunnelPortAndFamily,
 } from '../kernel/resources.ts'
@@ -26,7 +26,7 @@ import type { Router } from './router.ts'
 const openForwardGraceMs = 3_000
 
 export interface InboundFirewallCheck {
-  flows(): readonly InboundFlowToCheck[]
+  flows(): readonly ContainerToHostFlow[]
   reportBlockage(blockage: FirewallSurveyFindings['inboundBlockage']): void
 }
 
@@ -109,7 +109,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
 
   #buildSurveyRequest(
     forwardingInterfaces: readonly string[],
-    inbound: readonly InboundFlowToCheck[],
+    inbound: readonly ContainerToHostFlow[],
   ): FirewallSurveyRequest | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachablePrefixes, paths } = this.#router

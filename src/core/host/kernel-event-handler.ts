@@ -14,7 +14,7 @@ import type {
 } from '../kernel/route.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { lacksNextHopOrInvolvesNat } from './rib.ts'
+import { isRouteVolatile } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
@@ -22,14 +22,14 @@ import {
   classifyKernelChange,
   type KernelCacheInvalidator,
   type KernelCacheName,
-  type KernelChangeRelevanceChecks,
+  type KernelEventFilter,
 } from './staleness.ts'
 
 export class KernelEventHandler {
   readonly #context: AgentContext
   readonly #router: Router
   readonly #cacheInvalidator: KernelCacheInvalidator
-  readonly #relevanceChecks: KernelChangeRelevanceChecks = {
+  readonly #relevanceChecks: KernelEventFilter = {
     link: (ifindex) => this.#router.host.link(ifindex),
     isLinkRelevant: (link) => this.#isLinkRelevant(link),
     hasOffLinkNextHop: () => this.#router.nextHops.hasOffLinkHop(),
@@ -88,7 +88,7 @@ export class KernelEventHandler {
     else if (this.#haveInterfacesChanged || haveAliensChanged) this.#reselectAll()
     else
       this.#router.reselectSoon(
-        rib.prefixes((selected) => lacksNextHopOrInvolvesNat(selected, paths.ownUnderlay)),
+        rib.prefixes((selected) => isRouteVolatile(selected, paths.ownUnderlay)),
       )
     kernel.failBlockedWrites((key) => wanted.isWanted(key))
   }

@@ -6,7 +6,7 @@ import { isSameRouteTarget } from '../kernel/kernel-routes.ts'
 import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
-import type { Path } from '../paths/path.ts'
+import type { PathToPeer } from '../paths/path.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { ReadinessToProbePath } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
@@ -14,7 +14,7 @@ import type { Router } from './router.ts'
 import { wireguardPeerKeyOf } from './wireguard-device.ts'
 
 export function checkPathCanBeProbed(
-  path: Path,
+  path: PathToPeer,
   candidate: PathCandidate,
   router: Router,
   reconciler: Reconciler,
@@ -41,7 +41,7 @@ export function checkPathCanBeProbed(
 }
 
 function canProbesPass(
-  path: Path,
+  path: PathToPeer,
   candidate: PathCandidate,
   paths: PathTable,
   reconciler: Reconciler,

@@ -172,7 +172,7 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * - We refused to install the route. That decision depends on other routes.
  * - The route crosses NAT. Its path depends on which peers are connected.
  */
-export const lacksNextHopOrInvolvesNat = (
+export const isRouteVolatile = (
   { outcome }: SelectedRoute,
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)

@@ -166,7 +166,7 @@ export class KernelCacheInvalidator {
   }
 }
 
-export interface KernelChangeRelevanceChecks {
+export interface KernelEventFilter {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   isLinkRelevant(link: Link): boolean
@@ -178,7 +178,7 @@ export interface KernelChangeRelevanceChecks {
 
 export function classifyKernelChange(
   change: KernelChange,
-  relevanceChecks: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelEventFilter,
 ): CacheInvalidationCause[] {
   switch (change.type) {
     case 'route-added':
@@ -208,7 +208,7 @@ export function classifyKernelChange(
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
-  relevanceChecks: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelEventFilter,
 ): boolean {
   const link = relevanceChecks.link(ifindex)
   return !isLinkLocal(address) || (link !== undefined && relevanceChecks.isLinkRelevant(link))
@@ -220,7 +220,7 @@ export function canAddressAffectRouting(
  */
 function classifyLinkChange(
   link: Link,
-  relevanceChecks: KernelChangeRelevanceChecks,
+  relevanceChecks: KernelEventFilter,
 ): CacheInvalidationCause[] {
   const before = relevanceChecks.link(link.ifindex)
   if (isEqual(before, link)) return []

@@ -11,7 +11,7 @@ import {
   wireguardOverhead,
 } from '../paths/candidates.ts'
 import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
-import { addressForPathTests, type Path } from '../paths/path.ts'
+import { addressForPathTests, type PathToPeer } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
@@ -104,7 +104,7 @@ export function createWireguardResource(
  * and otherwise the destination host.
  */
 export function wireguardPeerKeyOf(
-  { record }: Path,
+  { record }: PathToPeer,
   candidate: PathCandidate,
   paths: PathTable,
 ): string | undefined {
@@ -159,7 +159,7 @@ function desiredPeers(
   })
 }
 
-const encryptedPrefixesOf = ({ prefixes, current }: Path): Prefix[] =>
+const encryptedPrefixesOf = ({ prefixes, current }: PathToPeer): Prefix[] =>
   [...prefixes.values()].filter(
     (prefix) => isEncrypted(current) && !containsAddress(prefix, current.far),
   )

@@ -166,11 +166,11 @@ export interface FirewallSurveyRequest {
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly TunnelPortAndFamily[]
-  readonly inbound?: readonly InboundFlowToCheck[]
+  readonly inbound?: readonly ContainerToHostFlow[]
 }
 
 /** Describes TCP and UDP traffic from a container network to a port on this host. */
-export interface InboundFlowToCheck {
+export interface ContainerToHostFlow {
   readonly bridge: string
   readonly from: Prefix
   readonly to: Address

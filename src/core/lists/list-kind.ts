@@ -4,10 +4,10 @@
  */
 
 import {
-  type LegacyListField,
-  type ListVersionHeader,
+  type ContainerListHeader,
+  type LegacyRecordField,
   type NodeRecord,
-  readListFromLegacyField,
+  readLegacyContainerList,
 } from '../records/record.ts'
 import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
@@ -15,7 +15,7 @@ import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
  * Converts a list to and from the legacy form that agents before 0.3.0 need. Those agents cannot fetch lists in pages.
  * They read each list from a single string in the node's record, truncated at `bytesMax`.
  */
-export interface ReplicatedListDefinition extends LegacyListField {
+export interface ContainerListDefinition extends LegacyRecordField {
   /**
    * Encodes the list as the single string that older agents read. `lines` must be in their original order, as set by
    * the feature that publishes the list.
@@ -37,7 +37,7 @@ export interface ListAsSingleString {
  * Defines a list that is sent to older agents as one string, with its lines joined by line feeds. Lines that do not
  * fit in `bytesMax` are left out of the string.
  */
-export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefinition => ({
+export const defineLineBasedList = (field: LegacyRecordField): ContainerListDefinition => ({
   ...field,
   toLegacyString(lines) {
     const fitting = truncateLinesToLimit(lines, field.bytesMax)
@@ -50,11 +50,14 @@ export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefin
  * True if the node publishes the given container list. Two formats count: pages that peers fetch, and the legacy
  * format for older agents, which is a single string in the node's record.
  */
-export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
+export const publishesContainerList = (
+  record: NodeRecord | undefined,
+  list: LegacyRecordField,
+): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||
-  readListFromLegacyField(record, list) !== undefined
+  readLegacyContainerList(record, list) !== undefined
 
-export const withoutInlineDiff = (header: ListVersionHeader): ListVersionHeader => ({
+export const withoutRecentChanges = (header: ContainerListHeader): ContainerListHeader => ({
   ...header,
   added: '',
   removed: '',

@@ -12,7 +12,7 @@ import type { Problem } from '../note.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
   haveOnlyContainerListsChanged,
-  type LegacyListField,
+  type LegacyRecordField,
   type NodeId,
   type NodeRecord,
   recordUnlessTombstone,
@@ -23,17 +23,13 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ListSyncMessage } from '../sync-message.ts'
 import { ContainerListDiskCache } from './list-cache.ts'
-import { hasPublishedList, type ReplicatedListDefinition } from './list-kind.ts'
+import { type ContainerListDefinition, publishesContainerList } from './list-kind.ts'
 import type { PublishedContainerList } from './own-list.ts'
 import { ContainerListPublisher } from './own-lists.ts'
-import {
-  longestPublishIntervalMs,
-  RateLimiterForPublishingLists,
-  rateLimitCostOf,
-} from './pacing.ts'
-import { ListPageExchange } from './page-exchange.ts'
+import { longestPublishIntervalMs, PublishRateLimiter, rateLimitCostOf } from './pacing.ts'
+import { ContainerListFetcher } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
-import { ReplicasOfLists, type UnfetchedList } from './replicas.ts'
+import { ContainerListCache, type PendingListFetch } from './replicas.ts'
 
 export interface ReplicatedListChange {
   readonly node: NodeId
@@ -82,11 +78,11 @@ const reportMissingAfterMs = 30_000
 export class ContainerListReplicator {
   readonly #context: AgentContext
   readonly #deps: ContainerListReplicatorDeps
-  readonly #kinds = new Map<string, ReplicatedListDefinition>()
-  readonly #rateLimiter: RateLimiterForPublishingLists
+  readonly #kinds = new Map<string, ContainerListDefinition>()
+  readonly #rateLimiter: PublishRateLimiter
   readonly #publisher: ContainerListPublisher
-  readonly #replicas: ReplicasOfLists
-  readonly #exchange: ListPageExchange
+  readonly #replicas: ContainerListCache
+  readonly #exchange: ContainerListFetcher
   readonly #cache: ContainerListDiskCache
   readonly #subscribers: ListSubscriber[] = []
   readonly #timer: Timer
@@ -97,7 +93,7 @@ export class ContainerListReplicator {
    * that we still lacked after the initial exchange of node records.
    */
   #initialDownload:
-    | { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] }
+    | { readonly at: Millis; progressAt: Millis; awaited: PendingListFetch[] }
     | undefined
   #isInSync = false
 
@@ -108,7 +104,7 @@ export class ContainerListReplicator {
     this.#context = context
     this.#deps = deps
     this.#timer = context.createTimer('lists', () => context.wake('lists'))
-    this.#rateLimiter = new RateLimiterForPublishingLists(context.rng)
+    this.#rateLimiter = new PublishRateLimiter(context.rng)
     const onPublished = () => this.#cache.scheduleWrite(self)
     this.#publisher = new ContainerListPublisher(context, restored, {
       records,
@@ -119,7 +115,11 @@ export class ContainerListReplicator {
     const onReplicaChanged = (node: NodeId, name: string) => {
       if (isRestored) this.#handleReplicaChange(node, name)
     }
-    const replicas = new ReplicasOfLists(context, { records, kinds: this.#kinds, onReplicaChanged })
+    const replicas = new ContainerListCache(context, {
+      records,
+      kinds: this.#kinds,
+      onReplicaChanged,
+    })
     const others = stored.filter(({ node }) => node !== self)
     // Ignore the container lists cached on disk if the last run used an older agent, because older agents do not keep
     // them up to date. We can tell from our stored record: an older agent writes no `lists` field.
@@ -132,7 +132,7 @@ export class ContainerListReplicator {
       node === self
         ? new Map(this.#publisher.published).get(name)
         : replicas.upToDateList(node, name)
-    this.#exchange = new ListPageExchange(context, { records, peers, replicas, upToDateList })
+    this.#exchange = new ContainerListFetcher(context, { records, peers, replicas, upToDateList })
     this.#cache = new ContainerListDiskCache(context, stored, (node) => this.#listsToStore(node))
   }
 
@@ -158,7 +158,7 @@ export class ContainerListReplicator {
    * Returns this node's list of the given kind. Each feature must first call this method during the agent's
    * construction.
    */
-  openOwnList(kind: ReplicatedListDefinition): PublishedContainerList {
+  openOwnList(kind: ContainerListDefinition): PublishedContainerList {
     this.#kinds.set(kind.name, kind)
     return this.#publisher.open(kind)
   }
@@ -167,7 +167,7 @@ export class ContainerListReplicator {
    * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
    * as empty.
    */
-  subscribe({ name }: ReplicatedListDefinition, listener: ListSubscriber['listener']): void {
+  subscribe({ name }: ContainerListDefinition, listener: ListSubscriber['listener']): void {
     const follower = {
       name,
       listener,
@@ -183,12 +183,12 @@ export class ContainerListReplicator {
    * True if the features have been given the current version of a node's container list. False if the node does not
    * publish `list`, or if we have yet to fetch it or pass it on.
    */
-  hasDeliveredList(record: NodeRecord, list: LegacyListField): boolean {
+  hasDeliveredList(record: NodeRecord, list: LegacyRecordField): boolean {
     const isShown = this.#subscribers.every(
       ({ nodesToDeliver }) => !nodesToDeliver.has(record.origin),
     )
     return (
-      hasPublishedList(record, list) &&
+      publishesContainerList(record, list) &&
       isShown &&
       !this.#replicas.isListMissing(record.origin, list.name)
     )
@@ -201,7 +201,7 @@ export class ContainerListReplicator {
    * it.
    */
   get isPending(): boolean {
-    const isAwaited = (missing: UnfetchedList) =>
+    const isAwaited = (missing: PendingListFetch) =>
       missing.since + fetchTimeoutMs > this.#context.now &&
       !this.#replicas.isUsingFallbackCopy(missing)
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.unfetchedLists].some(isAwaited)

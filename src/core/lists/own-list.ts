@@ -3,21 +3,21 @@
  * list, and the lines that were last published.
  */
 
-import type { ListVersionHeader, NamedListText } from '../records/record.ts'
+import type { ContainerListHeader, RecordExtension } from '../records/record.ts'
 import { diffByIdentity } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
 import {
+  type ContainerListDefinition,
   type ListAsSingleString,
-  type ReplicatedListDefinition,
-  withoutInlineDiff,
+  withoutRecentChanges,
 } from './list-kind.ts'
-import type { UrgencyOfListChange } from './pacing.ts'
+import type { ContainerChangeKind } from './pacing.ts'
 import {
   allLinesOfList,
   applyLineDiff,
   changedPageIndexes,
-  diffListLines,
-  keyOfListLine,
+  diffPagedLists,
+  keyOfLine,
   type LineDiff,
   type PagedList,
   replaceAllLinesOfList,
@@ -42,9 +42,9 @@ interface RecentLineChange {
 }
 
 export class PublishedContainerList {
-  readonly kind: ReplicatedListDefinition
+  readonly kind: ContainerListDefinition
   readonly #hash: StringHasher
-  readonly #onChange: (urgency: UrgencyOfListChange) => void
+  readonly #onChange: (urgency: ContainerChangeKind) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
@@ -66,12 +66,12 @@ export class PublishedContainerList {
 
   /** `stored` is the list as saved by the agent's previous run. It is used until the first call to `set`. */
   constructor(
-    kind: ReplicatedListDefinition,
+    kind: ContainerListDefinition,
     stored: PagedList,
     {
       hash,
       changed: onChange,
-    }: { hash: StringHasher; changed: (urgency: UrgencyOfListChange) => void },
+    }: { hash: StringHasher; changed: (urgency: ContainerChangeKind) => void },
   ) {
     this.kind = kind
     this.#hash = hash
@@ -129,7 +129,7 @@ export class PublishedContainerList {
   }
 
   /** If the list has unpublished changes, schedules the publication of a new version of this node's record. */
-  publish(urgency: UrgencyOfListChange): void {
+  publish(urgency: ContainerChangeKind): void {
     if (this.hasUnpublishedChanges) this.#onChange(urgency)
   }
 
@@ -137,11 +137,11 @@ export class PublishedContainerList {
    * Returns the list's root hash and recent changes, to be included in this node's next record. Marks the list's
    * current lines as published.
    */
-  takeVersionHeader(now: Millis): ListVersionHeader {
-    const { added, removed } = diffListLines(this.#published, this.#current)
+  takeVersionHeader(now: Millis): ContainerListHeader {
+    const { added, removed } = diffPagedLists(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
-      ...removed.map((line) => [keyOfListLine(line), undefined] as const),
-      ...added.map((line) => [keyOfListLine(line), line] as const),
+      ...removed.map((line) => [keyOfLine(line), undefined] as const),
+      ...added.map((line) => [keyOfLine(line), line] as const),
     ])
     this.#published = this.#current
     for (const [key, { at }] of this.#recentChanges)
@@ -163,7 +163,7 @@ export class PublishedContainerList {
     )
       return head
     this.#recentChanges.clear()
-    return withoutInlineDiff(head)
+    return withoutRecentChanges(head)
   }
 
   get legacyString(): ListAsSingleString {
@@ -171,7 +171,7 @@ export class PublishedContainerList {
     return this.#cachedLegacyString
   }
 
-  get extension(): NamedListText {
+  get extension(): RecordExtension {
     return [this.kind.name, this.legacyString.text]
   }
 

@@ -4,7 +4,7 @@ import type { StoredState } from '../effect.ts'
 import {
   type NodeId,
   type NodeRecord,
-  readListFromLegacyField,
+  readLegacyContainerList,
   recordLimits,
   recordUnlessTombstone,
   type SignedEntry,
@@ -12,13 +12,9 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
+import { type ContainerListDefinition, withoutRecentChanges } from './list-kind.ts'
 import { PublishedContainerList } from './own-list.ts'
-import {
-  type RateLimiterForPublishingLists,
-  rateLimitCostOf,
-  type UrgencyOfListChange,
-} from './pacing.ts'
+import { type ContainerChangeKind, type PublishRateLimiter, rateLimitCostOf } from './pacing.ts'
 import {
   applyLineDiff,
   emptyList,
@@ -26,7 +22,7 @@ import {
   replaceAllLinesOfList,
   splitPageIntoLines,
 } from './pages.ts'
-import { findListVersionHeader } from './replicas.ts'
+import { findContainerListHeader } from './replicas.ts'
 
 /**
  * How long to collect changes to this node's container lists before publishing them. One container often causes
@@ -36,7 +32,7 @@ const collectChangesMs = 10
 
 export interface ContainerListPublisherDeps {
   readonly records: RecordMap
-  readonly rateLimiter: RateLimiterForPublishingLists
+  readonly rateLimiter: PublishRateLimiter
   /** Called when this node has signed a new record that includes changes to its container lists. */
   onPublished(): void
 }
@@ -71,7 +67,7 @@ export class ContainerListPublisher {
     return this.#lists.map(({ kind, published }) => [kind.name, published])
   }
 
-  open(kind: ReplicatedListDefinition): PublishedContainerList {
+  open(kind: ContainerListDefinition): PublishedContainerList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
     const list = new PublishedContainerList(kind, this.#restoreList(kind), {
@@ -119,10 +115,10 @@ export class ContainerListPublisher {
     }
     const fits = ({ envelope }: SignedEntry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
-    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutInlineDiff) })
+    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutRecentChanges) })
     while (!fits(entry) && withText.length > 0) {
       withText = withText.slice(0, -1)
-      entry = sealed({ lists: lists.map(withoutInlineDiff) })
+      entry = sealed({ lists: lists.map(withoutRecentChanges) })
     }
     this.#updateLegacyOmittedCounts(withText)
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
@@ -145,7 +141,7 @@ export class ContainerListPublisher {
     }
   }
 
-  #schedulePublication(urgency: UrgencyOfListChange): void {
+  #schedulePublication(urgency: ContainerChangeKind): void {
     const { now, isReady } = this.#context
     // Schedule publication of the changed list. A node that is not ready yet can skip this, because the first record
     // that it publishes will include the change.
@@ -164,10 +160,10 @@ export class ContainerListPublisher {
    * Restores one of this node's container lists as the agent's previous run left it. The list and the node's record
    * are saved separately. If the record is newer, it is used to bring the list up to date.
    */
-  #restoreList(kind: ReplicatedListDefinition): PagedList {
+  #restoreList(kind: ContainerListDefinition): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#previousRun
-    const head = findListVersionHeader(record, kind.name)
+    const head = findContainerListHeader(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
     const change = head && {
@@ -175,7 +171,7 @@ export class ContainerListPublisher {
       removed: splitPageIntoLines(head.removed),
     }
     const changed = change ? applyLineDiff(stored, change, hash) : emptyList
-    const text = readListFromLegacyField(record, kind)
+    const text = readLegacyContainerList(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
     return isTextBetter
       ? replaceAllLinesOfList(emptyList, kind.fromLegacyString(text), hash)

@@ -16,10 +16,10 @@ import type { Millis, Rng } from '../step/rng.ts'
  * - `start`: other hosts are missing something new.
  * - `cleanup`: other hosts have stale data that does no harm.
  */
-export type UrgencyOfListChange = 'stop' | 'start' | 'cleanup'
+export type ContainerChangeKind = 'stop' | 'start' | 'cleanup'
 
 /** How many changes to its container lists a node may publish in a row without delay, for each level of urgency. */
-const burstSizeByUrgency: Readonly<Record<UrgencyOfListChange, number>> = {
+const burstSizeByUrgency: Readonly<Record<ContainerChangeKind, number>> = {
   stop: 8,
   start: 5,
   cleanup: 2,
@@ -53,7 +53,7 @@ export const rateLimitCostOf = (envelope: Uint8Array): number =>
 export const longestPublishIntervalMs = (nodeCount: number): Millis =>
   Math.max(publishIntervalMsMin, (1_250 * nodeCount) / loadThresholds.max)
 
-export class RateLimiterForPublishingLists {
+export class PublishRateLimiter {
   readonly #rng: Rng
   readonly #origins = new Map<NodeId, { readonly bucket: TokenBucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }
@@ -100,7 +100,7 @@ export class RateLimiterForPublishingLists {
     this.#origins.delete(node)
   }
 
-  earliestPublishAt(urgency: UrgencyOfListChange): Millis {
+  earliestPublishAt(urgency: ContainerChangeKind): Millis {
     const { at, tokens, spacingMs } = this.#bucketAtLastPublish
     const lacking = burstSizeByUrgency.stop - burstSizeByUrgency[urgency] + 1 - tokens
     // Delay publishing by no more than the time needed to refill two tokens. Updates about stopped containers have

@@ -16,12 +16,12 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ListSyncMessage, syncLimits } from '../sync-message.ts'
 import {
-  type ListPage,
+  type ContainerListPage,
   type PagedList,
   replicatedListLimits,
   utf8LengthUpperBound,
 } from './pages.ts'
-import type { ReplicasOfLists, UnfetchedList } from './replicas.ts'
+import type { ContainerListCache, PendingListFetch } from './replicas.ts'
 
 type PageRequest = Extract<ListSyncMessage, { type: 'want-pages' }>
 type PageReply = Extract<ListSyncMessage, { type: 'pages' }>
@@ -56,14 +56,14 @@ interface PeerExchangeState {
   /** The number of consecutive requests to this peer that timed out. */
   consecutiveTimeouts: number
   request?:
-    | { readonly id: number; readonly wants: UnfetchedList[]; readonly until: Millis }
+    | { readonly id: number; readonly wants: PendingListFetch[]; readonly until: Millis }
     | undefined
 }
 
-export interface ListPageExchangeDeps {
+export interface ContainerListFetcherDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
-  readonly replicas: ReplicasOfLists
+  readonly replicas: ContainerListCache
   /**
    * Returns our copy of the list `name` that `node` publishes; `node` may be this node. Returns undefined unless the
    * copy is up to date, meaning that its root hash matches the one in the node's record.
@@ -71,14 +71,14 @@ export interface ListPageExchangeDeps {
   upToDateList(node: NodeId, name: string): PagedList | undefined
 }
 
-export class ListPageExchange {
+export class ContainerListFetcher {
   readonly #context: AgentContext
-  readonly #deps: ListPageExchangeDeps
+  readonly #deps: ContainerListFetcherDeps
   readonly #timer: Timer
   readonly #peerStates = new Map<NodeId, PeerExchangeState>()
   #lastId = 0
 
-  constructor(context: AgentContext, deps: ListPageExchangeDeps) {
+  constructor(context: AgentContext, deps: ContainerListFetcherDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.createTimer('pages', () => context.wake('lists'))
@@ -123,7 +123,7 @@ export class ListPageExchange {
       if (rateLimitedUntil > now) this.#timer.dueBy(rateLimitedUntil)
       return !request && rateLimitedUntil <= now
     })
-    const batches = new Map<NodeId, UnfetchedList[]>()
+    const batches = new Map<NodeId, PendingListFetch[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
         ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.listsPerRequest
@@ -167,7 +167,7 @@ export class ListPageExchange {
     return awaited
   }
 
-  #request(peer: NodeId, wants: UnfetchedList[]): void {
+  #request(peer: NodeId, wants: PendingListFetch[]): void {
     const until =
       this.#context.now +
       backoffMs(requestTimeoutRange, this.#peerStateOf(peer).consecutiveTimeouts + 1)
@@ -189,7 +189,7 @@ export class ListPageExchange {
     const { now } = this.#context
     const { serveBucket } = this.#peerStateOf(peer)
     if (serveBucket.charge(0, now) > 0) return
-    const answer = answerRequestForPages(request, this.#deps.upToDateList)
+    const answer = buildReplyToPageRequest(request, this.#deps.upToDateList)
     serveBucket.charge(bytesIn(answer), now)
     this.#context.send(peer, answer)
   }
@@ -217,7 +217,7 @@ export class ListPageExchange {
   }
 
   /** Schedules another attempt to fetch a list, after a backoff. Safe to call even if the list has since arrived. */
-  #scheduleRetry(missing: UnfetchedList): void {
+  #scheduleRetry(missing: PendingListFetch): void {
     const { now, rng } = this.#context
     missing.failures += 1
     missing.dueAt =
@@ -241,15 +241,15 @@ export class ListPageExchange {
  * Builds the reply to a request for list pages. It holds the pages whose hashes differ from the requester's, as many as
  * fit into one message.
  */
-export function answerRequestForPages(
+export function buildReplyToPageRequest(
   { id, lists: wanted }: PageRequest,
-  upToDateList: ListPageExchangeDeps['upToDateList'],
+  upToDateList: ContainerListFetcherDeps['upToDateList'],
 ): PageReply {
-  const lists: ListPage[][] = []
+  const lists: ContainerListPage[][] = []
   let bytes = 0
   for (const { node, name, hashes } of wanted) {
     const list = upToDateList(node, name)
-    const pages: ListPage[] = []
+    const pages: ContainerListPage[] = []
     lists.push(pages)
     bytes += overheadBytes.list
     for (const [index, text] of list?.pages.entries() ?? []) {
@@ -275,7 +275,7 @@ const bytesIn = ({ lists }: PageReply): number =>
  * second attempt, so that the caller tries other peers too.
  */
 function likelySource(
-  { node, likelyPeer, failures }: UnfetchedList,
+  { node, likelyPeer, failures }: PendingListFetch,
   sources: readonly NodeId[],
 ): NodeId | undefined {
   if (failures % 2 === 1) return undefined

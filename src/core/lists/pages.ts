@@ -36,7 +36,7 @@ export interface PagedList {
   readonly size: number
 }
 
-export type ListPage = readonly [index: number, text: string]
+export type ContainerListPage = readonly [index: number, text: string]
 
 export interface LineDiff {
   /** Lines to add. Each replaces any existing line with the same key. */
@@ -49,7 +49,7 @@ const emptyPages: readonly string[] = Array.from({ length: replicatedListLimits.
 
 export const emptyList: PagedList = { root: '', pages: emptyPages, hashes: emptyPages, size: 0 }
 
-export function keyOfListLine(line: string): string {
+export function keyOfLine(line: string): string {
   const end = line.indexOf(' ')
   return end < 0 ? line : line.slice(0, end)
 }
@@ -64,7 +64,7 @@ export const allLinesOfList = ({ pages }: PagedList): string[] => pages.flatMap(
  */
 export function replacePages(
   list: PagedList,
-  replaced: Iterable<ListPage>,
+  replaced: Iterable<ContainerListPage>,
   hash: StringHasher,
 ): PagedList {
   const pages = [...list.pages]
@@ -92,9 +92,11 @@ export function applyLineDiff(list: PagedList, change: LineDiff, hash: StringHas
     touched.set(index, lines)
     return lines
   }
-  for (const key of change.removed.map(keyOfListLine)) pageFor(key).delete(key)
-  for (const line of change.added) pageFor(keyOfListLine(line)).set(keyOfListLine(line), line)
-  const pages = [...touched].map(([index, lines]): ListPage => [index, pageText(lines.values())])
+  for (const key of change.removed.map(keyOfLine)) pageFor(key).delete(key)
+  for (const line of change.added) pageFor(keyOfLine(line)).set(keyOfLine(line), line)
+  const pages = [...touched].map(
+    ([index, lines]): ContainerListPage => [index, pageText(lines.values())],
+  )
   return replacePages(list, pages, hash)
 }
 
@@ -106,7 +108,10 @@ export function replaceAllLinesOfList(
 ): PagedList {
   const byPage = Map.groupBy(indexLinesByKey(lines), ([key]) => pageIndexOf(key))
   const pages = emptyPages.map(
-    (_, index): ListPage => [index, pageText(byPage.get(index)?.map(([, line]) => line) ?? [])],
+    (_, index): ContainerListPage => [
+      index,
+      pageText(byPage.get(index)?.map(([, line]) => line) ?? []),
+    ],
   )
   return replacePages(list, pages, hash)
 }
@@ -130,7 +135,7 @@ export const sizeOfChangedPages = (before: PagedList, after: PagedList): number 
 /**
  * Returns the lines that differ. For a replaced line, the old version is in `removed` and the new version in `added`.
  */
-export function diffListLines(before: PagedList, after: PagedList): LineDiff {
+export function diffPagedLists(before: PagedList, after: PagedList): LineDiff {
   const added: string[] = []
   const removed: string[] = []
   for (const index of changedPageIndexes(before, after)) {
@@ -165,7 +170,7 @@ export const utf8LengthUpperBound = (text: string): number =>
 const pageIndexOf = (key: string): number => fnv1aWithFinalizer(key) % replicatedListLimits.pages
 
 const indexLinesByKey = (lines: readonly string[]): Map<string, string> =>
-  new Map(lines.map((line) => [keyOfListLine(line), line]))
+  new Map(lines.map((line) => [keyOfLine(line), line]))
 
 function pageText(lines: Iterable<string>): string {
   const sorted = [...lines].sort().slice(0, replicatedListLimits.pageLines)

@@ -8,20 +8,20 @@
  */
 
 import {
-  type ListVersionHeader,
+  type ContainerListHeader,
   type NodeId,
   type NodeRecord,
-  readListFromLegacyField,
+  readLegacyContainerList,
 } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
+import { type ContainerListDefinition, withoutRecentChanges } from './list-kind.ts'
 import {
   applyLineDiff,
+  type ContainerListPage,
   emptyList,
-  type ListPage,
   type PagedList,
   replaceAllLinesOfList,
   replacePages,
@@ -51,7 +51,7 @@ const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 const chargedFractionMin = 1 / 16
 const draftsMax = 32
 
-export interface ReplicaOfList {
+export interface CachedContainerList {
   readonly list: PagedList
   /**
    * The string that `list` was parsed from, if it arrived in the legacy format. That format embeds the whole list in
@@ -60,7 +60,7 @@ export interface ReplicaOfList {
   readonly legacyString?: string
 }
 
-export interface UnfetchedList {
+export interface PendingListFetch {
   readonly node: NodeId
   readonly name: string
   readonly since: Millis
@@ -76,32 +76,32 @@ export interface UnfetchedList {
 }
 
 interface NodeLists {
-  readonly replicas: Map<string, ReplicaOfList>
-  readonly missing: Map<string, UnfetchedList>
+  readonly replicas: Map<string, CachedContainerList>
+  readonly missing: Map<string, PendingListFetch>
   readonly fetchBucket: TokenBucket
   readonly changeBucket: TokenBucket
   /** The earliest time at which the rate limit allows us to fetch more of the node's container lists. */
   rateLimitedUntil: Millis
 }
 
-export interface ReplicasOfListsDeps {
+export interface ContainerListCacheDeps {
   readonly records: RecordMap
-  readonly kinds: ReadonlyMap<string, ReplicatedListDefinition>
+  readonly kinds: ReadonlyMap<string, ContainerListDefinition>
   /** Called after our copy of `node`'s container list `name` was added, replaced or removed. */
   onReplicaChanged(node: NodeId, name: string): void
 }
 
-export class ReplicasOfLists {
+export class ContainerListCache {
   /** Other nodes' container lists that we still have to fetch, oldest first. */
-  readonly unfetchedLists = new Set<UnfetchedList>()
+  readonly unfetchedLists = new Set<PendingListFetch>()
   readonly #context: AgentContext
-  readonly #deps: ReplicasOfListsDeps
+  readonly #deps: ContainerListCacheDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** Other nodes' container lists that we have only partly fetched, least recently used first. */
-  readonly #partlyFetchedLists = new Map<UnfetchedList, PagedList>()
+  readonly #partlyFetchedLists = new Map<PendingListFetch, PagedList>()
   #size = 0
 
-  constructor(context: AgentContext, deps: ReplicasOfListsDeps) {
+  constructor(context: AgentContext, deps: ContainerListCacheDeps) {
     this.#context = context
     this.#deps = deps
   }
@@ -110,7 +110,7 @@ export class ReplicasOfLists {
     return this.#byNode.keys()
   }
 
-  replicasOf(node: NodeId): ReadonlyMap<string, ReplicaOfList> {
+  replicasOf(node: NodeId): ReadonlyMap<string, CachedContainerList> {
     return this.#byNode.get(node)?.replicas ?? noReplicas
   }
 
@@ -120,7 +120,8 @@ export class ReplicasOfLists {
    */
   upToDateList(node: NodeId, name: string): PagedList | undefined {
     const list = this.replicasOf(node).get(name)?.list
-    return list && list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
+    return list &&
+      list.root === findContainerListHeader(this.#deps.records.record(node), name)?.root
       ? list
       : undefined
   }
@@ -134,7 +135,7 @@ export class ReplicasOfLists {
    * True if we are using a fallback copy of the node's container list while we fetch the real list. The copy comes
    * from the node's record, which embeds the list as a string for older agents.
    */
-  isUsingFallbackCopy({ node, name }: UnfetchedList): boolean {
+  isUsingFallbackCopy({ node, name }: PendingListFetch): boolean {
     return (
       this.replicasOf(node).get(name)?.legacyString !== undefined &&
       this.#legacyStringOf(node, name) !== undefined
@@ -149,7 +150,7 @@ export class ReplicasOfLists {
   syncWithRecord(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => readListFromLegacyField(record, kind) !== undefined,
+      (kind) => readLegacyContainerList(record, kind) !== undefined,
     )
     const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
     const known = this.#byNode.get(node)
@@ -166,7 +167,7 @@ export class ReplicasOfLists {
    * Returns the pages that we already have of a list that is being fetched. We send their hashes with each request, so
    * that the peer returns only the pages that differ.
    */
-  pagesAlreadyHeld(missing: UnfetchedList): PagedList {
+  pagesAlreadyHeld(missing: PendingListFetch): PagedList {
     return (
       this.#partlyFetchedLists.get(missing) ??
       this.replicasOf(missing.node).get(missing.name)?.list ??
@@ -178,14 +179,14 @@ export class ReplicasOfLists {
     return this.#byNode.get(node)?.rateLimitedUntil ?? 0
   }
 
-  addPages(missing: UnfetchedList, pages: readonly ListPage[]): void {
+  addPages(missing: PendingListFetch, pages: readonly ContainerListPage[]): void {
     if (!this.unfetchedLists.has(missing) || pages.length === 0) return
     const draft = replacePages(this.pagesAlreadyHeld(missing), pages, this.#context.config.hash)
     this.#partlyFetchedLists.delete(missing)
     this.#partlyFetchedLists.set(missing, draft)
     const [oldest] = this.#partlyFetchedLists.keys()
     if (oldest && this.#partlyFetchedLists.size > draftsMax) this.#partlyFetchedLists.delete(oldest)
-    const head = findListVersionHeader(this.#deps.records.record(missing.node), missing.name)
+    const head = findContainerListHeader(this.#deps.records.record(missing.node), missing.name)
     if (head) this.#completeDraft(missing, head)
   }
 
@@ -193,20 +194,21 @@ export class ReplicasOfLists {
    * Replaces our copy of a node's container list with the plain-text version that the node embeds in its record for
    * older agents. The embedded version is newer than our copy, but may be truncated.
    */
-  useLegacyText({ node, name }: Pick<UnfetchedList, 'node' | 'name'>): void {
+  useLegacyText({ node, name }: Pick<PendingListFetch, 'node' | 'name'>): void {
     const legacyString = this.#legacyStringOf(node, name)
     const kind = this.#deps.kinds.get(name)
     const replica = this.replicasOf(node).get(name)
     if (!kind || legacyString === undefined || legacyString === replica?.legacyString) return
     const lines = kind.fromLegacyString(legacyString)
     const list = replaceAllLinesOfList(replica?.list ?? emptyList, lines, this.#context.config.hash)
-    const isWhole = list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
+    const isWhole =
+      list.root === findContainerListHeader(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#storeVerifiedList(node, name, list)
     else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, legacyString })
   }
 
   #syncListWithRecord(node: NodeId, name: string, likelyPeer: NodeId | undefined): void {
-    const head = findListVersionHeader(this.#deps.records.record(node), name)
+    const head = findContainerListHeader(this.#deps.records.record(node), name)
     if (!head) {
       this.#clearMissing(node, name)
       return this.useLegacyText({ node, name })
@@ -216,7 +218,7 @@ export class ReplicasOfLists {
     const { now } = this.#context
     // A node's record carries the latest changes to its lists. Ignore those changes if the node exceeds its rate
     // limit. Our copy of the list catches up later, by fetching the pages that differ.
-    const usable = changeBucket.charge(0, now) > 0 ? withoutInlineDiff(head) : head
+    const usable = changeBucket.charge(0, now) > 0 ? withoutRecentChanges(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#catchUpToHeader(before, usable)
     const known = byName.get(name)
@@ -243,7 +245,7 @@ export class ReplicasOfLists {
    * slightly behind, so the recent changes in `head` are applied if needed. Returns undefined if the result does not
    * match the hash `head.root`.
    */
-  #catchUpToHeader(list: PagedList, head: ListVersionHeader): PagedList | undefined {
+  #catchUpToHeader(list: PagedList, head: ContainerListHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
     const change = {
@@ -254,7 +256,7 @@ export class ReplicasOfLists {
     return changed.root === head.root ? changed : undefined
   }
 
-  #completeDraft(missing: UnfetchedList, head: ListVersionHeader): boolean {
+  #completeDraft(missing: PendingListFetch, head: ContainerListHeader): boolean {
     const draft = this.#partlyFetchedLists.get(missing)
     const list = draft && this.#catchUpToHeader(draft, head)
     if (!list) return false
@@ -291,7 +293,7 @@ export class ReplicasOfLists {
     return growth <= 0 || ofNode <= exemptListSizeMax || isWithinLimit
   }
 
-  #markMissing(node: NodeId, name: string): UnfetchedList {
+  #markMissing(node: NodeId, name: string): PendingListFetch {
     const { now } = this.#context
     const missing = {
       node,
@@ -317,7 +319,7 @@ export class ReplicasOfLists {
     this.#partlyFetchedLists.delete(missing)
   }
 
-  #replace(node: NodeId, name: string, after: ReplicaOfList | undefined): void {
+  #replace(node: NodeId, name: string, after: CachedContainerList | undefined): void {
     const { replicas } = this.#listsOf(node)
     this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
     if (after) replicas.set(name, after)
@@ -339,13 +341,13 @@ export class ReplicasOfLists {
 
   #legacyStringOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
-    return kind && readListFromLegacyField(this.#deps.records.record(node), kind)
+    return kind && readLegacyContainerList(this.#deps.records.record(node), kind)
   }
 }
 
-const noReplicas: ReadonlyMap<string, ReplicaOfList> = new Map()
+const noReplicas: ReadonlyMap<string, CachedContainerList> = new Map()
 
-export const findListVersionHeader = (
+export const findContainerListHeader = (
   record: NodeRecord | undefined,
   name: string,
-): ListVersionHeader | undefined => record?.lists?.find((head) => head.name === name)
+): ContainerListHeader | undefined => record?.lists?.find((head) => head.name === name)

@@ -11,9 +11,9 @@ import { changedPageIndexes, emptyList, type PagedList, replicatedListLimits } f
  * Identifies one page (chunk) of a node's list. The node's number in this index and the page number are packed into
  * one integer, which V8 stores without allocating.
  */
-export type ListPageId = number
+export type PageId = number
 
-export interface PublishedListPage {
+export interface IndexedPage {
   readonly node: NodeId
   readonly text: string
 }
@@ -21,7 +21,7 @@ export interface PublishedListPage {
 /** The index is sharded, because resizing a map blocks the agent for a time proportional to the map's size. */
 const shardCount = 64
 
-export class ListPageSearchIndex {
+export class InvertedIndex {
   readonly #wordsIn: (page: string) => readonly string[]
   readonly #slots = new Map<NodeId, number>()
   readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
@@ -30,7 +30,7 @@ export class ListPageSearchIndex {
    * Keyed by the word's hash rather than by the word. In V8 a substring references its parent string, so using words
    * as keys would keep outdated pages in memory.
    */
-  readonly #shards: Map<number, ListPageId | ListPageId[]>[] = []
+  readonly #shards: Map<number, PageId | PageId[]>[] = []
 
   constructor(wordsIn: (page: string) => readonly string[]) {
     this.#wordsIn = wordsIn
@@ -48,7 +48,7 @@ export class ListPageSearchIndex {
    * Indexes a new version of a node's container list, and returns the ids of the pages (chunks) that changed. An empty
    * list removes the node from the index, and its page ids may then be reused for another node.
    */
-  update(node: NodeId, after: PagedList): ListPageId[] {
+  update(node: NodeId, after: PagedList): PageId[] {
     const before = this.listOf(node)
     if (after.root === before.root) return []
     const slot = this.#slots.get(node) ?? this.#freeSlots.pop() ?? this.#lists.length
@@ -69,18 +69,18 @@ export class ListPageSearchIndex {
    * Returns the ids of all pages (chunks of the nodes' container lists) that contain `word`. Hash collisions cause
    * rare false positives.
    */
-  pagesContaining(word: string): readonly ListPageId[] {
+  pagesContaining(word: string): readonly PageId[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []
     return typeof found === 'number' ? [found] : found
   }
 
-  pageIdsOfNode(node: NodeId): ListPageId[] {
+  pageIdsOfNode(node: NodeId): PageId[] {
     const first = (this.#slots.get(node) ?? 0) * replicatedListLimits.pages
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  pageById(pageId: ListPageId): PublishedListPage | undefined {
+  pageById(pageId: PageId): IndexedPage | undefined {
     const found = this.#lists[Math.floor(pageId / replicatedListLimits.pages)]
     return (
       found && {
@@ -94,20 +94,20 @@ export class ListPageSearchIndex {
     return new Set(page === '' ? [] : this.#wordsIn(page).map(hashOf))
   }
 
-  #shardOf(hash: number): Map<number, ListPageId | ListPageId[]> {
+  #shardOf(hash: number): Map<number, PageId | PageId[]> {
     const shard = this.#shards[(hash >>> 0) % shardCount] ?? new Map()
     this.#shards[(hash >>> 0) % shardCount] = shard
     return shard
   }
 
-  #add(hash: number, pageId: ListPageId): void {
+  #add(hash: number, pageId: PageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object') found.push(pageId)
     else shard.set(hash, found === undefined ? pageId : [found, pageId])
   }
 
-  #remove(hash: number, pageId: ListPageId): void {
+  #remove(hash: number, pageId: PageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(pageId), 1)

@@ -32,15 +32,15 @@ export interface FailureReportWithAuthor {
  */
 const quorum = 2
 
-export type NatSitesView = Pick<NatSites, 'canDial' | 'isBehindNat' | 'publicNodeCount'>
+export type NatReachability = Pick<NatSites, 'canDial' | 'isBehindNat' | 'publicNodeCount'>
 
 export class FailureReportStore {
-  readonly #sites: NatSitesView
+  readonly #sites: NatReachability
   readonly #incarnationOf: (node: NodeId) => number | undefined
   readonly #reportsBySubject = new Map<NodeId, Map<NodeId, FailureReport>>()
   readonly #reportsByAuthor = new Map<NodeId, readonly FailureReport[]>()
 
-  constructor(incarnationOf: (node: NodeId) => number | undefined, sites: NatSitesView) {
+  constructor(incarnationOf: (node: NodeId) => number | undefined, sites: NatReachability) {
     this.#sites = sites
     this.#incarnationOf = incarnationOf
   }

@@ -15,11 +15,11 @@ import {
   tunnelEndpointsOf,
 } from './candidates.ts'
 import type { DetectedNat, OffLinkNextHopDiagnosis, PathView } from './findings.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 
 /** If the remote host can be reached only through a tunnel and no tunnel works, returns the reason. */
 export function diagnoseOffLinkNextHop(
-  path: Path,
+  path: PathToPeer,
   here: UnderlayInfo | undefined,
 ): Omit<OffLinkNextHopDiagnosis, 'nextHop'> | undefined {
   const { current, noTunnelReason, state, nat, record } = path
@@ -45,7 +45,7 @@ export function diagnoseOffLinkNextHop(
  * handles.
  */
 export function findPathProblem(
-  path: Path,
+  path: PathToPeer,
   here: UnderlayInfo | undefined,
   records: RecordMap,
 ): Problem | undefined {
@@ -85,14 +85,14 @@ export function findPathProblem(
  * Returns the problem that makes an encrypted path to the node impossible. The same problem covers both IPv4 and IPv6.
  */
 export function findEncryptionProblem(
-  { encryptionRefusal: why, node, record: { name } }: Path,
+  { encryptionRefusal: why, node, record: { name } }: PathToPeer,
   here: UnderlayInfo | undefined,
 ): Problem | undefined {
   if (why !== 'no-relay') return why && { code: 'encryption-refused', node, name, why }
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function logNoteForPathChange(path: Path, records: RecordMap): LogNote {
+export function logNoteForPathChange(path: PathToPeer, records: RecordMap): LogNote {
   const { mtu } = path
   const wrapped = encapsulationReasonOf(path)
   return {
@@ -126,7 +126,7 @@ export function detectNat(
 }
 
 export function toPathView(
-  path: Path,
+  path: PathToPeer,
   liveness: Liveness,
   config: CoreConfig,
   records: RecordMap,
@@ -150,7 +150,7 @@ export function toPathView(
 }
 
 function whyUntested(
-  { record, subnet, state }: Path,
+  { record, subnet, state }: PathToPeer,
   liveness: Liveness,
   { bridge }: CoreConfig,
 ): PathView['untested'] {
@@ -160,12 +160,15 @@ function whyUntested(
   return state === 'untested' ? 'not-yet' : undefined
 }
 
-function encapsulationReasonOf({ current, tunnelReason }: Path): EncapsulationReason | undefined {
+function encapsulationReasonOf({
+  current,
+  tunnelReason,
+}: PathToPeer): EncapsulationReason | undefined {
   if (isEncrypted(current)) return 'encrypted'
   return current?.kind === 'vxlan' ? tunnelReason : undefined
 }
 
-const relayNameOf = ({ current }: Path, records: RecordMap): string =>
+const relayNameOf = ({ current }: PathToPeer, records: RecordMap): string =>
   current?.kind === 'relay' ? records.nameOf(current.relay) : ''
 
 const natFromRecords = (here: UnderlayInfo | undefined, there: UnderlayInfo): DetectedNat => ({
@@ -173,13 +176,13 @@ const natFromRecords = (here: UnderlayInfo | undefined, there: UnderlayInfo): De
   seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
 })
 
-const isOnLink = ({ current, tunnelReason }: Path): boolean =>
+const isOnLink = ({ current, tunnelReason }: PathToPeer): boolean =>
   current?.kind === 'direct' || tunnelReason === 'direct-silent'
 
-const endpointOf = ({ current }: Path): Address | undefined =>
+const endpointOf = ({ current }: PathToPeer): Address | undefined =>
   current?.kind === 'direct' ? current.nextHop : current?.far
 
-const destinationOf = ({ node, record, subnet }: Path) => ({
+const destinationOf = ({ node, record, subnet }: PathToPeer) => ({
   node,
   name: record.name,
   prefix: subnet?.text ?? '',

@@ -26,7 +26,7 @@ import { WireguardHandshakeMonitor } from './encryption/handshakes.ts'
 import { NatDetector } from './nat/nat-detection.ts'
 import { RelaySelector } from './nat/relays.ts'
 import { NextHopCache } from './next-hops.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import { PathTable } from './paths.ts'
 import type { ReadinessToProbePath } from './probe.ts'
 import { PathProber } from './prober.ts'
@@ -40,7 +40,7 @@ export interface PathFinderDeps {
   readonly host: HostInterfaces
   routes(): RouterForPaths
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readinessToProbe(path: Path, candidate: PathCandidate): ReadinessToProbePath
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath
   isBusy(): boolean
 }
 

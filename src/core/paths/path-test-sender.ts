@@ -11,8 +11,8 @@ import type { NatSites } from '../records/sites.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
-import type { Path } from './path.ts'
-import type { OutcomeOfRequestingPathTest, PathTest } from './path-test.ts'
+import type { PathToPeer } from './path.ts'
+import type { PathTest, TestRequestOutcome } from './path-test.ts'
 import type { PathTable } from './paths.ts'
 import type { PathTestMessage } from './probe.ts'
 import type { PathTestReason } from './test-schedule.ts'
@@ -54,10 +54,7 @@ export class PathTestSender {
    * Asks the agent at the other end of the path to join a round of probes, and dials it if necessary. Returns
    * `declined` if the test is only routine and is not worth the cost.
    */
-  requestJointTest(
-    test: PathTest,
-    reason: PathTestReason | undefined,
-  ): OutcomeOfRequestingPathTest {
+  requestJointTest(test: PathTest, reason: PathTestReason | undefined): TestRequestOutcome {
     const { now } = this.#context
     const { records, sites, peers } = this.#deps
     const { path, candidate, purpose } = test.plan
@@ -89,7 +86,7 @@ export class PathTestSender {
     return isAsked ? 'requested' : 'unconnected'
   }
 
-  sendProbes(path: Path, test: number, sizes: readonly number[]): void {
+  sendProbes(path: PathToPeer, test: number, sizes: readonly number[]): void {
     const [from, to] = [this.#deps.paths.ownSubnetOf(path.family), path.subnet].map(
       (subnet) => subnet && path.probeAddressIn(subnet),
     )

@@ -6,7 +6,7 @@
 import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import type { ProbeFailureReason, ProbeReply, ReadinessToProbePath } from './probe.ts'
 
 /**
@@ -16,7 +16,7 @@ import type { ProbeFailureReason, ProbeReply, ReadinessToProbePath } from './pro
 export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable' | 'unknown'
 
 export interface PathTestPlan {
-  readonly path: Path
+  readonly path: PathToPeer
   readonly candidate: PathCandidate
   /** `check` tests the candidate path in use, `try` tests an alternative, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
@@ -33,14 +33,14 @@ export interface PathTestDeps {
   readinessToProbe(test: PathTest): ReadinessToProbePath
   sendProbes(test: PathTest, sizes: readonly number[]): void
   /** Asks the agent at the other end of the path to take part in the next round of probes. */
-  requestJointTest(test: PathTest): OutcomeOfRequestingPathTest
+  requestJointTest(test: PathTest): TestRequestOutcome
 }
 
 /**
  * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
  * `declined`: the test does not justify opening a connection.
  */
-export type OutcomeOfRequestingPathTest = 'requested' | 'unconnected' | 'declined'
+export type TestRequestOutcome = 'requested' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs

@@ -14,7 +14,7 @@ import { minimumMtuByFamily, type PathCandidate } from './candidates.ts'
 import type { DetectedNat, EncryptionRefusalReason, NoTunnelReason } from './findings.ts'
 import type { ProbeFailureReason } from './probe.ts'
 
-export class Path {
+export class PathToPeer {
   readonly family: Family
   record: NodeRecord
   /** The destination prefixes that are routed over this path. */

@@ -36,7 +36,7 @@ import {
   tunnelOverhead,
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
-import { Path, type StoredRelayChoice } from './path.ts'
+import { PathToPeer, type StoredRelayChoice } from './path.ts'
 import { updatePathCandidates } from './update-candidates.ts'
 
 export interface PathTableDeps {
@@ -69,7 +69,7 @@ export class PathTable {
   /** This host's container subnets. A subnet is listed only once its gateway address is assigned to the bridge. */
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
-  readonly dirty = new Set<Path>()
+  readonly dirty = new Set<PathToPeer>()
   /**
    * Increases when either of these changes:
    * - `senders`: who may send to this host through the tunnel.
@@ -78,24 +78,24 @@ export class PathTable {
   tunnelRevision = 0
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
-  readonly encrypted = new Set<Path>()
+  readonly encrypted = new Set<PathToPeer>()
   /**
    * Encrypted paths to public hosts that have no address family in common with this host, for example from an
    * IPv4-only host to an IPv6-only host.
    */
-  readonly crossFamilyPaths = new Set<Path>()
+  readonly crossFamilyPaths = new Set<PathToPeer>()
   readonly #context: AgentContext
   readonly #deps: PathTableDeps
-  readonly #paths = { 4: new Map<NodeId, Path>(), 6: new Map<NodeId, Path>() }
-  readonly #byPrefix = new Map<string, Path>()
+  readonly #paths = { 4: new Map<NodeId, PathToPeer>(), 6: new Map<NodeId, PathToPeer>() }
+  readonly #byPrefix = new Map<string, PathToPeer>()
   /** Paths that need the tunnel device. */
-  readonly #tunnelled = new Set<Path>()
-  readonly #byRemoteEndpoint = new PrefixTrie<Set<Path>>()
+  readonly #tunnelled = new Set<PathToPeer>()
+  readonly #byRemoteEndpoint = new PrefixTrie<Set<PathToPeer>>()
   /**
    * While a path is being tested, a temporary /32 or /128 route carries its probes. This maps the route's prefix to
    * the path.
    */
-  readonly #testRoutes = new Map<string, Path>()
+  readonly #testRoutes = new Map<string, PathToPeer>()
 
   readonly #fallbackRelays: Map<string, StoredRelayChoice>
 
@@ -128,20 +128,20 @@ export class PathTable {
     return paths.flatMap(({ prefixes }) => [...prefixes.values()])
   }
 
-  get(node: NodeId, family: Family): Path | undefined {
+  get(node: NodeId, family: Family): PathToPeer | undefined {
     return this.#paths[family].get(node)
   }
 
-  toNode(node: NodeId): Path[] {
+  toNode(node: NodeId): PathToPeer[] {
     return [this.get(node, 4), this.get(node, 6)].filter((path) => path !== undefined)
   }
 
-  forPrefix({ text }: Prefix): Path | undefined {
+  forPrefix({ text }: Prefix): PathToPeer | undefined {
     return this.#byPrefix.get(text)
   }
 
   /** True if the path can be probed, which requires a gateway address and a probe port on both hosts. */
-  isTestable({ record, subnet }: Path): boolean {
+  isTestable({ record, subnet }: PathToPeer): boolean {
     return this.#context.config.bridge !== '' && !!record.paths?.probePort && !!subnet
   }
 
@@ -152,7 +152,7 @@ export class PathTable {
    * Both hosts can have the same gateway address, for example if one still runs containers in a subnet that it lost to
    * the other. Probes then use the subnets' network addresses instead, which requires a tunnel or WireGuard device.
    */
-  chooseProbeAddresses(path: Path): void {
+  chooseProbeAddresses(path: PathToPeer): void {
     const { host, underlayOf } = this.#deps
     const own = this.ownSubnetOf(path.family)
     const theirs = path.subnet
@@ -238,7 +238,7 @@ export class PathTable {
     const { record, hop, isSubnet } = to
     const path =
       this.get(record.origin, prefix.family) ??
-      new Path(record, prefix.family, this.#context.config.mtu)
+      new PathToPeer(record, prefix.family, this.#context.config.mtu)
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
     // Shortcut: when a host that we reach directly gains a prefix other than its subnet, just add the prefix to the
@@ -274,7 +274,7 @@ export class PathTable {
    * Applies a change to a path, and updates the routes, firewall rules and indexes that depend on it. Every change must
    * use this method.
    */
-  change(path: Path, mutate: () => void): void {
+  change(path: PathToPeer, mutate: () => void): void {
     const before = snapshotOfPath(path)
     mutate()
     const after = snapshotOfPath(path)
@@ -347,7 +347,7 @@ export class PathTable {
     }
   }
 
-  #remove(prefix: Prefix, path: Path): void {
+  #remove(prefix: Prefix, path: PathToPeer): void {
     this.#byPrefix.delete(prefix.text)
     this.change(path, () => {
       path.prefixes.delete(prefix.text)
@@ -359,14 +359,18 @@ export class PathTable {
     })
   }
 
-  #recordFallbackRelay({ node, family, fallbackRelay: relay, isUndecided }: Path): void {
+  #recordFallbackRelay({ node, family, fallbackRelay: relay, isUndecided }: PathToPeer): void {
     if (isUndecided || relay === this.#fallbackRelays.get(node + family)?.relay) return
     if (relay) this.#fallbackRelays.set(node + family, { node, family, relay })
     else this.#fallbackRelays.delete(node + family)
     this.#deps.onFallbackRelaysChanged()
   }
 
-  #reindexRemoteEndpoint(path: Path, from: Address | undefined, to: Address | undefined): void {
+  #reindexRemoteEndpoint(
+    path: PathToPeer,
+    from: Address | undefined,
+    to: Address | undefined,
+  ): void {
     const fars = [from, to].filter((far) => far !== undefined)
     for (const far of fars) {
       const users = this.#byRemoteEndpoint.get(singleAddressPrefix(far)) ?? new Set()
@@ -383,7 +387,7 @@ export class PathTable {
  * Takes a snapshot of the path's fields that affect routes, firewall rules and indexes. `PathTable.change` compares
  * the snapshots from before and after a change to decide what to update.
  */
-function snapshotOfPath(path: Path) {
+function snapshotOfPath(path: PathToPeer) {
   const {
     current,
     trial,
@@ -438,21 +442,21 @@ function snapshotOfPath(path: Path) {
   }
 }
 
-const isCrossFamily = ({ record, prefixes }: Path, here: UnderlayInfo | undefined): boolean =>
+const isCrossFamily = ({ record, prefixes }: PathToPeer, here: UnderlayInfo | undefined): boolean =>
   prefixes.size > 0 &&
   !!here?.wireguard &&
   !!record.wireguard &&
   !record.nat &&
   !hasCommonIpFamily(here, record)
 
-const acceptedTunnelEndpoints = ({ current, trial, previousCandidate }: Path): Address[] =>
+const acceptedTunnelEndpoints = ({ current, trial, previousCandidate }: PathToPeer): Address[] =>
   [current, trial, previousCandidate].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
  * Returns the address of the tunnel's remote end, or undefined if none of the remote host's prefixes is routed through
  * a tunnel. A prefix that contains the remote end's own address does not count, because it is never tunnelled.
  */
-function remoteEndpointOf({ current, prefixes }: Path): Address | undefined {
+function remoteEndpointOf({ current, prefixes }: PathToPeer): Address | undefined {
   if (!current || current.kind === 'direct') return undefined
   for (const prefix of prefixes.values())
     if (!containsAddress(prefix, current.far)) return current.far

@@ -16,7 +16,7 @@ import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { findEncryptionProblem, findPathProblem } from './diagnosis.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import { PathTestSender } from './path-test-sender.ts'
 import type { ProbeReply } from './probe.ts'
 import { PathTestResponder } from './responder.ts'
@@ -73,7 +73,7 @@ export class PathProber {
     this.tester.expireTemporaryStates()
     this.#processChangedPaths()
     this.#schedule.tick()
-    const isFree = (path: Path) =>
+    const isFree = (path: PathToPeer) =>
       !this.tester.runningTests.has(path) && !path.trial && this.tester.hasGateway(path)
     this.#mayStartAt = Math.max(this.#mayStartAt, restsUntil)
     while (
@@ -119,7 +119,7 @@ export class PathProber {
    * Schedules a test of the path if one is due. Called every few seconds for each path on which this host sends
    * packets.
    */
-  handleTraffic(path: Path, flow: TrafficDirectionality): void {
+  handleTraffic(path: PathToPeer, flow: TrafficDirectionality): void {
     if (!this.tester.runningTests.has(path)) this.#schedule.handleTraffic(path, flow)
     this.#context.wake('paths')
   }

@@ -7,7 +7,7 @@ import type { Millis } from '../step/rng.ts'
 import { isEncrypted } from './candidates.ts'
 import { detectNat } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import type { PathTestSender } from './path-test-sender.ts'
 import type { PathTestMessage, ReadinessToProbePath } from './probe.ts'
 import type { PathTestSchedule } from './test-schedule.ts'
@@ -35,7 +35,7 @@ export class PathTestResponder {
    * when this host first gave that answer.
    */
   readonly #lastUnreadyReplies = new WeakMap<
-    Path,
+    PathToPeer,
     { readonly test: number; readonly since: Millis }
   >()
 
@@ -69,7 +69,7 @@ export class PathTestResponder {
   }
 
   #chooseReply(
-    path: Path | undefined,
+    path: PathToPeer | undefined,
     message: PathTestMessage,
   ): ReadinessToProbePath | 'differs' | undefined {
     const { now } = this.#context
@@ -91,7 +91,7 @@ export class PathTestResponder {
    * Declines a peer's request to test the path, and schedules our own test for later. Used when lost probes would
    * prove nothing, for example while this agent is overloaded.
    */
-  #declineAndReschedule(path: Path): 'unable' | undefined {
+  #declineAndReschedule(path: PathToPeer): 'unable' | undefined {
     // If the path is known to be broken, do not reply. Replying `unable` (cannot test now) would make the peer mark
     // the path as untested, which would hide the failure.
     if (path.isSilent) return undefined
@@ -107,14 +107,14 @@ export class PathTestResponder {
    * it, although the route may work. So once the agent has run for `kernelSetupMsMax`, answer `unable` if the path is still
    * undecided or the kernel's state is still unknown.
    */
-  #replyWithoutChosenPath(path: Path | undefined): ReadinessToProbePath {
+  #replyWithoutChosenPath(path: PathToPeer | undefined): ReadinessToProbePath {
     const { now, startedAt } = this.#context
     const isBlind = path !== undefined || !this.#context.isMet('kernel')
     return isBlind && now > startedAt + kernelSetupMsMax ? 'unable' : 'unready'
   }
 
   #joinPeerTest(
-    path: Path,
+    path: PathToPeer,
     { step, candidate: id, mtu, sharesGateway = false }: PathTestMessage,
   ): ReadinessToProbePath | 'differs' | undefined {
     if (!path.current || !path.subnet) return 'unready'
@@ -158,7 +158,7 @@ export class PathTestResponder {
   }
 
   #handleResult(
-    path: Path,
+    path: PathToPeer,
     step: Exclude<PathTestMessage['step'], 'check' | 'try'>,
     message: PathTestMessage,
   ): void {

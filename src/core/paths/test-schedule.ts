@@ -5,7 +5,7 @@ import type { NodeId } from '../records/record.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import type { PathTable } from './paths.ts'
 
 /**
@@ -54,18 +54,18 @@ export class PathTestSchedule {
   readonly #peers: ConnectedPeers
   readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
-  readonly #testedAt = new Map<Path, Millis>()
+  readonly #testedAt = new Map<PathToPeer, Millis>()
   /**
    * The degraded paths, in the order in which they will be retested. A path is degraded if it fails its probes, uses a
    * fallback candidate, or has a reduced MTU.
    */
-  readonly #degradedPaths = new Set<Path>()
+  readonly #degradedPaths = new Set<PathToPeer>()
   /**
    * The nodes whose path was degraded (failing, on a fallback, or with a reduced MTU) when it was removed. If one of
    * them returns, its new path is tested early.
    */
   readonly #previouslyDegradedNodes = new Set<NodeId>()
-  readonly #queuedTests = new Map<Path, PathTestReason>()
+  readonly #queuedTests = new Map<PathToPeer, PathTestReason>()
   #nextRoutineTestAt: Millis = 0
   #routineTestCount = 0
   #retryAt: Millis = 0
@@ -86,7 +86,7 @@ export class PathTestSchedule {
   }
 
   /** Adds a path to the test schedule, or updates its entry after the path has changed. */
-  trackPath(path: Path): void {
+  trackPath(path: PathToPeer): void {
     if (!this.#testedAt.has(path)) this.#testedAt.set(path, Number.NEGATIVE_INFINITY)
     const isDegraded =
       path.isSilent || path.betterCandidates.length > 0 || path.measuredMtu !== undefined
@@ -103,21 +103,21 @@ export class PathTestSchedule {
    * - Some path, to any node, is currently degraded (failing, on a fallback, or with a reduced MTU).
    * - An earlier path to the same node was degraded.
    */
-  mayOverestimateMtu({ node, measuredMtu }: Path): boolean {
+  mayOverestimateMtu({ node, measuredMtu }: PathToPeer): boolean {
     return (
       (this.#degradedPaths.size > 0 || this.#previouslyDegradedNodes.has(node)) &&
       measuredMtu === undefined
     )
   }
 
-  delete(path: Path, isKnown: (node: NodeId) => boolean): void {
+  delete(path: PathToPeer, isKnown: (node: NodeId) => boolean): void {
     if (this.#degradedPaths.has(path)) this.#previouslyDegradedNodes.add(path.node)
     for (const node of this.#previouslyDegradedNodes)
       if (!isKnown(node)) this.#previouslyDegradedNodes.delete(node)
     for (const all of [this.#testedAt, this.#degradedPaths, this.#queuedTests]) all.delete(path)
   }
 
-  queueTest(path: Path, reason: PathTestReason): void {
+  queueTest(path: PathToPeer, reason: PathTestReason): void {
     if (this.#testedAt.has(path) && this.#queuedTests.get(path) !== 'retry')
       this.#queuedTests.set(path, reason)
   }
@@ -128,7 +128,7 @@ export class PathTestSchedule {
    * A test scheduled as `traffic` never dials the remote agent, so that hosts do not all dial a restarting agent at
    * once. A test scheduled as `unanswered` may dial it, and is used only after an earlier test has failed.
    */
-  handleTraffic(path: Path, flow: TrafficDirectionality): void {
+  handleTraffic(path: PathToPeer, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)
     if (testedAt === undefined || path.isSilent || this.#queuedTests.has(path)) return
     const ageMs = this.#context.now - testedAt
@@ -144,19 +144,19 @@ export class PathTestSchedule {
    * - The paths to connected peers, unless they were just tested.
    * - A few other paths, to hosts with nearby addresses.
    */
-  pickSimilarPaths(to: Path, isAlike: (path: Path) => boolean): Path[] {
+  pickSimilarPaths(to: PathToPeer, isAlike: (path: PathToPeer) => boolean): PathToPeer[] {
     const { now } = this.#context
     const from = now < this.#incident.until ? this.#incident.from : now
     this.#incident = { from, until: now + incidentWindowMs }
-    const ofPeers: Path[] = []
-    const others: Path[] = []
+    const ofPeers: PathToPeer[] = []
+    const others: PathToPeer[] = []
     for (const [path, testedAt] of this.#testedAt) {
       if (path === to || this.#queuedTests.has(path) || !isAlike(path)) continue
       const isPeer = this.#peers.has(path.node)
       if (isPeer && (testedAt < from || now - testedAt >= retestIntervalMsMin)) ofPeers.push(path)
       else if (testedAt < from) others.push(path)
     }
-    const distance = (path: Path) => numericHostAddress(path) ^ numericHostAddress(to)
+    const distance = (path: PathToPeer) => numericHostAddress(path) ^ numericHostAddress(to)
     others.sort((a, b) => (distance(a) < distance(b) ? -1 : 1))
     return [...ofPeers, ...others.slice(0, similarPathDialsMax)]
   }
@@ -174,7 +174,7 @@ export class PathTestSchedule {
     if (this.#degradedPaths.size === 0 || this.#retryAt > now) return
     // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
     // eighth retry, so that the other paths get a turn.
-    const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
+    const isCheap = ({ node }: PathToPeer) => this.#retries % 8 === 7 || this.#peers.has(node)
     // Retry one failed path and one path that is degraded but still works. The two kinds are queued separately, so
     // that failed paths never wait behind working ones.
     const queues = Map.groupBy(this.#degradedPaths, ({ isSilent }) => isSilent)
@@ -191,7 +191,9 @@ export class PathTestSchedule {
   }
 
   /** Dequeues the next path that is due for a test and passes `isFree`, and records it as tested now. */
-  dequeueNext(isFree: (path: Path) => boolean): readonly [Path, PathTestReason] | undefined {
+  dequeueNext(
+    isFree: (path: PathToPeer) => boolean,
+  ): readonly [PathToPeer, PathTestReason] | undefined {
     for (const [path, reason] of this.#queuedTests) {
       if (!isFree(path)) continue
       this.#queuedTests.delete(path)
@@ -206,20 +208,20 @@ export class PathTestSchedule {
    * Picks the least recently tested path for a routine check. Every second pick is restricted to connected peers,
    * because their failures can be confirmed without dialling. Paths that are already queued are skipped.
    */
-  #pickForRoutineTest(): Path | undefined {
+  #pickForRoutineTest(): PathToPeer | undefined {
     const oldest = this.#oldestUnqueuedPath()
     this.#routineTestCount += 1
     if (!oldest || this.#routineTestCount % 2 === 0 || this.#peers.has(oldest.node)) return oldest
     const ofPeers = this.#peers.ids().flatMap((peer) => this.#paths.toNode(peer))
-    const at = (path: Path) => this.#testedAt.get(path) ?? 0
+    const at = (path: PathToPeer) => this.#testedAt.get(path) ?? 0
     const known = ofPeers.filter((path) => this.#testedAt.has(path) && !this.#queuedTests.has(path))
     return known.sort((a, b) => (at(a) < at(b) ? -1 : 1))[0] ?? oldest
   }
 
-  #oldestUnqueuedPath(): Path | undefined {
+  #oldestUnqueuedPath(): PathToPeer | undefined {
     for (const path of this.#testedAt.keys()) if (!this.#queuedTests.has(path)) return path
     return undefined
   }
 }
 
-const numericHostAddress = ({ record }: Path): bigint => record.nextHops[0]?.value ?? 0n
+const numericHostAddress = ({ record }: PathToPeer): bigint => record.nextHops[0]?.value ?? 0n

@@ -19,7 +19,7 @@ import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { hasCommonPointOfFailure, isEncrypted, type PathCandidate } from './candidates.ts'
 import { logNoteForPathChange } from './diagnosis.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
 import type { ProbeBatch, ProbeFailureReason, ReadinessToProbePath } from './probe.ts'
@@ -27,7 +27,7 @@ import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
 export interface PathTesterDeps extends PathTestSenderDeps {
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readinessToProbe(path: Path, candidate: PathCandidate): ReadinessToProbePath
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath
   /** True once the subnet's gateway address is configured on this host. */
   hasGateway(subnet: Prefix): boolean
   /** True while this host is still setting up its subnets, routes or devices. */
@@ -72,27 +72,30 @@ export class PathTester {
   readonly #schedule: PathTestSchedule
   readonly #sender: PathTestSender
   readonly runningTests = new Map<
-    Path,
+    PathToPeer,
     { readonly test: PathTest; readonly reason: PathTestReason }
   >()
-  readonly expiries = new Map<Path, Map<TemporaryCondition, Millis>>()
+  readonly expiries = new Map<PathToPeer, Map<TemporaryCondition, Millis>>()
   /** New or suspect paths whose next test result is still awaited. */
-  readonly pathsAwaitingResult = new Set<Path>()
+  readonly pathsAwaitingResult = new Set<PathToPeer>()
   /**
    * Paths whose last test got no answer at all: the remote host answered neither the probes nor a TCP connection to
    * its agent.
    */
-  readonly #unreachablePaths = new WeakSet<Path>()
+  readonly #unreachablePaths = new WeakSet<PathToPeer>()
   /** When one of these paths next passes a test, we must send a `works` message to the agent at its far end. */
-  readonly pathsOwedSuccessMessage = new WeakSet<Path>()
+  readonly pathsOwedSuccessMessage = new WeakSet<PathToPeer>()
   /** For each path, how many tests in a row have failed to show whether it works. */
-  readonly #inconclusiveTestCounts = new WeakMap<Path, number>()
+  readonly #inconclusiveTestCounts = new WeakMap<PathToPeer, number>()
   #lastTestId = 0
   /**
    * For each path, the number of probes that this host could not send, and the send error. The count restarts with
    * each test of the path.
    */
-  readonly #sendFailures = new WeakMap<Path, { readonly count: number; readonly error: string }>()
+  readonly #sendFailures = new WeakMap<
+    PathToPeer,
+    { readonly count: number; readonly error: string }
+  >()
   readonly #testDeps: PathTestDeps = {
     readinessToProbe: ({ plan }) => this.readinessToProbe(plan.path, plan.candidate),
     sendProbes: ({ id, plan }, sizes) => this.#sender.sendProbes(plan.path, id, sizes),
@@ -131,7 +134,7 @@ export class PathTester {
     if (purpose === 'widen') this.updatePath(path, { isProbingLargerMtu: true })
   }
 
-  endTest(path: Path): void {
+  endTest(path: PathToPeer): void {
     const { purpose } = this.runningTests.get(path)?.test.plan ?? {}
     this.runningTests.delete(path)
     this.pathsAwaitingResult.delete(path)
@@ -170,7 +173,7 @@ export class PathTester {
     }
   }
 
-  switchToCandidate(path: Path, candidate: PathCandidate): void {
+  switchToCandidate(path: PathToPeer, candidate: PathCandidate): void {
     const { current: former, isSilent: wasSilent } = path
     this.#deps.paths.change(path, () => path.switchTo(candidate))
     this.endTest(path)
@@ -187,7 +190,7 @@ export class PathTester {
     )
   }
 
-  markPathFailing(path: Path, silence: ProbeFailureReason): void {
+  markPathFailing(path: PathToPeer, silence: ProbeFailureReason): void {
     if (path.isSilent) return this.updatePath(path, { silence })
     this.updatePath(path, { state: 'searching', silence })
     // Let an encrypted path stay in the `searching` state longer, because WireGuard waits 5 s to retry a lost
@@ -204,7 +207,7 @@ export class PathTester {
     )
   }
 
-  scheduleExpiry(path: Path, condition: TemporaryCondition, extraMs: Millis = 0): void {
+  scheduleExpiry(path: PathToPeer, condition: TemporaryCondition, extraMs: Millis = 0): void {
     const times = this.expiries.get(path) ?? new Map<TemporaryCondition, Millis>()
     this.expiries.set(
       path,
@@ -231,21 +234,21 @@ export class PathTester {
     }
   }
 
-  updatePath(path: Path, fields: Partial<Path>): void {
+  updatePath(path: PathToPeer, fields: Partial<PathToPeer>): void {
     this.#deps.paths.change(path, () => Object.assign(path, fields))
   }
 
-  readinessToProbe(path: Path, candidate: PathCandidate): ReadinessToProbePath {
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath {
     if (this.persistentSendError(path) !== undefined) return 'unable'
     return this.hasGateway(path) ? this.#deps.readinessToProbe(path, candidate) : 'unready'
   }
 
-  hasGateway(path: Path): boolean {
+  hasGateway(path: PathToPeer): boolean {
     const subnet = this.ownSubnet(path)
     return subnet !== undefined && this.#deps.hasGateway(subnet)
   }
 
-  ownSubnet({ family }: Path): Prefix | undefined {
+  ownSubnet({ family }: PathToPeer): Prefix | undefined {
     return this.#deps.paths.ownSubnetOf(family)
   }
 
@@ -253,7 +256,7 @@ export class PathTester {
    * Schedules an inconclusive test to run again after a backoff, because the next routine test may be minutes away.
    * Applies only to retries, and to tests that were prompted by a change.
    */
-  #repeatIfInconclusive(path: Path, result: PathTestResult, reason: PathTestReason): void {
+  #repeatIfInconclusive(path: PathToPeer, result: PathTestResult, reason: PathTestReason): void {
     const count = 1 + (this.#inconclusiveTestCounts.get(path) ?? 0)
     if ((result !== 'unknown' && result !== 'unable') || count > inconclusiveRetriesMax) {
       this.#inconclusiveTestCounts.delete(path)
@@ -331,7 +334,7 @@ export class PathTester {
    * the current path.
    */
   #tryAlternatives(
-    path: Path,
+    path: PathToPeer,
     [candidate, ...remainingCandidates]: readonly PathCandidate[],
   ): void {
     const { current, state, measuredMtu, mtu } = path
@@ -341,7 +344,11 @@ export class PathTester {
     }
   }
 
-  #testSimilarPaths(path: Path, reason: PathTestReason, isAlike: (other: Path) => boolean): void {
+  #testSimilarPaths(
+    path: PathToPeer,
+    reason: PathTestReason,
+    isAlike: (other: PathToPeer) => boolean,
+  ): void {
     this.#sender.resetDialRateLimit()
     for (const other of this.#schedule.pickSimilarPaths(path, isAlike)) {
       if (reason === 'news') this.pathsAwaitingResult.add(other)
@@ -353,13 +360,13 @@ export class PathTester {
    * Gives up on the current way of reaching the peer. If that was a fallback relay, switches back to the top-ranked
    * candidate path, which the peer may already be using. Otherwise marks the path as failed.
    */
-  #abandonCurrentCandidate(path: Path): void {
+  #abandonCurrentCandidate(path: PathToPeer): void {
     if (path.fallbackRelay)
       this.#deps.paths.change(path, () => path.selectCandidate(path.candidates[0]))
     else this.updatePath(path, { state: 'silent' })
   }
 
-  persistentSendError(path: Path): string | undefined {
+  persistentSendError(path: PathToPeer): string | undefined {
     const { count = 0, error } = this.#sendFailures.get(path) ?? {}
     return count >= sendFailuresMax ? error : undefined
   }

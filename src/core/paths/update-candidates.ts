@@ -19,7 +19,7 @@ import {
 } from './candidates.ts'
 import type { EncryptionRefusalReason } from './findings.ts'
 import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
-import type { Path } from './path.ts'
+import type { PathToPeer } from './path.ts'
 
 export interface PathCandidateContext {
   readonly config: CoreConfig
@@ -39,7 +39,7 @@ export interface PathCandidateContext {
   underlayOf(node: NodeId): UnderlayInfo | undefined
 }
 
-export function updatePathCandidates(path: Path, facts: PathCandidateContext): void {
+export function updatePathCandidates(path: PathToPeer, facts: PathCandidateContext): void {
   const { config, installedTarget } = facts
   const isNew = !path.current
   const ours = facts.here?.wireguard ?? config.encryption?.advertised
@@ -63,7 +63,7 @@ export function updatePathCandidates(path: Path, facts: PathCandidateContext): v
   if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
 }
 
-function updateEncryptedCandidates(path: Path, facts: PathCandidateContext): void {
+function updateEncryptedCandidates(path: PathToPeer, facts: PathCandidateContext): void {
   const { config, peers, here, reachability, fallbackRelay } = facts
   path.isUndecided = !here || reachability === 'unknown'
   if (!here || path.isUndecided) return
@@ -89,7 +89,7 @@ function updateEncryptedCandidates(path: Path, facts: PathCandidateContext): voi
 }
 
 function findEncryptedCandidates(
-  { family, record: there, dialledAt }: Path,
+  { family, record: there, dialledAt }: PathToPeer,
   here: UnderlayInfo,
   { config, host, reachability, underlayOf }: PathCandidateContext,
 ): PathCandidate[] | EncryptionRefusalReason | 'no-address' {
@@ -109,7 +109,7 @@ function findEncryptedCandidates(
   )
 }
 
-function updatePlaintextCandidates(path: Path, facts: PathCandidateContext): void {
+function updatePlaintextCandidates(path: PathToPeer, facts: PathCandidateContext): void {
   const { config, host, here, hop, reachability, installedTarget } = facts
   const { family, record: there, current } = path
   const link =
@@ -147,7 +147,7 @@ function updatePlaintextCandidates(path: Path, facts: PathCandidateContext): voi
  * different private network.
  */
 function isAtOtherSite(
-  { record, noTunnelReason, state, current }: Path,
+  { record, noTunnelReason, state, current }: PathToPeer,
   { here, peers }: PathCandidateContext,
 ): boolean {
   if (!here || !areSeparatedByNat(here, record) || peers.isConnectedFromOwnAddress(record))
@@ -164,13 +164,13 @@ function isAtOtherSite(
  * True if traffic to the remote host may stay on a fallback path. That is allowed only if the host supports probes.
  * Without a successful probe, the traffic would never move back to the preferred path.
  */
-const mayStayOnFallback = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
+const mayStayOnFallback = ({ record, family }: PathToPeer, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&
   !!record.paths?.probePort &&
   bridge !== ''
 
 function tunnelReasonOf(
-  { family, record }: Path,
+  { family, record }: PathToPeer,
   { config, hop, reachability }: PathCandidateContext,
 ): EncapsulationReason {
   if (reachability === 'off-link') return 'behind-router'

@@ -160,7 +160,7 @@ export interface StagedSetting {
 }
 
 /** Identifies the current version of a container list that a node publishes, and carries the list's recent changes. */
-export interface ListVersionHeader {
+export interface ContainerListHeader {
   readonly name: string
   readonly root: string
   /**
@@ -243,13 +243,13 @@ export interface NodeRecord {
    * The current version of each container list that the node publishes. Absent in records of older agents, which cannot
    * fetch lists in pages.
    */
-  readonly lists?: readonly ListVersionHeader[]
+  readonly lists?: readonly ContainerListHeader[]
   /**
    * The full text of the lists that the node publishes about its containers, such as their DNS names. Older agents
    * read the lists from here, because they cannot fetch them separately in pages. Absent if the cluster has no older
    * agents.
    */
-  readonly extensions?: readonly NamedListText[]
+  readonly extensions?: readonly RecordExtension[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -314,21 +314,21 @@ export function hasUnderlayChanged({
  * Describes a field of a node's record that holds a whole container list as one string. Older agents need lists in
  * this format.
  */
-export interface LegacyListField {
+export interface LegacyRecordField {
   readonly name: string
   readonly bytesMax: number
 }
 
-export type NamedListText = readonly [name: string, text: string]
+export type RecordExtension = readonly [name: string, text: string]
 
 /**
  * Reads a container list in the legacy format: a single string that the record carries for older agents. Returns
  * undefined if the string is missing or exceeds `bytesMax`. The size must be checked here, because older agents
  * forward the string without checking it.
  */
-export function readListFromLegacyField(
+export function readLegacyContainerList(
   record: NodeRecord | undefined,
-  { name, bytesMax }: LegacyListField,
+  { name, bytesMax }: LegacyRecordField,
 ): string | undefined {
   const text = record?.extensions?.find(([each]) => each === name)?.[1]
   return text !== undefined && text.length <= bytesMax ? text : undefined
@@ -353,8 +353,7 @@ export function haveOnlyContainerListsChanged({
 }
 
 /** True for starling 0.1 and 0.2, which can neither report their health nor rotate the cluster key. */
-export const predatesHealthAndKeyRotation = (software: string): boolean =>
-  /^0\.[12]\./.test(software)
+export const isLegacyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
 /** True if two hosts are behind the same NAT. All hosts without NAT count as one site. */
 export const isSameNatSite = (

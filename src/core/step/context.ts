@@ -14,7 +14,7 @@ import type { Millis, Rng } from './rng.ts'
 import { Timer, type TimerDeadlines } from './timer.ts'
 
 /** The agent's components, in the order in which they run after each event. Only those scheduled with `wake` run. */
-export const agentPartsInRunOrder = [
+export const componentsInRunOrder = [
   'record',
   'cluster',
   'claims',
@@ -31,7 +31,7 @@ export const agentPartsInRunOrder = [
   'own-state',
 ] as const
 
-export type AgentPartName = (typeof agentPartsInRunOrder)[number]
+export type AgentComponentName = (typeof componentsInRunOrder)[number]
 
 export type AgentPrecondition =
   /** This node has received the other nodes' records, or knows that there are no other nodes. */
@@ -68,7 +68,7 @@ export class AgentContext {
   isPurged = false
   readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #scheduledParts = new Set<AgentPartName>()
+  readonly #scheduledParts = new Set<AgentComponentName>()
   readonly #unmetPreconditions = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #deferredEffects: Effect[] = []
@@ -128,14 +128,14 @@ export class AgentContext {
 
   // Scheduling of components
 
-  wake(...woken: readonly AgentPartName[]): void {
+  wake(...woken: readonly AgentComponentName[]): void {
     for (const part of woken) this.#scheduledParts.add(part)
   }
 
   /** Dequeues the next component that is scheduled to run. */
-  takeScheduledPart(): AgentPartName | undefined {
+  takeScheduledPart(): AgentComponentName | undefined {
     if (this.#scheduledParts.size === 0) return undefined
-    const next = agentPartsInRunOrder.find((part) => this.#scheduledParts.has(part))
+    const next = componentsInRunOrder.find((part) => this.#scheduledParts.has(part))
     if (next) this.#scheduledParts.delete(next)
     return next
   }

@@ -48,7 +48,7 @@ export async function dryRun(
     const secret =
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
     const wireguardKey = secret && deriveWireguardKey(secret, keys.id)
-    const discovers = features.hooks.some(({ discovery }) => discovery)
+    const discovers = features.hooks.some(({ createDiscovery }) => createDiscovery)
     const parts = {
       features,
       config,

@@ -31,8 +31,8 @@ import {
 import { parseCall, type RawCniCall } from './wire/call.ts'
 import {
   areDifferentNamespaces,
-  type HostClockReadings,
   isLeaseNewerThanCniCall,
+  type UptimeAndWallTime,
   type UptimeTimestamp,
 } from './wire/call-time.ts'
 import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
@@ -64,7 +64,7 @@ export interface CniCallHandlerDeps {
   readonly dns?: Pick<DnsSettingsSource, 'settingsFor'> | undefined
   readonly startGate?: ContainerStartGate | undefined
   readonly clock: Clock
-  readonly now: () => HostClockReadings
+  readonly now: () => UptimeAndWallTime
   /** The directory in which the plugin stores DELs that no agent answered. */
   readonly delQueueDirectory: string
 }

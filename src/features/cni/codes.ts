@@ -4,11 +4,11 @@ import { defineProblem, type ReportedProblemFields, warningMessage } from '../..
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    cni: typeof codes
+    cni: typeof cniMessages
   }
 }
 
-export const codes = {
+export const cniMessages = {
   /** This problem's `subject` field is the directory in which CNI runtimes look for network configuration files. */
   'network-unwritten': defineProblem<ReportedProblemFields>({
     meaning:

@@ -3,7 +3,7 @@
 import { assignSettingsToGroup, defineOptionalSetting } from '../../config/field.ts'
 import { absolutePathParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { cniMessages } from './codes.ts'
 
 const settings = assignSettingsToGroup('Process', {
   cniConfDir: defineOptionalSetting(absolutePathParser(4_000), {
@@ -23,7 +23,7 @@ const settings = assignSettingsToGroup('Process', {
 
 export type CniSettings = typeof settings
 
-export const cni = defineFeature({
+export const cniFeature = defineFeature({
   title: 'CNI',
   settings,
   validateSettings(parsed, refuse) {
@@ -38,7 +38,7 @@ export const cni = defineFeature({
       refuse('cniBinDir', 'cniBinDir is set, and cniConfDir is not', 'set cniConfDir, or remove it')
     }
   },
-  codes,
+  codes: cniMessages,
   agent: () => import('./agent.ts'),
   commands: () => import('./cli/commands.ts'),
   runtime: () => import('./cli/runtime.ts'),

@@ -20,11 +20,11 @@ import {
   listPluginFilesWeInstalled,
 } from './standard-plugins.ts'
 import {
-  bandwidthPluginCrashesOnCheck,
   commonCniVersions,
   conflistFileName,
   formatConflist,
   ipamPluginName,
+  isBuggyBandwidthPlugin,
   networkNameIfConflistIsOurs,
   type OptionalPlugin,
   optionalPlugins,
@@ -234,7 +234,7 @@ export async function inspectCniInstallation({
  * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. Edits are
  * detected by regenerating the file, with the `dns` option off, and comparing the two.
  */
-export async function readNetworkNameIfFileUnmodified(
+export async function readGeneratedNetworkName(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
@@ -298,7 +298,7 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     known.push(plugin.versions)
     failsAtCheck ||=
       name === 'bandwidth' &&
-      bandwidthPluginCrashesOnCheck(await readProgramOutput(plugin.path, '', 'stderr'))
+      isBuggyBandwidthPlugin(await readProgramOutput(plugin.path, '', 'stderr'))
   }
   const versions = commonCniVersions(known)
   if (versions.length === 0) {

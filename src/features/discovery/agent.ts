@@ -5,4 +5,4 @@ import { MdnsDiscovery } from './discovery.ts'
 
 export const coreConfigOverrides = { isDiscoveryEnabled: true }
 
-export const discovery = (options: DiscoveryOptions): Discovery => new MdnsDiscovery(options)
+export const createDiscovery = (options: DiscoveryOptions): Discovery => new MdnsDiscovery(options)

@@ -4,11 +4,11 @@ import { defineProblem, type ReportedProblemFields, warningMessage } from '../..
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    discovery: typeof codes
+    discovery: typeof discoveryMessages
   }
 }
 
-export const codes = {
+export const discoveryMessages = {
   /** `subject`: the interface used for discovery. */
   'discovery-failed': defineProblem<ReportedProblemFields>({
     meaning:

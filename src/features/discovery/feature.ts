@@ -3,7 +3,7 @@
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { discoveryMessages } from './codes.ts'
 
 /** Also accepts `true` and `false`, because a flag without a value means true. */
 const onOffAuto: SettingParser<'on' | 'off' | 'auto'> = (written) => {
@@ -27,10 +27,10 @@ const settings = assignSettingsToGroup('Cluster', {
   }),
 })
 
-export const discovery = defineFeature({
+export const discoveryFeature = defineFeature({
   title: 'Discovery',
   settings,
-  codes,
+  codes: discoveryMessages,
   isEnabled: ({ discover, clusterKey }) =>
     discover === 'on' || (discover === 'auto' && clusterKey !== undefined),
   agent: () => import('./agent.ts'),

@@ -11,11 +11,11 @@ import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    docker: typeof codes
+    docker: typeof dockerMessages
   }
 }
 
-export const codes = {
+export const dockerMessages = {
   /** `reason` holds the names of the containers that Docker could not restart, separated by spaces. */
   'docker-containers-down': defineProblem<ReportedProblemFields>({
     meaning:

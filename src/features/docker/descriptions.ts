@@ -8,7 +8,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
-import { pathOfLabelOriginsFile } from './dockerd.ts'
+import { containerLabelsFilePath } from './dockerd.ts'
 import {
   type DockerEndpoint,
   type DockerEngine,
@@ -16,7 +16,7 @@ import {
   ignoreNotFound,
   isDockerErrorResponse,
 } from './engine.ts'
-import { LabelOriginStore } from './label-origins.ts'
+import { ContainerLabelStore } from './label-origins.ts'
 import { SharedNamespaceWarnings } from './shared-networks.ts'
 import {
   dockerWorkload,
@@ -45,7 +45,7 @@ export class ContainerMetadataSync {
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly containersToRetry = new Set<string>()
   readonly #deps: ContainerMetadataSyncDeps
-  readonly #labelOrigins: LabelOriginStore
+  readonly #labelOrigins: ContainerLabelStore
   /**
    * For each container that was sent a stop signal, the time until which it counts as stopping. This has to be
    * remembered, because Docker reports the signal only as an event, not in the container's state.
@@ -64,7 +64,7 @@ export class ContainerMetadataSync {
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
-    this.#labelOrigins = new LabelOriginStore(pathOfLabelOriginsFile(deps.stateDir))
+    this.#labelOrigins = new ContainerLabelStore(containerLabelsFilePath(deps.stateDir))
     const isolates = deps.agentControl.view().isolate === 'projects'
     this.#sharedNamespaceWarnings = isolates
       ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))

@@ -12,7 +12,7 @@ export const daemonJsonPath = '/etc/docker/daemon.json'
 export const networkNameFile = (stateDir: string): string => join(stateDir, 'docker-network')
 
 /** The file that records which labels are each container's own, rather than inherited from its image. */
-export const pathOfLabelOriginsFile = (stateDir: string): string => join(stateDir, 'docker-labels')
+export const containerLabelsFilePath = (stateDir: string): string => join(stateDir, 'docker-labels')
 
 /**
  * Identifies the running dockerd by the inode of its libnetwork socket, or returns an empty string if none is running.

@@ -3,7 +3,7 @@
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { absolutePathParser, makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { dockerMessages } from './codes.ts'
 
 /** Accepts a path that ends in .sock, which Docker requires of plugin sockets. `none` becomes undefined. */
 const socketOrNone =
@@ -36,7 +36,7 @@ const settings = assignSettingsToGroup('Process', {
 
 export type DockerSettings = typeof settings
 
-export const docker = defineFeature({
+export const dockerFeature = defineFeature({
   title: 'Docker',
   settings,
   validateSettings(parsed, refuse) {
@@ -48,7 +48,7 @@ export const docker = defineFeature({
       )
     }
   },
-  codes,
+  codes: dockerMessages,
   isEnabled: ({ dockerPlugin }) => dockerPlugin !== undefined,
   agent: () => import('./agent.ts'),
   commands: () => import('./cli/commands.ts'),

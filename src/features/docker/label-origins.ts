@@ -12,7 +12,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
 
-export class LabelOriginStore {
+export class ContainerLabelStore {
   /** Resolves once the latest change to the stored labels has been written to disk. */
   lastWrite = Promise.resolve()
   readonly #byId: Map<string, WorkloadLabels>

@@ -9,11 +9,11 @@ import {
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    kubernetes: typeof codes
+    kubernetes: typeof kubernetesMessages
   }
 }
 
-export const codes = {
+export const kubernetesMessages = {
   'kubernetes-failed': defineProblem<ReportedProblemFields>({
     meaning:
       'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits. Network policy keeps its rules, and starts no Pod that it does not know.',

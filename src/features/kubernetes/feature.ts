@@ -1,11 +1,11 @@
 /** Gets the initial peers, the cluster key and the address pool from Kubernetes, and watches its Nodes. */
 
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { kubernetesMessages } from './codes.ts'
 
-export const kubernetes = defineFeature({
+export const kubernetesFeature = defineFeature({
   title: 'Kubernetes',
-  codes,
+  codes: kubernetesMessages,
   isEnabled: (config) => config.kubernetes,
   agent: () => import('./agent.ts'),
 })

@@ -82,7 +82,7 @@ export function chooseUnusedPodNetwork(
  * Chooses the size of each node's subnet in a pool. It is the size of the Nodes' podCIDRs if they are in the pool, or
  * else at least 256 addresses. Either way, it is enlarged to fit kubelet's maximum number of Pods.
  */
-export function sizeSubnetsForPods(
+export function choosePodSubnetSize(
   { prefix: pool, subnetLength: defaultLength }: Pool,
   nodes: readonly NodeFacts[],
 ): Pool {

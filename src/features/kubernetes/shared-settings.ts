@@ -18,16 +18,16 @@ import type { Pool } from '../../core/ip/pool.ts'
 import { recordUnlessTombstone } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { AgentExit } from '../../daemon/hooks.ts'
-import { describeBuiltInLogNote } from '../../messages/catalogue.ts'
+import { defaultNoteFormatter } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
 import { type KubernetesNode, nodeResourceKind } from './nodes.ts'
 import {
+  choosePodSubnetSize,
   chooseUnusedPodNetwork,
   guessPodNetwork,
   readDeclaredPodNetwork,
-  sizeSubnetsForPods,
 } from './pools.ts'
 import { listWithoutWatching } from './reflector.ts'
 import { retryAfterDelayMs } from './retries.ts'
@@ -70,7 +70,7 @@ export async function fetchClusterWideSettings(
   const log = createLogger({
     ...loaded.config.log,
     clock: systemClock,
-    describe: describeBuiltInLogNote,
+    describe: defaultNoteFormatter,
   })
   try {
     if (new KubernetesClient(stop).host === '') {
@@ -212,7 +212,7 @@ async function choosePools(
     ? config.pools.map((pool) => pool.subnetLength)
     : []
   const pools = pairPoolsWithSubnetLengths(network, lengths).map((pool, at) =>
-    at < lengths.length ? pool : sizeSubnetsForPods(pool, nodes),
+    at < lengths.length ? pool : choosePodSubnetSize(pool, nodes),
   )
   const chosen = poolSettings(pools)
   const checked = loadConfig({

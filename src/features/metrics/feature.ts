@@ -12,7 +12,7 @@ const settings = assignSettingsToGroup('Process', {
 
 export type MetricsSettings = typeof settings
 
-export const metrics = defineFeature({
+export const metricsFeature = defineFeature({
   title: 'Metrics',
   settings,
   isEnabled: ({ metricsListen }) => metricsListen !== undefined,

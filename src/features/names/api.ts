@@ -10,7 +10,7 @@ import type { AgentView } from '../../core/view.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { NameInfo } from './proto/starling.ts'
 
-export const proto = {
+export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
   files,
 }

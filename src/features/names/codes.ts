@@ -6,11 +6,11 @@ import { formatCountedNoun } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    names: typeof codes
+    names: typeof dnsMessages
   }
 }
 
-export const codes = {
+export const dnsMessages = {
   'dns-failed': defineProblem<ReportedProblemFields>({
     meaning:
       "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",

@@ -8,7 +8,7 @@ import {
 import { makeParseError, type SettingParser, withNoneKeyword } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { dnsMessages } from './codes.ts'
 import { dnsRedirectTable } from './core/table.ts'
 
 /** Parses the IP address of an upstream DNS server. Rejects unroutable addresses, except loopback. */
@@ -40,7 +40,7 @@ const settings = assignSettingsToGroup('Host network', {
 
 export type DnsSettings = typeof settings
 
-export const names = defineFeature({
+export const namesFeature = defineFeature({
   title: 'Names of containers',
   settings,
   validateSettings(parsed, refuse) {
@@ -49,7 +49,7 @@ export const names = defineFeature({
       refuse('dns', `dns is on, and ${cause}`, 'set dns to false')
     }
   },
-  codes,
+  codes: dnsMessages,
   tables: [dnsRedirectTable],
   isEnabled: ({ dns }) => dns,
   part: () => import('./core/names.ts'),

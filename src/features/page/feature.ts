@@ -12,7 +12,7 @@ const settings = assignSettingsToGroup('Process', {
 
 export type WebPageSettings = typeof settings
 
-export const page = defineFeature({
+export const pageFeature = defineFeature({
   title: 'The page',
   settings,
   isEnabled: ({ uiListen }) => uiListen !== undefined,

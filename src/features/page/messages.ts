@@ -1,7 +1,7 @@
 /** The messages that the agent sends to the browser. */
 
 import type * as api from '../../wire/proto/starling.ts'
-import type { PoolMapCellRange, PoolMapLayout } from './pool-map.ts'
+import type { MapCellRange, PoolMapLayout } from './pool-map.ts'
 
 export interface WebPageStatus extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
@@ -18,10 +18,10 @@ export interface WebPageStatus extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly hasMoreNames: boolean
 }
 
-export type ClaimOnPoolMap = api.ClaimInfo & PoolMapCellRange
+export type ClaimOnPoolMap = api.ClaimInfo & MapCellRange
 
 /** A part of a pool that is excluded because hosts use it for other networks. */
-export interface ExcludedPrefixInfo extends PoolMapCellRange {
+export interface ExcludedPrefixInfo extends MapCellRange {
   readonly prefix: string
   /** The names of the first few nodes that use the prefix for other networks. */
   readonly by: readonly string[]

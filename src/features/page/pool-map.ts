@@ -28,7 +28,7 @@ export interface PoolMapLayout {
  * The cells that a prefix occupies on the map of an address pool. `pool` is the pool's index, or -1 if no map shows
  * the prefix.
  */
-export interface PoolMapCellRange {
+export interface MapCellRange {
   readonly pool: number
   readonly at: number
   readonly span: number
@@ -66,7 +66,7 @@ function smallestCoveringPrefix({ prefix, subnetLength }: Pool, taken: readonly 
 export function poolMapCellsForPrefix(
   pools: readonly PoolMapLayout[],
   prefix: Prefix,
-): PoolMapCellRange {
+): MapCellRange {
   for (const [index, { family, first, cellBits, cellLength }] of pools.entries()) {
     if (family !== prefix.family) continue
     const size = BigInt(addressBits(family) - cellLength)

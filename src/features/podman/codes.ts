@@ -2,11 +2,11 @@
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    podman: typeof codes
+    podman: typeof podmanMessages
   }
 }
 
-export const codes = {
+export const podmanMessages = {
   'no-podman': {
     meaning: 'The command podman is not in the PATH.',
     fix: 'Install podman, or print the command and run it on the host: --print.',

@@ -4,11 +4,11 @@
  */
 
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { podmanMessages } from './codes.ts'
 
-export const podman = defineFeature({
+export const podmanFeature = defineFeature({
   title: 'podman',
-  codes,
+  codes: podmanMessages,
   commands: () => import('./cli/commands.ts'),
   runtime: () => import('./cli/runtime.ts'),
 })

@@ -15,7 +15,7 @@ import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
 import { watchBridgeLinks } from './links.ts'
 import { createContainerPolicyLister } from './list.ts'
-import { PolicyStartGate } from './start-gate.ts'
+import { PolicyReadinessGate } from './start-gate.ts'
 
 const conntrackCheckMs = 10_000
 
@@ -29,7 +29,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     warn: (message) => log.warn(message),
     onIdle: () => gate.recheck(),
   })
-  const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
+  const gate: PolicyReadinessGate = new PolicyReadinessGate({ policy, conntrack, clock })
   let lastModuleError: string | undefined
   const checking = runRepeatedly(clock, async () => {
     const lack = await conntrack.checkKernelModule()
@@ -75,7 +75,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   }
 }
 
-export const explain: FlowTraceHook = ({ from, to, port }, { policy, own, ipam }) => {
+export const traceFlow: FlowTraceHook = ({ from, to, port }, { policy, own, ipam }) => {
   const host = [...own.nextHops, ...ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
   const connection = { server: to, ...(port && { port }) }
   const [leaving, arriving] = [

@@ -6,7 +6,7 @@ import { readProto } from '../../api/read-proto.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { ContainerPolicyInfo, FoundContainersInfo } from './proto/starling.ts'
 
-export const proto = {
+export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
   files,
 }

@@ -18,11 +18,11 @@ import {
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    policy: typeof codes
+    policy: typeof policyMessages
   }
 }
 
-export const codes = {
+export const policyMessages = {
   'policy-unenforced': defineProblem<{ why: EnforcementObstacle; error: string }>({
     meaning:
       'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',

@@ -2,11 +2,11 @@
 
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
-import type { ProblemCheckWhileFeatureIsOff } from '../../core/feature-part.ts'
-import { hasPublishedList } from '../../core/lists/list-kind.ts'
+import type { ProblemDetector } from '../../core/feature-state-machine.ts'
+import { publishesContainerList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
-import { legacyFieldForProjectMembers } from './core/fields.ts'
+import { policyMessages } from './codes.ts'
+import { legacyMembersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = assignSettingsToGroup('Host network', {
@@ -26,7 +26,7 @@ const settings = assignSettingsToGroup('Host network', {
 
 export type PolicySettings = typeof settings
 
-const checkWhileOff: ProblemCheckWhileFeatureIsOff = ({ ipam, cluster }) => {
+const checkWhileOff: ProblemDetector = ({ ipam, cluster }) => {
   const labelled = ipam
     .view()
     .leases()
@@ -36,16 +36,14 @@ const checkWhileOff: ProblemCheckWhileFeatureIsOff = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) =>
-      hasPublishedList(record, legacyFieldForProjectMembers) ? record.name : [],
-    )
+    .flatMap((record) => (publishesContainerList(record, legacyMembersField) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),
   ]
 }
 
-export const policy = defineFeature({
+export const policyFeature = defineFeature({
   title: 'Network policy',
   settings,
   validateSettings({ isolate, bridge, kubernetes }, refuse) {
@@ -57,7 +55,7 @@ export const policy = defineFeature({
     else if (isolate === 'policies' && kubernetes === false)
       refuse('isolate', 'isolate is policies, which only Kubernetes has', 'write projects')
   },
-  codes,
+  codes: policyMessages,
   tables: [policyTable],
   isEnabled: ({ isolate }) => isolate !== 'off',
   checkWhileOff,

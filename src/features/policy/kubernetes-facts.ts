@@ -12,16 +12,16 @@ import type { IpBlock } from './core/blocks.ts'
 import type { Protocol } from './core/isolation.ts'
 import {
   type NetworkPolicy,
-  type PackedKeyValues,
   type Pod,
   type PodSelection,
   type PolicyRule,
   packKeyValues,
   type Selector,
+  type SerializedKeyValuePairs,
   type SharedPodAttributes,
 } from './core/objects.ts'
 
-export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyValues =>
+export const extractNamespaceLabels = ({ metadata }: core.Namespace): SerializedKeyValuePairs =>
   packKeyValues(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */

@@ -5,7 +5,7 @@ import { families } from '../../core/kernel/tables/table.ts'
 import { compareStrings } from '../../core/text/order.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { ContainerPolicyLookup } from './api.ts'
-import { nameOfIsolatedAddressSet, type PolicyDirection } from './core/connection-rules.ts'
+import { isolationSetName, type PolicyDirection } from './core/connection-rules.ts'
 import { describePeer, formatPorts, unrestrictedPolicy } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
@@ -51,7 +51,7 @@ async function createPolicyDescriber(
       'set',
       'inet',
       table,
-      nameOfIsolatedAddressSet(direction, v),
+      isolationSetName(direction, v),
     ]).catch(() => '')
     for (const [, address, packets] of listing.matchAll(/(\S+) counter packets (\d+)/g))
       dropped.set(address, Number(packets))

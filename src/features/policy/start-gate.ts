@@ -24,7 +24,7 @@ interface StartGateDeps {
   readonly clock: Clock
 }
 
-export class PolicyStartGate {
+export class PolicyReadinessGate {
   readonly #deps: StartGateDeps
   readonly #waiters = new Set<() => void>()
 

@@ -10,7 +10,7 @@ import type { AgentView } from '../../core/view.ts'
 import type { ServiceView } from '../offers.ts'
 import files from './proto/files.json' with { type: 'json' }
 
-export const proto = {
+export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
   files,
 }

@@ -15,7 +15,7 @@ import type { ObservedBridgeState } from './core/container-observations.ts'
 const portDataAttribute = 5
 const hairpinModeAttribute = 4
 
-export class BridgePortsForServices {
+export class BridgePortConfigurator {
   readonly #socket: NetlinkRequestSocket
   readonly #reader: BridgePortReader
   readonly #bridgeName: string

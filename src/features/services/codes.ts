@@ -13,11 +13,11 @@ import { quoteShellWord } from '../../core/text/shell-word.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
-    services: typeof codes
+    services: typeof serviceMessages
   }
 }
 
-export const codes = {
+export const serviceMessages = {
   'service-unready': defineProblem<{
     service: string
     cause: string

@@ -1,12 +1,12 @@
 /** The services feature. It lets a service's containers share one address, reachable in the cluster and on the LAN. */
 
 import { defineFeature } from '../feature.ts'
-import { codes } from './codes.ts'
+import { serviceMessages } from './codes.ts'
 import { lanAddressTable, servicesTable } from './core/table.ts'
 
-export const services = defineFeature({
+export const servicesFeature = defineFeature({
   title: 'Service addresses',
-  codes,
+  codes: serviceMessages,
   tables: [servicesTable, lanAddressTable],
   isEnabled: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),

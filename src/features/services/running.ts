@@ -9,7 +9,7 @@ import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import { BridgePortsForServices } from './bridge.ts'
+import { BridgePortConfigurator } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
 import { servicesFeatureFactory } from './core/services.ts'
 import { startLanReachabilityChecks } from './lan/answers.ts'
@@ -30,7 +30,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     return coalesceRuns(() => task().then(() => report(undefined), report))
   }
   const socket = new NetlinkRequestSocket(65_536)
-  const bridge = new BridgePortsForServices(socket, context)
+  const bridge = new BridgePortConfigurator(socket, context)
   let bridgeState = await bridge
     .readAndEnableHairpin([])
     .catch(() => ({ mac: '', absent: [] as readonly string[] }))
@@ -85,7 +85,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
   deliver({
     type: 'services-loaded',
-    createFeatureCore: servicesFeatureFactory({
+    createStateMachine: servicesFeatureFactory({
       ...bridgeState,
       isolates: view.isolate !== undefined,
     }),

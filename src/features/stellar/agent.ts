@@ -12,7 +12,7 @@ import {
   type UnaryHandler,
 } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { StellarNetwork } from './network.ts'
+import { StellarNetworkService } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
 import { type GrpcOverTcpSettings, listenOnTcp } from './tcp.ts'
 
@@ -28,7 +28,7 @@ const forwardedMethods = [
   'DeallocateSubnet',
 ]
 
-export function service({
+export function createGrpcService({
   config,
   agentControl,
   peerRpc,
@@ -37,10 +37,10 @@ export function service({
 }): FeatureGrpcService {
   const { grpcListen } = config
   const definition = buildGrpcServiceDefinition(descriptor, serviceName)
-  const forClients = new StellarNetwork(agentControl, (node, method, request) =>
+  const forClients = new StellarNetworkService(agentControl, (node, method, request) =>
     forwardCall(peerRpc, node, { service: definition, method, request }),
   )
-  const forAgents = new StellarNetwork(agentControl, async (node) => {
+  const forAgents = new StellarNetworkService(agentControl, async (node) => {
     const message = `the two nodes do not agree yet about ${node.name}: try again`
     throw new CallRefusedError('moved', message)
   })
@@ -55,9 +55,9 @@ export function service({
 }
 
 const bindHandlers = (
-  network: StellarNetwork,
+  network: StellarNetworkService,
   methods: readonly string[],
 ): Record<string, UnaryHandler> =>
   Object.fromEntries(
-    methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]),
+    methods.map((method) => [method, network[method as keyof StellarNetworkService].bind(network)]),
   )

@@ -31,9 +31,9 @@ const settings = assignSettingsToGroup('Process', {
   }),
 })
 
-export type StellarSettings = typeof settings
+export type StellarApiSettings = typeof settings
 
-export const stellar = defineFeature({
+export const stellarFeature = defineFeature({
   title: 'Stellar',
   settings,
   validateSettings(parsed, refuse) {

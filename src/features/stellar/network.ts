@@ -27,7 +27,7 @@ const subnetsMax = 65_536
 const idBytesMax = 1_024
 
 /** Forwards an API call to the agent on `node`, and resolves with that agent's response. */
-export type StellarCallForwarder = (
+export type GrpcCallForwarder = (
   node: NodeRecord,
   method: string,
   request: object,
@@ -42,11 +42,11 @@ type StringFields<Names extends string> = { readonly [Name in Names]: string }
 type Empty = Readonly<Record<never, never>>
 
 /** Implements Stellar's gRPC network service. On failure, a method rejects with a CallRefusedError. */
-export class StellarNetwork {
+export class StellarNetworkService {
   readonly #operator: AgentControl
-  readonly #forward: StellarCallForwarder
+  readonly #forward: GrpcCallForwarder
 
-  constructor(agentControl: AgentControl, forward: StellarCallForwarder) {
+  constructor(agentControl: AgentControl, forward: GrpcCallForwarder) {
     this.#operator = agentControl
     this.#forward = forward
   }

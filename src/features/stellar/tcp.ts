@@ -11,9 +11,9 @@ import type { ListenEndpoint } from '../../config/parsers.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { describeListenError } from '../../ports/listener.ts'
 import { decodeText } from '../../wire/files/text.ts'
-import type { StellarSettings } from './feature.ts'
+import type { StellarApiSettings } from './feature.ts'
 
-export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarSettings>>
+export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarApiSettings>>
 
 /** Creates the TCP listener for the gRPC API. Throws a `SocketError` if a TLS certificate cannot be read. */
 export function listenOnTcp(

@@ -1,9 +1,9 @@
 /** Generated from starling.proto by test/api/descriptor.test.ts. */
 
 /** The unary calls, each with its request and response. Features add theirs. */
-export interface Calls extends BaseCalls {}
+export interface RpcMethods extends BuiltInRpcMethods {}
 
-export interface BaseCalls {
+export interface BuiltInRpcMethods {
   readonly Status: [StatusRequest, StatusResponse]
   readonly ClusterHealth: [ClusterHealthRequest, ClusterHealthResponse]
   readonly Claims: [ClaimsRequest, ClaimsResponse]
@@ -59,7 +59,7 @@ export interface StatusResponse {
   readonly uplink: string
   readonly admission: string
   readonly missed: UnresponsiveNodeCounts
-  readonly kept: readonly AddressesInLostSubnetInfo[]
+  readonly kept: readonly FormerSubnetUsageInfo[]
   readonly differing: readonly PeerWithDifferentDigest[]
   readonly differingPeers: number
   readonly openRoutes: readonly RouteInfo[]
@@ -297,7 +297,7 @@ export interface SubnetUseInfo {
   readonly withheld: number
 }
 
-export interface AddressesInLostSubnetInfo {
+export interface FormerSubnetUsageInfo {
   readonly prefix: string
   readonly holder: string
   readonly addresses: number

@@ -3,7 +3,7 @@
 import type { TestContext } from 'node:test'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import { libp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
-import type { GossipVerdict, WantedPeer } from '../../../src/core/effect.ts'
+import type { DesiredPeerConnection, GossipVerdict } from '../../../src/core/effect.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { systemClock } from '../../../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
@@ -63,7 +63,7 @@ export class TestNode {
   }
 
   /** This node's id and address, in the form that another transport needs to connect to it. */
-  get asWantedPeer(): WantedPeer {
+  get asWantedPeer(): DesiredPeerConnection {
     return { id: this.id, addresses: [`/ip4/127.0.0.1/tcp/${this.port}`], watched: true }
   }
 

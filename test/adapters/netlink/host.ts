@@ -16,9 +16,9 @@ import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteChangeResult, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { Kernel, RoutesOfInterest } from '../../../src/ports/kernel.ts'
 import type {
-  ExternalKernelEditor,
   ExternalRoute,
   KernelFixture,
+  OutOfBandNetworkChanges,
 } from '../../conformance/kernel.ts'
 
 const execute = promisify(execFile)
@@ -152,7 +152,7 @@ async function removeHost(): Promise<void> {
   }
 }
 
-const externalEditor: ExternalKernelEditor = {
+const externalEditor: OutOfBandNetworkChanges = {
   addRoute: async (route) => void (await ip(`route add ${formatRouteArgs(route)}`)),
   removeRoute: async (route) => void (await ip(`route del ${formatRouteArgs(route)}`)),
   setLink: async (name, state) => void (await ip(`link set ${name} ${state}`)),

@@ -14,7 +14,7 @@ import {
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
 import {
   answerBucketDigests,
-  answerVersionSummary,
+  buildReplyToSummary,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import { addressBits } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
@@ -25,7 +25,7 @@ import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/cod
 import { anyPrefix, anySignedEntry } from '../../core/arbitraries.ts'
 import { addressOf, makeClaim, makeRecord, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { anyRecordOrTombstoneBy } from '../../wire/arbitraries.ts'
+import { anyRecordOrTombstoneByAuthor } from '../../wire/arbitraries.ts'
 
 const self = testNode(1)
 
@@ -40,7 +40,7 @@ function stored(contents: unknown): unknown {
 test('every body within its limits fits an envelope, a message and the state files', () => {
   fc.assert(
     fc.property(
-      anyRecordOrTombstoneBy(self.id),
+      anyRecordOrTombstoneByAuthor(self.id),
       fc.nat(),
       fc.array(anyPrefix),
       (body, incarnation, announced) => {
@@ -120,7 +120,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
       for (const summary of answerBucketDigests(empty, set.buckets)) {
         assert.ok(decodeMessage(encodeMessage(summary)).ok)
         assert.ok(summary.type === 'summary')
-        for (const delta of answerVersionSummary(set, summary, 0)) {
+        for (const delta of buildReplyToSummary(set, summary, 0)) {
           const bytes = encodeMessage(delta)
           assert.ok(bytes.length <= syncLimits.messageBytes)
           assert.deepEqual(decodeMessage(bytes), { ok: true, value: delta })

@@ -7,7 +7,7 @@ import { describe, it } from 'node:test'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import { keyPairOfStoreOwner, sampleOwnState, testKeyPair } from '../../conformance/store.ts'
+import { keyPairOfStoreOwner, makeOwnNodeState, testKeyPair } from '../../conformance/store.ts'
 import { withTempDirectory } from './scratch.ts'
 
 const seed = () => keyPairOfStoreOwner.seed
@@ -83,7 +83,7 @@ describe('identity', () => {
     it(`is not created again if \`${name}\` of a former one is left`, () =>
       withTempDirectory(async (directory) => {
         const store = await openStore(directory, (await loadOrCreateIdentity(directory, seed)).id)
-        if (name === 'own') await store.persistOwnState(sampleOwnState(1))
+        if (name === 'own') await store.persistOwnState(makeOwnNodeState(1))
         else await store.persistKnownEntries([])
         await rm(join(directory, 'identity'))
         const error = await refusal(directory)

@@ -10,8 +10,8 @@ import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import {
   keyPairOfStoreOwner,
+  makeOwnNodeState,
   makeSignedRecord,
-  sampleOwnState,
   testKeyPair,
   testStoreConformance,
 } from '../../conformance/store.ts'
@@ -30,7 +30,7 @@ const files = ['own', 'known'] as const
 
 async function fill(directory: string): Promise<void> {
   const store = await openStore(directory, keyPairOfStoreOwner.id)
-  await store.persistOwnState(sampleOwnState(3))
+  await store.persistOwnState(makeOwnNodeState(3))
   await store.persistKnownEntries([{ entry: makeSignedRecord(testKeyPair(2), 1), remainMs: 5_000 }])
 }
 
@@ -120,7 +120,7 @@ describe('state files', () => {
     withTempDirectory(async (directory) => {
       const store = await openStore(directory, keyPairOfStoreOwner.id)
       await store.persistOwnState({
-        ...sampleOwnState(1),
+        ...makeOwnNodeState(1),
         entry: makeSignedRecord(testKeyPair(2), 1),
       })
       assert.equal((await refusal(directory)).code, 'foreign-key')
@@ -152,11 +152,11 @@ describe('state files', () => {
     withTempDirectory(async (directory) => {
       const state = join(directory, 'state')
       const store = await openStore(state, keyPairOfStoreOwner.id)
-      await assert.rejects(async () => store.persistOwnState(sampleOwnState(1)), {
+      await assert.rejects(async () => store.persistOwnState(makeOwnNodeState(1)), {
         code: 'unwritable',
       })
       await mkdir(state)
-      await store.persistOwnState(sampleOwnState(2))
+      await store.persistOwnState(makeOwnNodeState(2))
       assert.equal((await store.load()).own.incarnation, 2)
     }))
 })

@@ -7,7 +7,7 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
-import { keyPairOfStoreOwner, sampleOwnState } from '../../conformance/store.ts'
+import { keyPairOfStoreOwner, makeOwnNodeState } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)
 if (mode === undefined || directory === undefined) throw new Error('writer.ts MODE DIRECTORY')
@@ -24,7 +24,7 @@ async function writeForever(stateDir: string): Promise<void> {
   const first = (await store.load()).own.incarnation
   process.stdout.write('ready\n')
   for (let incarnation = first + 1; ; incarnation += 1) {
-    await store.persistOwnState(sampleOwnState(incarnation))
+    await store.persistOwnState(makeOwnNodeState(incarnation))
     process.stdout.write(`${incarnation}\n`)
   }
 }
@@ -33,13 +33,13 @@ async function writeForever(stateDir: string): Promise<void> {
 async function runEachOperation(stateDir: string): Promise<void> {
   const keys = await runAndReport('identity', () => loadOrCreateIdentity(stateDir, seed))
   const store = await openStore(stateDir, keys?.id ?? keyPairOfStoreOwner.id)
-  await runAndReport('own', () => store.persistOwnState(sampleOwnState(1)))
+  await runAndReport('own', () => store.persistOwnState(makeOwnNodeState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({
-    entry: sampleOwnState(index).entry,
+    entry: makeOwnNodeState(index).entry,
     remainMs: 1,
   })).flatMap(({ entry, remainMs }) => (entry ? [{ entry, remainMs }] : []))
   await runAndReport('known', () => store.persistKnownEntries(big))
-  await runAndReport('own again', () => store.persistOwnState(sampleOwnState(2)))
+  await runAndReport('own again', () => store.persistOwnState(makeOwnNodeState(2)))
   const { own } = await store.load()
   process.stdout.write(`loaded ${own.incarnation}\n`)
 }

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
+import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
 import { addressOf, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 /** Starts two hosts. The first has a feature that calls `read` at each notification, and remembers the result. */
 function startObserving<Value>(read: (base: Base) => Value) {
   const seen: Value[] = []
-  const observer: FeaturePartFactory = (_, base) => ({
+  const observer: FeatureStateMachineFactory = (_, base) => ({
     view: {},
     handle() {},
     handleRecordChange() {},

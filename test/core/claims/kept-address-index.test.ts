@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { AddressOwnersInLostSubnets } from '../../../src/core/claims/kept-address-index.ts'
+import { AddressOwnerIndex } from '../../../src/core/claims/kept-address-index.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import {
@@ -36,14 +36,14 @@ const awards = (node: NodeFixture, ...texts: string[]) =>
 
 describe('the node that keeps an address', () => {
   it("is unknown without the holder's word, except to itself", () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     assert.equal(keepers.resolveOwner(kept, holder.id, self.id), undefined)
     assert.equal(keepers.resolveOwner(kept, holder.id, low.id), low.id)
   })
 
   it('is the one that the holder names, if that node keeps it', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, keeps('172.16.0.5', '172.16.0.6'))
     keepers.update(holder.id, awards(high, '172.16.0.5'))
@@ -55,7 +55,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is nobody if the holder has the address itself', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(holder, '172.16.0.5'))
     assert.equal(keepers.resolveOwner(kept, holder.id, low.id), undefined)
@@ -63,13 +63,13 @@ describe('the node that keeps an address', () => {
   })
 
   it('is named by nobody but the holder', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, { ...keeps('172.16.0.5'), awarded: awards(low, '172.16.0.5').awarded })
     assert.equal(keepers.resolveOwner(kept, holder.id, self.id), undefined)
   })
 
   it('is the lowest of those that keep it while nobody holds the subnet', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(high.id, keeps('172.16.0.5'))
     assert.equal(keepers.resolveOwner(kept, undefined, self.id), high.id)
     keepers.update(low.id, keeps('172.16.0.5'))
@@ -77,7 +77,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is the lowest of them if the holder named none before its host was gone', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     for (const node of [low, high]) keepers.update(node.id, keeps('172.16.0.5'))
     assert.equal(keepers.resolveOwner(kept, holder.id, self.id, true), low.id)
     keepers.update(holder.id, awards(high, '172.16.0.5'))
@@ -85,7 +85,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('changes with each entry, and silent nodes are forgotten', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     const texts = (touched: readonly { text: string }[]) => touched.map(({ text }) => text).sort()
     assert.deepEqual(texts(keepers.update(low.id, keeps('172.16.0.5'))), ['172.16.0.5'])
     assert.deepEqual(texts(keepers.update(low.id, keeps('172.16.0.6'))), [
@@ -100,7 +100,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is the one that the last holder named, after that has ended and while nobody holds the subnet', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, keeps('172.16.0.5'))
     const published = awards(high, '172.16.0.5')
@@ -111,7 +111,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is nobody if the address is in no subnet of ours, or its node does not claim it', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     const wide = packAddresses(prefixOf('172.16.0.0/12'), [addressOf('172.16.0.5')])
     keepers.update(low.id, makeRecord(low, { claims: [], kept: [wide] }))
     assert.equal(keepers.resolveOwner(kept, undefined, self.id), undefined)
@@ -127,7 +127,7 @@ describe('the node that keeps an address', () => {
       `172.16.0.${2 + (at % 200)}`,
     ])
     const results = [words, words.toReversed()].map((order) => {
-      const keepers = new AddressOwnersInLostSubnets(isOurs)
+      const keepers = new AddressOwnerIndex(isOurs)
       for (const [node, text] of order) keepers.update(node.id, keeps(text))
       return [...keepers.keptAddressesIn(subnet)]
         .map(({ node, address }) => `${node} ${address.text}`)
@@ -138,7 +138,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('changes nothing when a node repeats itself', () => {
-    const keepers = new AddressOwnersInLostSubnets(isOurs)
+    const keepers = new AddressOwnerIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(low, '172.16.0.5'))
     assert.deepEqual(keepers.update(low.id, keeps('172.16.0.5')), [])

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   buildTrieOfExcludedPrefixes,
-  countFreeSubnetsToSkip,
   excludedFractionOfPool,
   exclusionsThatApplyToPool,
   findFreeSubnet,
   poolUsage,
+  positionAmongLosers,
   subnetsOverlappingHostNetworks,
 } from '../../../src/core/claims/subnets.ts'
 import { type Pool, subnetAt, subnetCount } from '../../../src/core/ip/pool.ts'
@@ -85,7 +85,7 @@ describe('the free subnet', () => {
     const losers = nodesInIdOrder(40).map(({ id }) => id)
     const taken = occupied('172.16.0.0/22', '172.16.12.0/22')
     const chosen = losers.map((self) =>
-      findFreeSubnet(defaultPool, countFreeSubnetsToSkip(losers, self), taken),
+      findFreeSubnet(defaultPool, positionAmongLosers(losers, self), taken),
     )
     assert.equal(new Set(chosen.map((subnet) => subnet?.text)).size, losers.length)
   })
@@ -95,10 +95,10 @@ describe('the rank of a node', () => {
   const [first, second, newcomer] = nodesInIdOrder(3).map(({ id }) => id) as [never, never, never]
 
   it('is its place among the losers, and after them all for a newcomer', () => {
-    assert.equal(countFreeSubnetsToSkip([], newcomer), 0)
-    assert.equal(countFreeSubnetsToSkip([first, second], first), 0)
-    assert.equal(countFreeSubnetsToSkip([first, second], second), 1)
-    assert.equal(countFreeSubnetsToSkip([first, second], newcomer), 2)
+    assert.equal(positionAmongLosers([], newcomer), 0)
+    assert.equal(positionAmongLosers([first, second], first), 0)
+    assert.equal(positionAmongLosers([first, second], second), 1)
+    assert.equal(positionAmongLosers([first, second], newcomer), 2)
   })
 })
 

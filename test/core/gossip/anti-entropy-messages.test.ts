@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   answerBucketDigests,
-  answerDigestProbe,
   answerRequestForEntries,
-  answerVersionSummary,
   buildDigestProbeMessage,
+  buildReplyToDigest,
+  buildReplyToSummary,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
@@ -64,7 +64,7 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
 function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
   switch (message.type) {
     case 'probe':
-      return [answerDigestProbe(set, message.root)]
+      return [buildReplyToDigest(set, message.root)]
     case 'match':
     case 'welcome':
     case 'agreed':
@@ -72,7 +72,7 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'buckets':
       return answerBucketDigests(set, message.buckets)
     case 'summary':
-      return answerVersionSummary(set, message, 0)
+      return buildReplyToSummary(set, message, 0)
     case 'delta':
       for (const item of message.carried) set.merge(item, 0)
       return message.want.length > 0 ? answerRequestForEntries(set, message, 0) : []

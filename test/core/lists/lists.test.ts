@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { AgentEvent } from '../../../src/core/event.ts'
-import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
+import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordUnlessTombstone } from '../../../src/core/records/record.ts'
@@ -23,7 +23,7 @@ interface Feature {
 
 const features = new Map<NodeId, Feature>()
 
-const createFeatureCore: FeaturePartFactory = ({ config }, { lists }) => {
+const createStateMachine: FeatureStateMachineFactory = ({ config }, { lists }) => {
   const feature: Feature = { lists, known: new Map(), sizes: [] }
   features.set(config.self, feature)
   lists.openOwnList(kind)
@@ -51,7 +51,7 @@ function chain(
   const hosts: TestHost[] = []
   for (const [at, node] of nodesInIdOrder(options.length).entries()) {
     const host = cluster.startHost(node, {
-      parts: [createFeatureCore],
+      parts: [createStateMachine],
       hasSeeds: at > 0,
       ...options[at],
     })
@@ -284,7 +284,7 @@ describe('a joining node', () => {
   it('has its routes before it asks for pages, and is in sync only once it has them', () => {
     const [cluster, a] = chain({})
     set(cluster, a, linesFrom(0, 1_000))
-    const b = cluster.startHost(testNode(50), { parts: [createFeatureCore], hasSeeds: true })
+    const b = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
     b.shouldDropEvent = isPages
     cluster.connect(a, b)
     cluster.advance(500)
@@ -302,7 +302,7 @@ describe('a joining node', () => {
     const dead = testNode(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
     a.receive(dead.signer(makeRecord(dead, { lists })))
-    const b = cluster.startHost(testNode(50), { parts: [createFeatureCore], hasSeeds: true })
+    const b = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
     cluster.connect(a, b)
     cluster.advance(4_000)
     assert.ok(!featureOf(b).lists.isInSync)
@@ -331,7 +331,7 @@ describe('beside an agent that knows no pages', () => {
   it('a text that is the whole list needs no request', () => {
     const [cluster, , b] = chain({ isLegacyAgent: true }, {})
     for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
-    const c = cluster.startHost(testNode(50), { parts: [createFeatureCore], hasSeeds: true })
+    const c = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
     cluster.connect(b, c)
     cluster.advance(10_000)
     assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import {
+  type ContainerChangeKind,
   longestPublishIntervalMs,
-  RateLimiterForPublishingLists,
-  type UrgencyOfListChange,
+  PublishRateLimiter,
 } from '../../../src/core/lists/pacing.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
@@ -14,11 +14,11 @@ const nodes = 512
 const tickMs = 20
 
 /** Each busy node always has something new. Returns the times of each one's records. */
-function publications(busy: number, urgency: UrgencyOfListChange, forMs: number): number[][] {
+function publications(busy: number, urgency: ContainerChangeKind, forMs: number): number[][] {
   const random = new Random(1)
   const all = Array.from({ length: busy }, (_, at) => ({
     id: `n${at}` as NodeId,
-    rateLimiter: new RateLimiterForPublishingLists(() => random.next()),
+    rateLimiter: new PublishRateLimiter(() => random.next()),
     times: [] as number[],
   }))
   for (let now = 0; now < forMs; now += tickMs) {
@@ -54,7 +54,7 @@ for (const busy of [16, 128, nodes]) {
 }
 
 it('a stop passes at once while starts wait', () => {
-  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
+  const rateLimiter = new PublishRateLimiter(() => 0)
   for (let count = 0; count < 100; count += 1)
     rateLimiter.recordReceivedChange(`n${count}` as NodeId, 1, 0)
   let starts = 0
@@ -65,7 +65,7 @@ it('a stop passes at once while starts wait', () => {
 })
 
 it('a long record delays a stop no more than a short one in a busy cluster', () => {
-  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
+  const rateLimiter = new PublishRateLimiter(() => 0)
   for (let count = 0; count < 100; count += 1)
     rateLimiter.recordReceivedChange(`n${count}` as NodeId, 6, 0)
   for (let count = 0; count < 20; count += 1) rateLimiter.recordPublication({ cost: 6, nodes }, 0)
@@ -73,7 +73,7 @@ it('a long record delays a stop no more than a short one in a busy cluster', () 
 })
 
 it('a node that floods is recognised, and does not slow the others', () => {
-  const rateLimiter = new RateLimiterForPublishingLists(() => 0)
+  const rateLimiter = new PublishRateLimiter(() => 0)
   const hostile = 'hostile' as NodeId
   for (let now = 0; now < 20_000; now += 1) rateLimiter.recordReceivedChange(hostile, 1, now)
   assert.ok(rateLimiter.isOverRateLimit(hostile))

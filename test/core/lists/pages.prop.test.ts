@@ -7,14 +7,14 @@ import { PublishedContainerList } from '../../../src/core/lists/own-list.ts'
 import {
   allLinesOfList,
   applyLineDiff,
-  diffListLines,
+  diffPagedLists,
   emptyList,
-  keyOfListLine,
+  keyOfLine,
   replaceAllLinesOfList,
   replicatedListLimits,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
-import { ListPageSearchIndex } from '../../../src/core/lists/word-index.ts'
+import { InvertedIndex } from '../../../src/core/lists/word-index.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { hashText } from '../../../src/wire/lists.ts'
 import { fc } from '../../seed.ts'
@@ -23,7 +23,7 @@ const words = ['db', 'web', 'größe', 'cache']
 const line = fc
   .tuple(fc.nat(200), fc.subarray(words))
   .map(([key, some]) => [`k${key}`, ...some].join(' '))
-const lines = fc.uniqueArray(line, { selector: keyOfListLine, maxLength: 150, size: 'max' })
+const lines = fc.uniqueArray(line, { selector: keyOfLine, maxLength: 150, size: 'max' })
 const listOf = (all: readonly string[]) => replaceAllLinesOfList(emptyList, all, hashText)
 const ownList = () =>
   new PublishedContainerList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
@@ -37,7 +37,7 @@ it('a list has the same root however it came about, and other lines give another
       const before = listOf(first)
       const after = listOf(second.toReversed())
       assert.deepEqual(allLinesOfList(after).sort(), second.toSorted())
-      assert.deepEqual(applyLineDiff(before, diffListLines(before, after), hashText), after)
+      assert.deepEqual(applyLineDiff(before, diffPagedLists(before, after), hashText), after)
       assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
     }),
   )
@@ -81,7 +81,7 @@ it('after any updates, the places of a word are exactly the pages that have it',
   const wordsIn = (page: string) => page.split(/[ \n]/)
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(3), fc.oneof(lines, fc.constant([])))), (updates) => {
-      const index = new ListPageSearchIndex(wordsIn)
+      const index = new InvertedIndex(wordsIn)
       for (const [node, all] of updates) index.update(`n${node}` as NodeId, listOf(all))
       for (const word of words) {
         const expected = [...new Map(updates)].flatMap(([node, all]) =>

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { PathCandidate } from '../../../src/core/paths/candidates.ts'
-import type { Path } from '../../../src/core/paths/path.ts'
-import { type OutcomeOfRequestingPathTest, PathTest } from '../../../src/core/paths/path-test.ts'
+import type { PathToPeer } from '../../../src/core/paths/path.ts'
+import { PathTest, type TestRequestOutcome } from '../../../src/core/paths/path-test.ts'
 import type { ReadinessToProbePath } from '../../../src/core/paths/probe.ts'
 
 interface Other {
-  readonly asking?: OutcomeOfRequestingPathTest
+  readonly asking?: TestRequestOutcome
   /** Its reply to a question at that time, if any. */
   readonly reply?: (now: number) => ReadinessToProbePath
   /** From when on probes return. */
@@ -20,7 +20,7 @@ function run({ asking = 'requested', reply, echoesAt = Number.POSITIVE_INFINITY 
   const asked: number[] = []
   const probed: number[] = []
   const plan = {
-    path: { mtu: 1_500 } as Path,
+    path: { mtu: 1_500 } as PathToPeer,
     candidate: { mtu: 1_500 } as PathCandidate,
     purpose: 'check',
   } as const

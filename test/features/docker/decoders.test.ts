@@ -1,7 +1,7 @@
 /** Fuzzes the decoder of Docker's requests. */
 
 import { IpamDriverError, parseBody } from '../../../src/features/docker/driver.ts'
-import { callIgnoringAllowedErrors, fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
+import { fuzz, ignoreExpectedErrors, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 
 fuzz({
@@ -11,6 +11,6 @@ fuzz({
       random.next() < 0.5
         ? stringifyIgnoringBigints(mutateValue(JSON.parse(text), random))
         : Buffer.from(mutateBytes(Buffer.from(text), random)).toString()
-    callIgnoringAllowedErrors([IpamDriverError], () => parseBody(changed))
+    ignoreExpectedErrors([IpamDriverError], () => parseBody(changed))
   },
 })

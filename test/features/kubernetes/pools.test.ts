@@ -3,9 +3,9 @@ import { describe, it } from 'node:test'
 import { pairPoolsWithSubnetLengths } from '../../../src/config/derived.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import {
+  choosePodSubnetSize,
   chooseUnusedPodNetwork,
   guessPodNetwork,
-  sizeSubnetsForPods,
 } from '../../../src/features/kubernetes/pools.ts'
 
 const prefixes = (text: string) => text.split(' ').flatMap((each) => parsePrefix(each) ?? [])
@@ -48,7 +48,7 @@ describe('the pool of a new installation', () => {
   ] as const) {
     it(`${pool} has /${length} for ${pods} Pods and podCIDR "${assigned}"`, () => {
       const lengths = pairPoolsWithSubnetLengths(prefixes(pool), []).map(
-        (each) => sizeSubnetsForPods(each, [node(assigned, pods)]).subnetLength,
+        (each) => choosePodSubnetSize(each, [node(assigned, pods)]).subnetLength,
       )
       assert.deepEqual(lengths, [length])
     })

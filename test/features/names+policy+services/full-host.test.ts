@@ -7,10 +7,10 @@ import { encodeMessage } from '../../../src/wire/codec.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder, poolOf } from '../../core/fixtures.ts'
-import { featureParts, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
+import { featureFactories, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
 
 const options = {
-  parts: featureParts,
+  parts: featureFactories,
   featureTables: nftTablesOfFeatures,
   pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
 }

@@ -14,7 +14,7 @@ import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { AgentCommand } from '../../../src/core/event.ts'
 import { randomSeed as firstSeed } from '../../seed.ts'
-import { featureParts, serviceBackendFixture } from './parts.ts'
+import { featureFactories, serviceBackendFixture } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -54,7 +54,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts: featureParts,
+    parts: featureFactories,
   })
   distributeClusterKey(cluster)
   arrange(cluster)

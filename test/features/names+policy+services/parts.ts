@@ -6,24 +6,24 @@
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
 import { nomadJobDnsNames } from '../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
-import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
-import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
-import { createFeatureCore as createProjects } from '../../../src/features/policy/core/projects.ts'
+import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
+import { createStateMachine as createProjects } from '../../../src/features/policy/core/projects.ts'
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
-import { makeLinksReadEvent } from '../policy/links.ts'
+import { fakeBridgeLinksEvent } from '../policy/links.ts'
 
 /**
  * Creates the component that isolates projects, and sends it a fake `links-read` event. On a real host, an adapter
  * sends this event after reading the bridge's ports. Simulated hosts lack that adapter.
  */
-const createPolicyWithFakeLinks: FeaturePartFactory = (context, base) => {
+const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
   const part = createProjects(context, base)
-  context.createTimer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
+  context.createTimer('links', () => part.handle(fakeBridgeLinksEvent())).dueIn(1)
   return part
 }
 
-export const featureParts = [
+export const featureFactories = [
   createPolicyWithFakeLinks,
   servicesFeatureFactory({ mac: '', absent: [], isolates: true }),
   createNames,

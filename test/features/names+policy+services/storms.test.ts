@@ -18,7 +18,7 @@ import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { randomSeed as first } from '../../seed.ts'
-import { featureParts, serviceBackendFixture } from './parts.ts'
+import { featureFactories, serviceBackendFixture } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */
@@ -149,7 +149,7 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1)
       timing: scenario.timing ?? {},
       isSigned: scenario.requiresCertificates ?? false,
       faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-      parts: featureParts,
+      parts: featureFactories,
     }
     const swarm = new ListSwarm(options, seed)
     swarm.network.pageLossRate = 0.3

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import { scriptToApplyTableDiff } from '../../../src/adapters/firewall/table-script.ts'
-import { flattenTableParts, flattenTablesForDiff } from '../../../src/core/kernel/tables/parts.ts'
+import { flattenTableParts, prepareTablesForDiff } from '../../../src/core/kernel/tables/parts.ts'
 import type { NftTableContents, NftTableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
-import { makeLinksReadEvent } from '../policy/links.ts'
-import { featureParts, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
+import { fakeBridgeLinksEvent } from '../policy/links.ts'
+import { featureFactories, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -31,7 +31,7 @@ function assertSameChanges(before: NftTableObjects, after: NftTableObjects): voi
     assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
   assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
   assert.deepEqual(
-    commandsIn(scriptToApplyTableDiff('t', ...flattenTablesForDiff(before, after))),
+    commandsIn(scriptToApplyTableDiff('t', ...prepareTablesForDiff(before, after))),
     commandsIn(scriptToApplyTableDiff('t', flattenTableParts(before), whole)),
   )
 }
@@ -40,7 +40,7 @@ test('while containers come and go, the changed parts give all changes, and most
   const cluster = new TestCluster()
   const random = new Random(1)
   const host = cluster.startHost(testNode(1), {
-    parts: featureParts,
+    parts: featureFactories,
     featureTables: nftTablesOfFeatures,
   })
   cluster.advance(5_000)
@@ -66,7 +66,7 @@ test('while containers come and go, the changed parts give all changes, and most
       isVeth: true,
       siblings: [],
     }))
-    host.push(makeLinksReadEvent({ ports }))
+    host.push(fakeBridgeLinksEvent({ ports }))
     cluster.advance(50)
   }
   for (const kept of [policyTable, servicesTable]) {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Label } from '../../../src/core/addresses/workload.ts'
-import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
+import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../src/features/names/core/table.ts'
 import {
   c,

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { addressOf } from '../../core/fixtures.ts'
 import { createDnsResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
 import {
-  createFeatureCore,
+  createStateMachine,
   runContainer,
   runWorkload,
   serviceAddressSeenBy,
@@ -23,7 +23,7 @@ test("a service's name gives its address, in its project even before the asker's
   const { ask, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
-    [createFeatureCore],
+    [createStateMachine],
   )
   const own = runContainer(cluster, host, 'api.shop')
   const address = serviceAddressSeenBy(host, 'api.shop') ?? ''
@@ -46,7 +46,7 @@ test('running containers win over an empty service', async () => {
   const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
-    [createFeatureCore],
+    [createStateMachine],
   )
   const shop = { from: containerOf('shop') }
   runContainer(cluster, host, 'api.shop').stop()
@@ -60,7 +60,7 @@ test("a container that is called like a project's service does not get that name
   const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
-    [createFeatureCore],
+    [createStateMachine],
   )
   const shop = { from: containerOf('shop') }
   runWorkload(cluster, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
@@ -81,7 +81,7 @@ test('tasks.NAME gives all containers of a service, unless a container has that 
   const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
     emptyDockerContainersView,
-    [createFeatureCore],
+    [createStateMachine],
   )
   const shop = { from: containerOf('shop') }
   const [unready] = runContainer(cluster, host, 'api.shop', { check: '80' }).address.split(' ')

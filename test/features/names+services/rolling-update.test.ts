@@ -10,7 +10,7 @@ import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { startSettledCluster } from '../../../simulations/sim/propagation.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import { containerDnsNames } from '../../../src/core/addresses/naming.ts'
-import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
+import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
 
 const hosts = Number(process.env.HOSTS ?? 48)

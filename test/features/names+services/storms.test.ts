@@ -11,11 +11,11 @@ import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'
-import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
+import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { randomSeed as first } from '../../seed.ts'
 import {
   collidingServiceNames,
-  createFeatureCore,
+  createStateMachine,
   makeServiceWorkload,
 } from '../services/core/hosts.ts'
 
@@ -138,7 +138,7 @@ test('under storms, no two services keep one address, and only a conflict change
         timing: scenario.timing ?? {},
         isSigned: scenario.requiresCertificates ?? false,
         faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-        parts: [createFeatureCore, createNames],
+        parts: [createStateMachine, createNames],
       }
       const swarm = new ServedSwarm(options, seed)
       scenario.run(swarm, 1)

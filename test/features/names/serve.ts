@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
-import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
-import { createFeatureCore } from '../../../src/features/names/core/names.ts'
+import { createStateMachine } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainersView } from '../../../src/features/offers.ts'
@@ -31,12 +31,12 @@ export const emptyDockerContainersView: DockerContainersView = {
 export function createDnsResponderFixture(
   nameList: string,
   docker = emptyDockerContainersView,
-  extraParts: readonly FeaturePartFactory[] = [],
+  extraParts: readonly FeatureStateMachineFactory[] = [],
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
   const host = cluster.startHost(testNode(1), {
-    parts: [createFeatureCore, ...extraParts],
+    parts: [createStateMachine, ...extraParts],
     featureTables,
     pools,
   })

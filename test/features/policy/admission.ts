@@ -5,9 +5,9 @@
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
-import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
-import { createFeatureCore } from '../../../src/features/policy/core/projects.ts'
-import { makeLinksReadEvent } from './links.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import { createStateMachine } from '../../../src/features/policy/core/projects.ts'
+import { fakeBridgeLinksEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
@@ -15,9 +15,9 @@ const nodes = Number(process.argv[2] ?? 64)
  * Creates the network policy feature and sends it a fake `links-read` event, because simulated hosts have no bridge
  * ports to read.
  */
-const createPolicyWithFakeLinks: FeaturePartFactory = (context, base) => {
-  const part = createFeatureCore(context, base)
-  part.handle(makeLinksReadEvent())
+const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
+  const part = createStateMachine(context, base)
+  part.handle(fakeBridgeLinksEvent())
   return part
 }
 const delaysMs = measurePropagation({

@@ -14,7 +14,7 @@ export const fakeBridgeLinks = (
   ...overrides,
 })
 
-export const makeLinksReadEvent = (
+export const fakeBridgeLinksEvent = (
   overrides: Partial<ObservedBridgeAndPorts> = {},
 ): FeatureEvent => ({
   type: 'links-read',

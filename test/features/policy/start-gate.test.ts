@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { PolicyStartGate } from '../../../src/features/policy/start-gate.ts'
+import { PolicyReadinessGate } from '../../../src/features/policy/start-gate.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { runContainer, startHost } from './core/hosts.ts'
 
@@ -15,7 +15,7 @@ function startWaiting({ isBusy = false, admittedAt = 0 } = {}) {
   Object.assign(policy.source, { admittedAt: () => admittedAt })
   const clock = new FakeClock()
   const conntrack = { isBusy, errorOf: () => undefined }
-  const gate = new PolicyStartGate({ policy, conntrack, clock })
+  const gate = new PolicyReadinessGate({ policy, conntrack, clock })
   const replies: { at: number; refusal: string | undefined }[] = []
   void gate
     .wait(ipam.leases().filter((lease) => lease.address.text === address))

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
-import { service as stellarService } from '../../../src/features/stellar/agent.ts'
+import { createGrpcService as stellarService } from '../../../src/features/stellar/agent.ts'
 import { reflectionProto } from '../../api/reflection-proto.ts'
 import { type FakeAgent, failingPeerRpc, startFakeAgent } from '../../cli/fake-agent.ts'
 

@@ -12,8 +12,8 @@ import { readProto } from '../../../src/api/read-proto.ts'
 import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
 import { buildGrpcServiceDefinition } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
-import { service } from '../../../src/features/stellar/agent.ts'
-import { describeBuiltInLogNote } from '../../../src/messages/catalogue.ts'
+import { createGrpcService } from '../../../src/features/stellar/agent.ts'
+import { defaultNoteFormatter } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
@@ -100,7 +100,7 @@ function serve(
   sockets += 1
   return serveApi({
     socket: file(`${sockets}.sock`),
-    services: [service({ config, agentControl, peerRpc: failingPeerRpc })],
+    services: [createGrpcService({ config, agentControl, peerRpc: failingPeerRpc })],
     agentControl,
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
@@ -109,7 +109,7 @@ function serve(
     settings: [],
     features: [],
     offers: {},
-    describe: describeBuiltInLogNote,
+    describe: defaultNoteFormatter,
     recentNotes: () => [],
     clock: realClock,
   })

@@ -34,7 +34,7 @@ interface PassChainContext {
  * The rules that exempt cluster traffic from FORWARD's DROP policy, in the format of `iptables-save`. `pass` is the
  * main chain, and `from` and `to` are its helper chains.
  */
-export interface PassThroughChainRules {
+export interface ForwardingExemptionRules {
   readonly pass: readonly string[]
   /**
    * The rules of two helper chains. `from` accepts packets that come from the cluster, and `to` accepts packets that
@@ -44,12 +44,12 @@ export interface PassThroughChainRules {
   readonly to: readonly string[]
 }
 
-export const emptyPassThroughChainRules: PassThroughChainRules = { pass: [], from: [], to: [] }
+export const emptyPassThroughChainRules: ForwardingExemptionRules = { pass: [], from: [], to: [] }
 
 export function rulesAcceptingClusterTraffic(
   traffic: ForwardedClusterTraffic,
   context: PassChainContext,
-): PassThroughChainRules {
+): ForwardingExemptionRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = context
   const inFamily = (prefixes: readonly Prefix[]) =>
@@ -97,10 +97,10 @@ export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Pre
  * Returns the lines for `iptables-restore --noflush` that set `chain` and its two helper chains to the `wanted` rules.
  * A chain that would be empty is removed.
  */
-export function linesToUpdatePassThroughChain(
+export function buildPassChainUpdate(
   filter: IptablesTable,
   chain: string,
-  wanted: PassThroughChainRules,
+  wanted: ForwardingExemptionRules,
 ): string[] {
   const chains = [
     { name: chain, rules: wanted.pass },

@@ -22,17 +22,17 @@ import {
 import {
   hasAgentEnabledIpv6Forwarding,
   isForwardingOff,
-  readRecordedForwardingChange,
+  readForwardingMarker,
   recordForwardingChange,
   switchForwardingOff,
 } from './mark.ts'
 import {
+  buildPassChainUpdate,
   dockerBridgesIn,
   emptyPassThroughChainRules,
   hasDockerChains,
   hasPassThroughChain,
   isPassThroughChain,
-  linesToUpdatePassThroughChain,
   passThroughChainName,
   rulesAcceptingBridgeTraffic,
   rulesAcceptingClusterTraffic,
@@ -98,8 +98,7 @@ export class ForwardPolicyInstaller {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = forwardPolicy
     const chain = passThroughChainName(name)
-    const usesIpv6 =
-      readRecordedForwardingChange(6) !== 'none' || pools.some(({ family }) => family === 6)
+    const usesIpv6 = readForwardingMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
@@ -110,7 +109,7 @@ export class ForwardPolicyInstaller {
       const { family } = filter
       const isDue = hasDocker && undecidedFamilies.includes(family) && !this.#isReadOnly(family)
       const isLimited =
-        readRecordedForwardingChange(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
+        readForwardingMarker(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
       const wasReset =
@@ -129,7 +128,7 @@ export class ForwardPolicyInstaller {
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
-          : linesToUpdatePassThroughChain(filter, chain, { ...own, pass })
+          : buildPassChainUpdate(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await applyFilterTableChanges(
         filter,
@@ -153,7 +152,7 @@ export class ForwardPolicyInstaller {
    * that the write failed, so call it only after `reconcile()` has attempted the write.
    */
   #isReadOnly(family: Family): boolean {
-    return !this.#options.write && readRecordedForwardingChange(family) === 'none'
+    return !this.#options.write && readForwardingMarker(family) === 'none'
   }
 }
 
@@ -161,10 +160,10 @@ export class ForwardPolicyInstaller {
  * Records that starling enabled IP forwarding, if nothing else explains why forwarding is on. This is needed after an
  * upgrade from version 0.2.0, which enabled forwarding without recording the change.
  */
-export function recordThatOldAgentEnabledForwarding(): void {
+export function backfillForwardingMarker(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {
     const isUnexplained =
-      readRecordedForwardingChange(family) === 'none' &&
+      readForwardingMarker(family) === 'none' &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family)
     if (isUnexplained) recordForwardingChange(family, 'switched-on')
@@ -175,7 +174,7 @@ export function recordThatOldAgentEnabledForwarding(): void {
 export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   families.filter(
     (family) =>
-      (readRecordedForwardingChange(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
+      (readForwardingMarker(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family),
   )
@@ -184,8 +183,7 @@ export const familiesWhereAgentEnabledForwarding = (): Family[] =>
  * True if starling set the IPv6 FORWARD policy to DROP. Cleanup must then call `removeForwardPolicyRules` to undo the
  * policy, even if there are no starling rules left to remove.
  */
-export const didAgentSetIpv6DropPolicy = (): boolean =>
-  readRecordedForwardingChange(6) === 'limited'
+export const didAgentSetIpv6DropPolicy = (): boolean => readForwardingMarker(6) === 'limited'
 
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
@@ -206,7 +204,7 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
       .some((each) => each !== chain && isPassThroughChain(each))
     await applyFilterTableChanges(
       filter,
-      linesToUpdatePassThroughChain(filter, chain, emptyPassThroughChainRules),
+      buildPassChainUpdate(filter, chain, emptyPassThroughChainRules),
       runProgram,
     )
     if (filter.family === 6 && didAgentSetIpv6DropPolicy() && !hasOtherAgent)
@@ -233,7 +231,7 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
 }
 
 const didAgentSetAnyDropPolicy = (): boolean =>
-  families.some((family) => readRecordedForwardingChange(family) === 'limited')
+  families.some((family) => readForwardingMarker(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
   didAgentSetIpv6DropPolicy() || linksWithGlobalIpv6Address().length > 0 ? families : [4]
@@ -246,8 +244,7 @@ function isPolicyUndecided(
   family: Family,
   { pools, switchedOn, traffic }: DesiredForwardPolicy,
 ): boolean {
-  if (readRecordedForwardingChange(family) !== 'none')
-    return readRecordedForwardingChange(family) === 'switched-on'
+  if (readForwardingMarker(family) !== 'none') return readForwardingMarker(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)
   return (
     switchedOn.includes(family) ||

@@ -14,7 +14,7 @@ interface GossipSubInternals {
  * Patches gossipsub's private `createOutboundStream` method, so that streams to different peers open concurrently.
  * Streams to the same peer open one after another.
  */
-export function patchToOpenStreamsConcurrently(gossipsub: GossipSub): void {
+export function enableConcurrentStreamOpening(gossipsub: GossipSub): void {
   const router = gossipsub as GossipSubInternals
   if (router.createOutboundStream?.length !== 2)
     throw new Error('gossipsub has changed createOutboundStream(peer, connection)')

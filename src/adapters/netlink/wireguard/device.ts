@@ -5,7 +5,7 @@ import type {
   ResourceReconcileResult,
 } from '../../../core/kernel/resources.ts'
 import {
-  bytesReceivedFromKeepalivePeers,
+  collectPeerRxBytes,
   WireguardPeerPlanner,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
@@ -63,7 +63,7 @@ export class WireguardDevice {
     await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
-      counters: bytesReceivedFromKeepalivePeers(wanted.peers, found.peers),
+      counters: collectPeerRxBytes(wanted.peers, found.peers),
     }
   }
 

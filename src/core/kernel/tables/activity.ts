@@ -9,7 +9,7 @@ import {
   nftFamilyKeyword,
 } from './table.ts'
 
-export interface ConfigForTrafficActivityTable {
+export interface TrafficTrackingConfig {
   /**
    * The address ranges to track. Each range in `within` is divided into prefixes of `length` bits, such as /24s, and
    * traffic is recorded per prefix. A group never mixes IPv4 and IPv6.
@@ -30,7 +30,7 @@ export const recentTrafficWindowSeconds = 5
  */
 const prefixesPerSetMax = 16_384
 
-export const trafficActivityTable: NftTableDefinition<ConfigForTrafficActivityTable> = {
+export const trafficActivityTable: NftTableDefinition<TrafficTrackingConfig> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
@@ -46,7 +46,7 @@ function buildActivityTable({
   groups,
   bridge,
   probePort,
-}: ConfigForTrafficActivityTable): NftTableContents {
+}: TrafficTrackingConfig): NftTableContents {
   return {
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({

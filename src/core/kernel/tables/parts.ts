@@ -31,7 +31,7 @@ export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
  * Prepares two versions of an nftables table for comparison. Drops the entries of `parts` that both versions share,
  * and merges the remaining entries into each version's sets and chains.
  */
-export function flattenTablesForDiff(
+export function prepareTablesForDiff(
   before: NftTableObjects,
   after: NftTableObjects,
 ): [before: NftTableObjects, after: NftTableObjects] {
@@ -47,7 +47,7 @@ export function flattenTablesForDiff(
  * per block. A block is recomputed only if its items or the `inputs` have changed. Items are compared by identity, so
  * they must be immutable.
  */
-export function memoizeInShards<Item extends object, Inputs, Result>(
+export function memoizePerHashBucket<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {

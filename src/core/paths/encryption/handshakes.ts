@@ -6,7 +6,7 @@
 import type { WireguardPeerRxBytes } from '../../kernel/resources.ts'
 import type { AgentContext } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
-import type { Path } from '../path.ts'
+import type { PathToPeer } from '../path.ts'
 import type { PathTable } from '../paths.ts'
 import { isEvidenceOfTwoWayTraffic } from './wireguard-peers.ts'
 
@@ -60,7 +60,7 @@ export class WireguardHandshakeMonitor {
    * True if the path cannot be probed, and is checked by watching WireGuard's received-byte counter instead. The
    * WireGuard peer then needs a keepalive, which triggers handshakes even when the path is idle.
    */
-  isMonitored(path: Path): boolean {
+  isMonitored(path: PathToPeer): boolean {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
   }
 

@@ -4,7 +4,7 @@ import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { StagedSettings } from '../../records/staged-settings.ts'
-import type { Path } from '../path.ts'
+import type { PathToPeer } from '../path.ts'
 import type { PathFinder } from '../path-finder.ts'
 
 interface EncryptionStageDeps {
@@ -21,7 +21,7 @@ interface EncryptionStageDeps {
  */
 export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps
-  const isDoubtful = (path: Path): boolean =>
+  const isDoubtful = (path: PathToPeer): boolean =>
     path.isSilent || path.isUndecided || (path.state === 'untested' && !finder.isSettled)
   staged.add({
     setting: 'encrypt',

@@ -84,7 +84,7 @@ export class WireguardPeerPlanner {
   }
 }
 
-export function bytesReceivedFromKeepalivePeers(
+export function collectPeerRxBytes(
   desired: readonly WireguardPeer[],
   found: readonly WireguardDevicePeer[],
 ): WireguardPeerRxBytes[] {

@@ -16,7 +16,7 @@ import type { AgentContext } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { ipFamiliesOf } from '../candidates.ts'
-import type { Path } from '../path.ts'
+import type { PathToPeer } from '../path.ts'
 import type { PathTable } from '../paths.ts'
 
 export interface RelaySelectorDeps {
@@ -115,5 +115,5 @@ export class RelaySelector {
 }
 
 /** True if the remote host is reached without a relay. Also true if we have not yet chosen how to reach the host. */
-const isUnrelayed = ({ encryptionRefusal, noTunnelReason, current }: Path): boolean =>
+const isUnrelayed = ({ encryptionRefusal, noTunnelReason, current }: PathToPeer): boolean =>
   !encryptionRefusal && !noTunnelReason && current?.kind !== 'relay'

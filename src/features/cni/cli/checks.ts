@@ -20,7 +20,7 @@ export interface CniFacts extends DoctorFacts {
   readonly cniConfDir: string
 }
 
-export async function gatherFeatureFacts({
+export async function gatherExtraFacts({
   setup,
 }: DoctorFacts): Promise<Omit<CniFacts, keyof DoctorFacts>> {
   const [cniConfDir = '', binDir] = ['cniConfDir', 'cniBinDir'].map((key) =>

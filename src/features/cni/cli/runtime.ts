@@ -5,7 +5,7 @@ import {
   type ContainerRuntime,
   type InstalledAgent,
   isProgramInstalled,
-  type RuntimeLeftovers,
+  type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
@@ -13,7 +13,7 @@ import type { CniSettings } from '../feature.ts'
 import {
   inspectCniInstallation,
   installedFiles,
-  readNetworkNameIfFileUnmodified,
+  readGeneratedNetworkName,
   socketsOfInstalledPlugins,
   uninstallCniPluginAndNetworks,
 } from '../installation.ts'
@@ -61,7 +61,7 @@ async function planUpdate(
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
   if (
-    !doCniFilesBelongToThisAgent(
+    !ownsInstalledCniFiles(
       { config, isMainAgent: false },
       await socketsOfInstalledPlugins(found.directory),
     )
@@ -71,7 +71,7 @@ async function planUpdate(
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.starlingFiles.map((path) => readNetworkNameIfFileUnmodified(path, config.bridge)),
+      found.starlingFiles.map((path) => readGeneratedNetworkName(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }
@@ -87,13 +87,13 @@ async function planUpdate(
   )
 }
 
-async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeLeftovers> {
+async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeCleanupPlan> {
   const { cniConfDir: confDir = '/etc/cni/net.d', cniBinDir: binDir } = agent.config
   return {
     async removeAfterAgentExit(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
-      if (doCniFilesBelongToThisAgent(agent, await socketsOfInstalledPlugins(binDir)))
+      if (ownsInstalledCniFiles(agent, await socketsOfInstalledPlugins(binDir)))
         await steps.perform('CNI', ['remove', files], () =>
           uninstallCniPluginAndNetworks({ confDir, binDir }),
         )
@@ -110,7 +110,7 @@ export const uninstallAdvice = (command: string): string =>
  * installed plugin calls this agent's socket. If no plugin is installed, they belong to the host's main agent
  * (`isUsual`).
  */
-export const doCniFilesBelongToThisAgent = (
+export const ownsInstalledCniFiles = (
   { config, isMainAgent }: Pick<InstalledAgent, 'config' | 'isMainAgent'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>

@@ -7,8 +7,8 @@ import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.
 import type { AgentView } from '../../../core/view.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import {
-  type HostClockReadings,
   isLeaseNewerThanCniCall,
+  type UptimeAndWallTime,
   type UptimeTimestamp,
 } from './call-time.ts'
 import { CniFailure } from './failure.ts'
@@ -185,7 +185,7 @@ export function leasesToGarbageCollect(
   { network, valid }: { readonly network: string; readonly valid: AttachmentsStillInUse },
   leases: readonly Lease[],
   call: UptimeTimestamp,
-  now: HostClockReadings,
+  now: UptimeAndWallTime,
 ): readonly Lease[] {
   if (!valid) return []
   return leases.filter(

@@ -9,7 +9,7 @@ export interface UptimeTimestamp {
 }
 
 /** The current uptime and wall-clock time. */
-export interface HostClockReadings extends UptimeTimestamp {
+export interface UptimeAndWallTime extends UptimeTimestamp {
   /** The wall-clock time. Leases are timestamped with this clock. */
   readonly wallMs: number
 }
@@ -21,7 +21,7 @@ export interface HostClockReadings extends UptimeTimestamp {
 export function isLeaseNewerThanCniCall(
   lease: Lease,
   call: UptimeTimestamp,
-  now: HostClockReadings,
+  now: UptimeAndWallTime,
 ): boolean {
   if (call.bootId !== now.bootId) return true
   const calledAtMs = now.wallMs - (now.uptimeMs - call.uptimeMs)

@@ -105,7 +105,7 @@ function conflistVersionFields(common: readonly CniVersion[]): object {
  * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `versionBanner` is the plugin's version banner.
  * Debian's build prints no version, and counts as affected.
  */
-export function bandwidthPluginCrashesOnCheck(versionBanner: string): boolean {
+export function isBuggyBandwidthPlugin(versionBanner: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (
     /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(versionBanner) ?? []
   ).map(Number)

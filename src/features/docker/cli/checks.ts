@@ -24,7 +24,7 @@ export interface DockerCheckFacts extends DoctorFacts {
   readonly rootlessDocker: string | undefined
 }
 
-export const gatherFeatureFacts = async (): Promise<Omit<DockerCheckFacts, keyof DoctorFacts>> => ({
+export const gatherExtraFacts = async (): Promise<Omit<DockerCheckFacts, keyof DoctorFacts>> => ({
   rootlessDocker:
     (await readDockerdInstanceId()) === '' ? await findRootlessDockerSocket() : undefined,
 })

@@ -8,7 +8,7 @@ import {
   defaultNetworkName,
   type InstalledAgent,
   isProgramInstalled,
-  type RuntimeLeftovers,
+  type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
@@ -88,7 +88,7 @@ async function findLeftovers({
   config,
   isMainAgent,
   status,
-}: InstalledAgent<DockerSettings>): Promise<RuntimeLeftovers> {
+}: InstalledAgent<DockerSettings>): Promise<RuntimeCleanupPlan> {
   const socket = config.dockerSocket ?? '/run/docker.sock'
   const engine = createDockerClient(process.env.DOCKER_HOST || `unix://${socket}`)
   const networks =

@@ -6,11 +6,11 @@
 import type { InterfacesView } from '../../../core/host/feature-kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { containsAddress, prefix } from '../../../core/ip/prefix.ts'
-import type { InboundFlowToCheck } from '../../../core/kernel/resources.ts'
+import type { ContainerToHostFlow } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export type NetworkOfDnsClients = Pick<InboundFlowToCheck, 'bridge' | 'from'>
+export type NetworkOfDnsClients = Pick<ContainerToHostFlow, 'bridge' | 'from'>
 
 /**
  * Matches the names of bridges that container runtimes create. A container's DNS queries follow its default route, so

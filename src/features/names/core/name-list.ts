@@ -29,7 +29,7 @@ const maxSuffixesPerName = 4
  * Formats one container's lines in this node's published list of DNS names. Each line has comma-separated addresses,
  * followed by their names.
  */
-export const formatNameListLines = memoized((leases: readonly Lease[]): string[] => {
+export const formatDnsNameLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
     ([names, all]) => `${all.map(({ address }) => address.text).join()} ${names}`,
@@ -51,7 +51,7 @@ export function extractNamesAndSuffixes(page: string): string[] {
 }
 
 /** Returns the index key that finds all subdomains of `parent`, such as `.shop` for `shop`. */
-export const indexKeyForSubdomains = (parent: string): string =>
+export const searchKeyForSubdomains = (parent: string): string =>
   suffixesOf(`.${parent}`).at(-1) ?? ''
 
 /** Returns a name's suffixes, shortest first, each with its leading dot. */

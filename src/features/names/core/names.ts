@@ -2,13 +2,13 @@
 
 import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeatureStateMachine } from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
-import { ListPageSearchIndex } from '../../../core/lists/word-index.ts'
+import { InvertedIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
@@ -19,11 +19,11 @@ import {
   addressesInLine,
   dnsNameListDefinition,
   extractNamesAndSuffixes,
-  formatNameListLines,
-  indexKeyForSubdomains,
+  formatDnsNameLines,
   lineContainsDnsName,
   linesContainingWord,
   parseNameListLine,
+  searchKeyForSubdomains,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
 
@@ -36,16 +36,16 @@ const maxContainersPerLookup = 128
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
-export const createFeatureCore = (context: AgentContext, base: Base): FeaturePart =>
+export const createStateMachine = (context: AgentContext, base: Base): FeatureStateMachine =>
   new Names(context, base)
 
-class Names implements FeaturePart, ContainerNamesView {
+class Names implements FeatureStateMachine, ContainerNamesView {
   readonly view = { names: this }
   readonly #context: AgentContext
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedContainerList
-  readonly #index = new ListPageSearchIndex(extractNamesAndSuffixes)
+  readonly #index = new InvertedIndex(extractNamesAndSuffixes)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #subnetHolders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
@@ -110,7 +110,7 @@ class Names implements FeaturePart, ContainerNamesView {
 
   hasSubdomains(query: NameQuery): boolean {
     for (const name of candidateNames(query)) {
-      for (const place of this.#index.pagesContaining(indexKeyForSubdomains(name))) {
+      for (const place of this.#index.pagesContaining(searchKeyForSubdomains(name))) {
         const page = this.#index.pageById(place)
         if (!page || this.#isHostGone(page.node)) continue
         for (const line of linesContainingWord(page.text, `.${name}`))
@@ -198,7 +198,7 @@ class Names implements FeaturePart, ContainerNamesView {
   #publishOwnNames(): void {
     // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
     const { added } = this.#list.set(
-      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatNameListLines),
+      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatDnsNameLines),
     )
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')

@@ -8,7 +8,7 @@ import type { KernelAccessForFeatures } from '../../../core/host/feature-kernel.
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { InboundFlowToCheck } from '../../../core/kernel/resources.ts'
+import type { ContainerToHostFlow } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -80,7 +80,7 @@ export class DnsRedirector {
     this.#kernel.wake()
   }
 
-  #inboundDnsFlows(): InboundFlowToCheck[] {
+  #inboundDnsFlows(): ContainerToHostFlow[] {
     const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...others]

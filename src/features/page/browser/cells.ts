@@ -22,10 +22,10 @@ export const cellStates = [
   'excluded',
   'free',
 ] as const
-export type PoolMapCellState = (typeof cellStates)[number]
+export type MapCellState = (typeof cellStates)[number]
 
 export interface PoolCell {
-  readonly state: PoolMapCellState
+  readonly state: MapCellState
   /** The claims in this cell, winning claim first. */
   readonly claims: readonly ClaimOnPoolMap[]
   readonly excluded: ExcludedPrefixInfo | undefined
@@ -85,7 +85,7 @@ export function describePoolMapCell(
   return parts.filter((part) => part !== '').join(', ')
 }
 
-export const cellStateLabels: Readonly<Record<PoolMapCellState, string>> = {
+export const cellStateLabels: Readonly<Record<MapCellState, string>> = {
   own: 'this node',
   confirmed: 'confirmed',
   tentative: 'tentative',
@@ -101,7 +101,7 @@ export const cellStateLabels: Readonly<Record<PoolMapCellState, string>> = {
 function stateOf(
   { node, own, state }: ClaimOnPoolMap,
   { nodes }: Pick<WebPageTables, 'nodes'>,
-): PoolMapCellState {
+): MapCellState {
   const holder = nodes.get(node)
   const liveness = own ? 'alive' : (holder?.liveness ?? 'alive')
   if (liveness === 'suspect' || liveness === 'agent-down') return liveness

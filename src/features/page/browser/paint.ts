@@ -2,7 +2,7 @@
  * Draws the cells of the pool map. Each cell state has its own colour and shape, and either is enough to recognize it.
  */
 
-import type { PoolMapCellState } from './cells.ts'
+import type { MapCellState } from './cells.ts'
 
 const colours = ['surface', 'ink', 'free', 'line', 'accent', 'warn', 'bad'] as const
 
@@ -36,7 +36,7 @@ export interface Square {
 export function paintCell(
   context: CanvasRenderingContext2D,
   { x, y, size }: Square,
-  { state, tint, palette }: { state: PoolMapCellState; tint: number; palette: Palette },
+  { state, tint, palette }: { state: MapCellState; tint: number; palette: Palette },
 ): void {
   const { background, symbol } = styles[state]
   const colourOf = (name: Colour): string =>
@@ -70,7 +70,7 @@ const diamond = 'M.5,.12 L.88,.5 L.5,.88 L.12,.5 Z'
 const cross = 'M.22,.22 L.78,.78 M.22,.78 L.78,.22'
 const hatching = 'M0,.5 L.5,0 M0,1 L1,0 M.5,1 L1,.5'
 
-const styles: Readonly<Record<PoolMapCellState, Style>> = {
+const styles: Readonly<Record<MapCellState, Style>> = {
   free: { background: 'free' },
   confirmed: { background: 'node' },
   own: { background: 'accent', symbol: { colour: 'surface', path: dot } },

@@ -10,8 +10,8 @@ import {
   cellStateLabels,
   cellStates,
   describePoolMapCell,
+  type MapCellState,
   type PoolCell,
-  type PoolMapCellState,
   prefixOfPoolMapCell,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
@@ -121,14 +121,14 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
   return <div class="cursor" style={place} />
 }
 
-const isClaimed = (state: PoolMapCellState): boolean => state !== 'free' && state !== 'excluded'
+const isClaimed = (state: MapCellState): boolean => state !== 'free' && state !== 'excluded'
 
 /**
  * The map's legend. It shows no counts for free and excluded cells: the map may cover only part of the pool, so those
  * counts could be too low.
  */
 function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
-  const counts = new Map<PoolMapCellState, number>()
+  const counts = new Map<MapCellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
   return (
     <ul class="legend" aria-label="Cells by state">
@@ -145,7 +145,7 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   )
 }
 
-function LegendSwatch({ state }: { readonly state: PoolMapCellState }) {
+function LegendSwatch({ state }: { readonly state: MapCellState }) {
   const canvas = useRef<HTMLCanvasElement>(null)
   useEffect(
     () =>

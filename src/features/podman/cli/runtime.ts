@@ -7,10 +7,10 @@ import {
   defaultNetworkName,
   type InstalledAgent,
   isProgramInstalled,
-  type RuntimeLeftovers,
+  type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
-import { doCniFilesBelongToThisAgent, uninstallAdvice } from '../../cni/cli/runtime.ts'
+import { ownsInstalledCniFiles, uninstallAdvice } from '../../cni/cli/runtime.ts'
 import {
   compareWithBundledPlugin,
   removePlugin,
@@ -33,7 +33,7 @@ export const runtime: ContainerRuntime = {
 }
 
 async function planUpdate(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
-  const isOwn = doCniFilesBelongToThisAgent(
+  const isOwn = ownsInstalledCniFiles(
     { config, isMainAgent: false },
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )
@@ -42,8 +42,8 @@ async function planUpdate(config: InstalledAgent['config']): Promise<RuntimeSetu
   return isOld && { command: ['podman', 'install'] }
 }
 
-async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
-  const isOwn = doCniFilesBelongToThisAgent(
+async function findLeftovers(agent: InstalledAgent): Promise<RuntimeCleanupPlan> {
+  const isOwn = ownsInstalledCniFiles(
     agent,
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )

@@ -7,7 +7,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
-import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   buildNftPrefixSets,
   families,
@@ -54,7 +54,7 @@ const addressExprsByDirection = {
  * Returns the name of the nftables set that holds the addresses of containers whose traffic is restricted in
  * `direction`. Each element counts the packets dropped for its address.
  */
-export const nameOfIsolatedAddressSet = (direction: PolicyDirection, family: Family): string =>
+export const isolationSetName = (direction: PolicyDirection, family: Family): string =>
   `${direction}_isolated${family}`
 
 export function buildPolicyTable(inputs: PolicyRuleInputs): NftTableContents {
@@ -119,7 +119,7 @@ const poolFamilies = ({ pools }: PolicyRuleInputs): Family[] =>
  * Splits the containers into hash buckets, and builds and caches each bucket's rules. The hash key is the bridge port:
  * containers on one port share nftables set elements, so they must be in the same bucket.
  */
-const buildContainerShards = memoizeInShards(
+const buildContainerShards = memoizePerHashBucket(
   ({ port, addresses }: ContainerWithPolicy) => port?.name ?? addresses[0]?.text ?? '',
   buildContainerRules,
 )
@@ -230,7 +230,7 @@ function buildIsolationRules(
       elements: isolatedIn(family).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
-      name: nameOfIsolatedAddressSet(direction, family),
+      name: isolationSetName(direction, family),
       type: `type ipv${family}_addr; counter`,
       elements: isolatedIn(family).map(({ text }) => text),
     },
@@ -275,7 +275,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
       `${nftMatchForNeighbourDiscovery} accept`,
       ...served.map(
         (family) =>
-          `${nftFamilyKeyword[family]} ${header} @${nameOfIsolatedAddressSet(direction, family)} drop`,
+          `${nftFamilyKeyword[family]} ${header} @${isolationSetName(direction, family)} drop`,
       ),
     ],
   }
@@ -284,9 +284,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
     ...served.map((family) => `${own(family)} vmap @${direction}${family}`),
     ...(direction === 'ingress' ? unleasedAddressDropRules(layout) : []),
     'ct state related accept',
-    ...served.map(
-      (family) => `${own(family)} @${nameOfIsolatedAddressSet(direction, family)} drop`,
-    ),
+    ...served.map((family) => `${own(family)} @${isolationSetName(direction, family)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'

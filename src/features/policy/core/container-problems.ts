@@ -4,7 +4,7 @@ import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { ContainerToBridgePortMatcher } from './placement.ts'
+import type { BridgePortMatcher } from './placement.ts'
 import type { ObservedBridgePort } from './ports.ts'
 
 /**
@@ -20,13 +20,13 @@ const missingLeaseGraceMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: AgentContext
-  readonly #portMatcher: ContainerToBridgePortMatcher
+  readonly #portMatcher: BridgePortMatcher
   readonly #recheck: Timer
   /** When each bridge port or address was first seen without a lease. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: AgentContext, portMatcher: ContainerToBridgePortMatcher, recheck: Timer) {
+  constructor(context: AgentContext, portMatcher: BridgePortMatcher, recheck: Timer) {
     this.#context = context
     this.#portMatcher = portMatcher
     this.#recheck = recheck

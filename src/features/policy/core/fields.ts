@@ -3,10 +3,10 @@
  * file, so it is kept small: the code that builds the list is in member-list.ts.
  */
 
-import type { LegacyListField } from '../../../core/records/record.ts'
+import type { LegacyRecordField } from '../../../core/records/record.ts'
 
 /**
  * The legacy record field that lists which of a node's containers belong to which project. A node publishes it if it
  * isolates projects from each other.
  */
-export const legacyFieldForProjectMembers: LegacyListField = { name: 'members', bytesMax: 20_480 }
+export const legacyMembersField: LegacyRecordField = { name: 'members', bytesMax: 20_480 }

@@ -12,7 +12,7 @@ import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../../core/ip/prefix.ts'
 import { labelKeysByFeature } from '../../offers.ts'
-import { isValidNameInAllowLabel } from './member-tokens.ts'
+import { isValidAllowlistName } from './member-tokens.ts'
 
 export interface PolicyLabels {
   /**
@@ -94,7 +94,7 @@ function addRoute(routes: Prefix[], entry: string): string | undefined {
 function parseClient(text: string): string | Prefix | LabelError {
   if (/[:/]|^[\d.]+$/.test(text)) return parseAddressOrPrefix(text)
   const name = withoutClusterDomain(text)
-  return name === '*' || isValidNameInAllowLabel(name)
+  return name === '*' || isValidAllowlistName(name)
     ? name
     : { mistake: 'write a container, SERVICE.PROJECT, a project, a prefix or *, and then any port' }
 }

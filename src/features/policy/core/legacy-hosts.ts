@@ -8,11 +8,11 @@
 
 import { singleAddressPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { readListFromLegacyField } from '../../../core/records/record.ts'
+import { readLegacyContainerList } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
-import { legacyFieldForProjectMembers } from './fields.ts'
+import { legacyMembersField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
-import { hasExactProjectNames, parseMembersFromLegacyText } from './member-text.ts'
+import { parseMembersFromLegacyText, usesCurrentMemberFormat } from './member-text.ts'
 
 export class HostsRunningLegacyAgent {
   readonly #records = new Map<NodeId, NodeRecord>()
@@ -27,8 +27,8 @@ export class HostsRunningLegacyAgent {
    * container uses the allow rules for traffic from older agents, and those rules must now be rebuilt.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = readListFromLegacyField(record, legacyFieldForProjectMembers)
-    if (record && members !== undefined && !hasExactProjectNames(members))
+    const members = readLegacyContainerList(record, legacyMembersField)
+    if (record && members !== undefined && !usesCurrentMemberFormat(members))
       this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
     const wasUsed = this.#rules !== undefined
@@ -52,7 +52,7 @@ export class HostsRunningLegacyAgent {
 }
 
 function ipBlocksOutsideProjects(record: NodeRecord): IpBlock[] {
-  const members = readListFromLegacyField(record, legacyFieldForProjectMembers) ?? ''
+  const members = readLegacyContainerList(record, legacyMembersField) ?? ''
   const inProjects = parseMembersFromLegacyText(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )

@@ -11,17 +11,13 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import {
-  decodeNameForAllowLabel,
-  encodeContainerNames,
-  encodeProjectName,
-} from './member-tokens.ts'
+import { encodeContainerNames, encodeProjectName, toAllowlistName } from './member-tokens.ts'
 
 /**
  * Marks a line of the member list that came from an older agent. Older agents publish only the DNS form of project and
  * container names, not the originals.
  */
-export const inexactNameMarker = '~'
+export const legacyNameMarker = '~'
 
 export interface ProjectMember {
   /** The container's IP addresses. They are kept as strings, and parsed only when needed. */
@@ -41,22 +37,22 @@ export interface ProjectMember {
  * Formats one container's lines in the published list of project members. Each line holds addresses, followed by the
  * container's project and names.
  */
-export const formatProjectMemberLines = memoized((leases: readonly Lease[]): string[] => {
+export const serializeProjectMember = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
   return [...Map.groupBy(named, (lease) => encodeProjectAndContainerNames(lease).join(' '))].map(
     ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
   )
 })
 
-export function parseProjectMemberLine(line: string): ProjectMember {
+export function parseProjectMember(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const dnsNames = all.filter((word) => !word.startsWith('=') && word !== inexactNameMarker)
+  const dnsNames = all.filter((word) => !word.startsWith('=') && word !== legacyNameMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== inexactNameMarker,
+    isExact: all[0] !== legacyNameMarker,
     exactNames:
       exact.length === 0 ? dnsNames : [...exact, ...dnsNames.filter((word) => !isReplaced(word))],
     dnsNames,
@@ -70,28 +66,28 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
  * publishes only DNS-normalized names. Such a name may stand for several projects, so its key is prefixed to keep it
  * apart from exact names.
  */
-export const indexKeyForProject = (
+export const searchKeyForProject = (
   encodedProject: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? encodedProject : `${inexactNameMarker}${encodedProject}`)
+): string => (isExact ? encodedProject : `${legacyNameMarker}${encodedProject}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
  * labels.
  */
-export const indexKeyForName = (encodedName: string): string =>
-  decodeNameForAllowLabel(encodedName).toLowerCase()
+export const searchKeyForName = (encodedName: string): string =>
+  toAllowlistName(encodedName).toLowerCase()
 
 /** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
-export function indexKeysOfMembersInPage(page: string): string[] {
+export function extractSearchKeys(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== inexactNameMarker
+    const isExact = words[0] !== legacyNameMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isEncodedProjectName(word)) keys.push(indexKeyForProject(word, { isExact }))
-      keys.push(indexKeyForName(word))
+      if (isEncodedProjectName(word)) keys.push(searchKeyForProject(word, { isExact }))
+      keys.push(searchKeyForName(word))
     }
   }
   return keys

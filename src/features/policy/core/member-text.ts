@@ -13,10 +13,10 @@
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
+import type { ContainerListDefinition } from '../../../core/lists/list-kind.ts'
 import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
-import { legacyFieldForProjectMembers } from './fields.ts'
-import { inexactNameMarker } from './member-list.ts'
+import { legacyMembersField } from './fields.ts'
+import { legacyNameMarker } from './member-list.ts'
 
 /**
  * The legacy format of the project member list writes each container address as an offset from its subnet's base
@@ -32,13 +32,13 @@ const maxNameLength = 2_048
 
 type LegacyLine = readonly [word: string, addresses: readonly Address[]]
 
-export const projectMemberListDefinition = (
+export const defineMemberList = (
   subnetOf: (address: Address) => Prefix | undefined,
-): ReplicatedListDefinition => ({
-  ...legacyFieldForProjectMembers,
+): ContainerListDefinition => ({
+  ...legacyMembersField,
   toLegacyString(lines) {
     const all = formatLegacyLines(lines, subnetOf)
-    const fitting = truncateLinesToLimit(all, legacyFieldForProjectMembers.bytesMax)
+    const fitting = truncateLinesToLimit(all, legacyMembersField.bytesMax)
     return { text: fitting.join('\n'), omittedCount: all.length - fitting.length }
   },
   fromLegacyString(text) {
@@ -49,7 +49,7 @@ export const projectMemberListDefinition = (
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ?? (hasExactProjectNames(text) ? [] : [inexactNameMarker])
+          wordsByAddress.get(each.text) ?? (usesCurrentMemberFormat(text) ? [] : [legacyNameMarker])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }
@@ -62,7 +62,7 @@ export const projectMemberListDefinition = (
  * True if the member list gives the projects' exact names. A list that starts with `projects` gives only their DNS
  * names, which may be ambiguous.
  */
-export const hasExactProjectNames = (text: string): boolean => !text.startsWith('projects')
+export const usesCurrentMemberFormat = (text: string): boolean => !text.startsWith('projects')
 
 /**
  * Parses a node's list of project members in the legacy text format. After the header, each line holds a project or

@@ -48,7 +48,7 @@ export function encodeContainerNames(workload: Workload): string[] {
  * Decodes a container or project name from a node's published member list. Returns the name as it would be written in
  * a `starling.allow` label. Different inputs may give the same result.
  */
-export const decodeNameForAllowLabel = (encodedName: string): string =>
+export const toAllowlistName = (encodedName: string): string =>
   needsNoUnescaping(encodedName)
     ? encodedName.replace(/^@/, '')
     : replaceDisallowed(decodeNameParts(encodedName).join('.'))
@@ -64,14 +64,14 @@ const needsNoUnescaping = (word: string): boolean =>
  * Compares `name`, from a `starling.allow` label, with `encodedName`, a project or container name as nodes publish it. The
  * comparison is case-sensitive.
  */
-export const isExactNameMatch = (encodedName: string, name: string): boolean =>
+export const matchesCaseSensitively = (encodedName: string, name: string): boolean =>
   encodedName.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats an encoded project name for display. For example, `@shop/prod` becomes "shop in the namespace prod". */
 export const decodeProjectNameForDisplay = (encodedProject: string): string =>
   toPrintable(decodeNameParts(encodedProject).join(' in the namespace '))
 
-export const isValidNameInAllowLabel = (name: string): boolean =>
+export const isValidAllowlistName = (name: string): boolean =>
   name.length <= maxDnsNameLength &&
   name.search(disallowedCharacter) < 0 &&
   !name.split('.').includes('')

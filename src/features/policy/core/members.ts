@@ -10,25 +10,25 @@
  * The addresses that each page adds to a group are recorded, so that they can be removed again.
  */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { type PagedList, splitPageIntoLines } from '../../../core/lists/pages.ts'
-import { type ListPageId, ListPageSearchIndex } from '../../../core/lists/word-index.ts'
+import { InvertedIndex, type PageId } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
-  indexKeyForName,
-  indexKeyForProject,
-  indexKeysOfMembersInPage,
+  extractSearchKeys,
   isEncodedProjectName,
-  parseProjectMemberLine,
+  parseProjectMember,
+  searchKeyForName,
+  searchKeyForProject,
 } from './member-list.ts'
 import {
-  decodeNameForAllowLabel,
   decodeProjectNameForDisplay,
-  isExactNameMatch,
+  matchesCaseSensitively,
+  toAllowlistName,
 } from './member-tokens.ts'
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
@@ -37,7 +37,7 @@ interface ExactMatchState {
    * The pages that list a container whose name exactly matches the name in the `starling.allow` label. A page is one
    * chunk of a node's published container list.
    */
-  readonly pageIds: Set<ListPageId>
+  readonly pageIds: Set<PageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact
    * matches, and not similar spellings such as `Web` for `web`.
@@ -54,19 +54,19 @@ export interface AddressGroupReference {
 
 export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new ListPageSearchIndex(indexKeysOfMembersInPage)
+  readonly index = new InvertedIndex(extractSearchKeys)
   readonly #base: Base
   /**
    * Records where the addresses in each group came from. The outer key is a page (one chunk of a node's container
    * list), and the value holds the addresses that the page contributed to each group.
    */
-  readonly #addressesByPage = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
+  readonly #addressesByPage = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /**
    * The subnets that each node held when we last read its list of containers. If a node's subnets change, its list is
    * read again.
    */
   readonly #subnetsByNode = new Map<NodeId, readonly Prefix[]>()
-  readonly #stalePages = new Set<ListPageId>()
+  readonly #stalePages = new Set<PageId>()
   /**
    * For each project or container name, the address groups that should contain the matching containers. The inner map
    * holds a reference count per group. Names are spelled as in the search index.
@@ -94,7 +94,7 @@ export class ProjectAddressGroups {
     return this.#addReference(
       group,
       dnsProject
-        ? [encodedProject, indexKeyForProject(dnsProject, { isExact: false })]
+        ? [encodedProject, searchKeyForProject(dnsProject, { isExact: false })]
         : [encodedProject],
     )
   }
@@ -121,7 +121,7 @@ export class ProjectAddressGroups {
    * Stores a node's updated list of the containers in each project. Returns the ids of the list's pages (chunks) that
    * have changed.
    */
-  update(node: NodeId, list: PagedList): ListPageId[] {
+  update(node: NodeId, list: PagedList): PageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stalePages.add(place)
     if (list.size === 0) this.#subnetsByNode.delete(node)
@@ -153,13 +153,13 @@ export class ProjectAddressGroups {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
     const fits = (word: string) =>
-      !isEncodedProjectName(word) && `${indexKeyForName(word)}.`.startsWith(`${lower}.`)
+      !isEncodedProjectName(word) && `${searchKeyForName(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
       for (const member of this.index
         .listOf(node)
         .pages.flatMap(splitPageIntoLines)
-        .map(parseProjectMemberLine)) {
-        for (const spelling of member.exactNames.filter(fits).map(decodeNameForAllowLabel)) {
+        .map(parseProjectMember)) {
+        for (const spelling of member.exactNames.filter(fits).map(toAllowlistName)) {
           const texts = this.#filterRoutedTo(node, member.addresses)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
@@ -230,21 +230,21 @@ export class ProjectAddressGroups {
     this.#mayHaveMovedAddresses = false
   }
 
-  #readPage(place: ListPageId): Map<AddressGroup, Set<string>> {
+  #readPage(place: PageId): Map<AddressGroup, Set<string>> {
     const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.pageById(place)
     if (!page || this.#groupsByKey.size === 0) return added
-    for (const member of splitPageIntoLines(page.text).map(parseProjectMemberLine)) {
+    for (const member of splitPageIntoLines(page.text).map(parseProjectMember)) {
       for (const word of member.exactNames) {
         const projects = isEncodedProjectName(word)
-          ? this.#groupsByKey.get(indexKeyForProject(word, member))
+          ? this.#groupsByKey.get(searchKeyForProject(word, member))
           : undefined
-        const names = this.#groupsByKey.get(indexKeyForName(word))
+        const names = this.#groupsByKey.get(searchKeyForName(word))
         const texts = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
-          if (isExactNameMatch(word, group.text)) spelling?.pageIds.add(place)
+          if (matchesCaseSensitively(word, group.text)) spelling?.pageIds.add(place)
           else if (spelling?.hasExactMatch) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)

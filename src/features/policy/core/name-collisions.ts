@@ -4,8 +4,8 @@
  */
 
 import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'
-import type { ListPageId, ListPageSearchIndex } from '../../../core/lists/word-index.ts'
-import { isEncodedProjectName, parseProjectMemberLine } from './member-list.ts'
+import type { InvertedIndex, PageId } from '../../../core/lists/word-index.ts'
+import { isEncodedProjectName, parseProjectMember } from './member-list.ts'
 import { decodeProjectNameForDisplay } from './member-tokens.ts'
 
 export interface NameCollision {
@@ -17,21 +17,21 @@ export interface NameCollision {
 type DnsNameUse = readonly [word: string, project: string]
 
 export class NameCollisionDetector {
-  readonly #index: ListPageSearchIndex
-  readonly #stalePages = new Set<ListPageId>()
+  readonly #index: InvertedIndex
+  readonly #stalePages = new Set<PageId>()
   /** Counts this host's containers: DNS name → project that uses the name → number of containers. */
   readonly #localNameCounts = new Map<string, Map<string, number>>()
   /**
    * The projects on other hosts that use the same DNS name as a local project. Each key is the page (one chunk of a
    * host's container list) on which the projects were found.
    */
-  readonly #collisionsByPage = new Map<ListPageId, readonly DnsNameUse[]>()
+  readonly #collisionsByPage = new Map<PageId, readonly DnsNameUse[]>()
 
-  constructor(index: ListPageSearchIndex) {
+  constructor(index: InvertedIndex) {
     this.#index = index
   }
 
-  markPagesStale(pageIds: readonly ListPageId[]): void {
+  markPagesStale(pageIds: readonly PageId[]): void {
     for (const place of pageIds) this.#stalePages.add(place)
   }
 
@@ -69,9 +69,9 @@ export class NameCollisionDetector {
     else this.#localNameCounts.delete(word)
   }
 
-  #findCollisionsOnPage(place: ListPageId): DnsNameUse[] {
+  #findCollisionsOnPage(place: PageId): DnsNameUse[] {
     return splitPageIntoLines(this.#index.pageById(place)?.text ?? '').flatMap((line) => {
-      const { isExact, exactNames, dnsNames } = parseProjectMemberLine(line)
+      const { isExact, exactNames, dnsNames } = parseProjectMember(line)
       const project = isExact ? exactNames.find(isEncodedProjectName) : undefined
       const isRival = (word: string) => {
         const own = this.#localNameCounts.get(word)
@@ -88,7 +88,7 @@ export class NameCollisionDetector {
  * its services are returned instead.
  */
 function dnsNameUsesInLine(line: string): DnsNameUse[] {
-  const { exactNames, dnsNames } = parseProjectMemberLine(line)
+  const { exactNames, dnsNames } = parseProjectMember(line)
   const project = exactNames.find(isEncodedProjectName)
   const word = dnsNames.find(isEncodedProjectName)
   return project ? (word ? [word] : dnsNames).map((each) => [each, project]) : []

@@ -6,14 +6,14 @@ import type { PolicyPeer, PortRange, Protocol } from './isolation.ts'
  * Labels or ports, packed into one string of `KEY=VALUE` pairs. Each pair is surrounded by newlines. A string is used
  * because a `Map` for each of 100,000 Pods would take ten times the memory.
  */
-export type PackedKeyValues = string
+export type SerializedKeyValuePairs = string
 
 /** The attributes of a Pod that policies match on. All replicas of a workload share one object. */
 export interface SharedPodAttributes {
   readonly namespace: string
-  readonly labels: PackedKeyValues
+  readonly labels: SerializedKeyValuePairs
   /** The named ports, each as `NAME/PROTOCOL=NUMBER`. */
-  readonly ports: PackedKeyValues
+  readonly ports: SerializedKeyValuePairs
 }
 
 export interface Pod {
@@ -61,11 +61,12 @@ export interface PortName {
   readonly name: string
 }
 
-export const packKeyValues = (entries: readonly (readonly [string, unknown])[]): PackedKeyValues =>
-  ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
+export const packKeyValues = (
+  entries: readonly (readonly [string, unknown])[],
+): SerializedKeyValuePairs => ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
 
 /** Returns all values of a key. There may be several, because a Pod's containers can use the same port name. */
-export function valuesForKey(pairs: PackedKeyValues, key: string): string[] {
+export function valuesForKey(pairs: SerializedKeyValuePairs, key: string): string[] {
   const start = `\n${key}=`
   const values: string[] = []
   for (let at = pairs.indexOf(start); at >= 0; at = pairs.indexOf(start, at + 1))
@@ -74,7 +75,7 @@ export function valuesForKey(pairs: PackedKeyValues, key: string): string[] {
 }
 
 /** Whether labels satisfy a selector. An unknown operator matches nothing. */
-export const matchesSelector = (selector: Selector, labels: PackedKeyValues): boolean =>
+export const matchesSelector = (selector: Selector, labels: SerializedKeyValuePairs): boolean =>
   selector.every(({ key, operator, values }) => {
     const [value] = valuesForKey(labels, key)
     const isListed = value !== undefined && values.includes(value)

@@ -22,7 +22,7 @@ import type { AddressReuseGuard } from './reuse.ts'
 
 type ReuseGuard = Pick<AddressReuseGuard, 'update' | 'blockedUntil'>
 
-export class ContainerToBridgePortMatcher {
+export class BridgePortMatcher {
   /** All containers on this host. The array is replaced only when a container changes. */
   containers: readonly LocalContainer[] = []
   /**

@@ -7,10 +7,10 @@ import { formatNftAddressPortPair } from './isolation.ts'
 import {
   describePodSelection,
   matchesSelector,
-  type PackedKeyValues,
   type Pod,
   type PodSelection,
   type PortName,
+  type SerializedKeyValuePairs,
   type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
@@ -22,7 +22,7 @@ export class PodAddressGroups {
   readonly groups = new AddressGroups()
   readonly index = new PodIndex((...change) => this.#handleAddressMoved(...change))
   readonly #definitions = new WeakMap<AddressGroup, GroupDefinition>()
-  readonly #namespaceLabels = new Map<string, PackedKeyValues>()
+  readonly #namespaceLabels = new Map<string, SerializedKeyValuePairs>()
   /** The number of Pod addresses, by namespace and then by profile (the labels and named ports that replicas share). */
   readonly #addressCounts = new Map<string, Map<SharedPodAttributes, number>>()
 
@@ -67,7 +67,7 @@ export class PodAddressGroups {
     })
   }
 
-  updateNamespace(name: string, labels: PackedKeyValues | undefined): void {
+  updateNamespace(name: string, labels: SerializedKeyValuePairs | undefined): void {
     const covering = () =>
       new Set(
         [...this.groups.all()].filter((group) =>

@@ -8,11 +8,11 @@
  *     172.16.8.2 shop/web-0 1798500000
  */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
-import type { UrgencyOfListChange } from '../../../core/lists/pacing.ts'
+import type { ContainerChangeKind } from '../../../core/lists/pacing.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -149,7 +149,7 @@ export class PodAddressPublisher {
    * Publishes this node's Pod list. The list may be truncated, so the most important addresses come first: those that
    * other nodes cannot yet learn correctly from the API server.
    */
-  #publish(urgency: UrgencyOfListChange): void {
+  #publish(urgency: ContainerChangeKind): void {
     const needed: string[] = []
     const lingering: string[] = []
     let endsAt: Millis | undefined

@@ -6,7 +6,7 @@ import {
   type Lease,
 } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeaturePartFactory } from '../../../core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../../core/feature-state-machine.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -23,9 +23,9 @@ import {
 import {
   matchesSelector,
   type NetworkPolicy,
-  type PackedKeyValues,
   type Pod,
   type PolicyRule,
+  type SerializedKeyValuePairs,
   type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
@@ -47,13 +47,13 @@ declare module '../../../core/event.ts' {
 /** A change to a Kubernetes object. `key` is `NAMESPACE/NAME`, or just the name if the object is a namespace. */
 export type KubernetesObjectChange = { readonly key: string } & (
   | { readonly kind: 'pod'; readonly after: Pod | undefined }
-  | { readonly kind: 'namespace'; readonly after: PackedKeyValues | undefined }
+  | { readonly kind: 'namespace'; readonly after: SerializedKeyValuePairs | undefined }
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
 )
 
 const changesBeforeRecount = 100
 
-export const createFeatureCore: FeaturePartFactory = (context, base) =>
+export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
   new PolicyEnforcer(
     context,
     base,
@@ -141,7 +141,10 @@ export class PodPolicySource implements PolicySource {
     )
     this.#localNamespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
     const selecting = pods.map((found) => (found ? this.#policiesSelecting(found[1].profile) : []))
-    const inUse = new Map<string, { policy: NetworkPolicy; portMappings: Set<PackedKeyValues> }>()
+    const inUse = new Map<
+      string,
+      { policy: NetworkPolicy; portMappings: Set<SerializedKeyValuePairs> }
+    >()
     for (const [at, found] of pods.entries())
       for (const [key, policy] of selecting[at] ?? []) {
         const variants = inUse.get(key)?.portMappings ?? new Set()

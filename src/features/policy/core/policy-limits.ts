@@ -5,10 +5,10 @@
 
 import type {
   NetworkPolicy,
-  PackedKeyValues,
   PodSelection,
   PolicyRule,
   PortName,
+  SerializedKeyValuePairs,
 } from './objects.ts'
 
 interface Limit {
@@ -39,7 +39,7 @@ interface PolicyInUse {
    * The distinct mappings from port names to numbers among the local Pods that the policy selects. An ingress rule
    * with a named port is generated once per mapping.
    */
-  readonly portMappings: ReadonlySet<PackedKeyValues>
+  readonly portMappings: ReadonlySet<SerializedKeyValuePairs>
 }
 
 /**

@@ -1,14 +1,14 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `ContainerToBridgePortMatcher` adds its bridge port, and the
+ * A `PolicySource` decides what each container admits, `BridgePortMatcher` adds its bridge port, and the
  * nftables table is generated from the result. After a restart, the old rules remain in force until the source has
  * loaded and the bridge ports have been read.
  */
 
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeatureStateMachine } from '../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
@@ -27,13 +27,13 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
-import { legacyFieldForProjectMembers } from './fields.ts'
+import { legacyMembersField } from './fields.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
 import { allowedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
-import { ContainerToBridgePortMatcher } from './placement.ts'
+import { BridgePortMatcher } from './placement.ts'
 import { matchLeasesToNewBridgePorts, type ObservedBridgeAndPorts } from './ports.ts'
 import { AddressReuseGuard } from './reuse.ts'
 import { type DesiredPolicyTable, policyTable } from './table.ts'
@@ -67,7 +67,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource extends Pick<FeaturePart, 'handleTopologyChange'> {
+export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyChange'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
   /**
@@ -128,13 +128,13 @@ const hasSecondaryAddresses = memoized((containers: readonly LocalContainer[]) =
   containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
 )
 
-export class PolicyEnforcer implements FeaturePart, PolicyView {
-  readonly view: FeaturePart['view']
+export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
+  readonly view: FeatureStateMachine['view']
   readonly source: PolicySource
   containersInKernel: readonly LocalContainer[] | undefined
   readonly #context: AgentContext
   readonly #base: Base
-  readonly #portMatcher: ContainerToBridgePortMatcher
+  readonly #portMatcher: BridgePortMatcher
   readonly #problems: ContainerProblemReporter
   readonly #reuseGuard: AddressReuseGuard
   readonly #containersByTable = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
@@ -173,7 +173,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.source = source
     const recheck = context.createTimer('policy', () => this.#scheduleReevaluation())
     this.#reuseGuard = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
-    this.#portMatcher = new ContainerToBridgePortMatcher(this.#reuseGuard, recheck)
+    this.#portMatcher = new BridgePortMatcher(this.#reuseGuard, recheck)
     this.#problems = new ContainerProblemReporter(context, this.#portMatcher, recheck)
     const resource = nftTableResource(context, policyTable, () => this.#desiredTable())
     base.kernel.maintainTable({
@@ -189,8 +189,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      isCompatibleWith: (record) =>
-        base.lists.hasDeliveredList(record, legacyFieldForProjectMembers),
+      isCompatibleWith: (record) => base.lists.hasDeliveredList(record, legacyMembersField),
       takeEffect: () => this.#scheduleReevaluation(),
     })
   }

@@ -5,8 +5,8 @@ import {
   isPlaceholderLease,
   type Lease,
 } from '../../../core/addresses/lease.ts'
-import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
-import { hasPublishedList } from '../../../core/lists/list-kind.ts'
+import type { Base, FeatureStateMachineFactory } from '../../../core/feature-state-machine.ts'
+import { publishesContainerList } from '../../../core/lists/list-kind.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -15,7 +15,7 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import { legacyFieldForProjectMembers } from './fields.ts'
+import { legacyMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
@@ -28,15 +28,15 @@ import { HostsRunningLegacyAgent } from './legacy-hosts.ts'
 import {
   encodeProjectAndContainerNames,
   formatProjectForOlderAgents,
-  formatProjectMemberLines,
+  serializeProjectMember,
 } from './member-list.ts'
-import { projectMemberListDefinition } from './member-text.ts'
+import { defineMemberList } from './member-text.ts'
 import { decodeProjectNameForDisplay, encodeProjectName } from './member-tokens.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
-export const createFeatureCore: FeaturePartFactory = (context, base) =>
+export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
   new PolicyEnforcer(context, base, new ProjectPolicySource(context, base))
 
 interface ComputedIsolation {
@@ -76,7 +76,7 @@ class ProjectPolicySource implements PolicySource {
   #initialLeaseFingerprint: string | undefined
 
   constructor(context: AgentContext, base: Base) {
-    const kind = projectMemberListDefinition((address) => base.cluster.subnetOf(address))
+    const kind = defineMemberList((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
     this.#members = new ProjectAddressGroups(base)
@@ -107,7 +107,7 @@ class ProjectPolicySource implements PolicySource {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordUnlessTombstone(after)
-    if (record && !hasPublishedList(record, legacyFieldForProjectMembers))
+    if (record && !publishesContainerList(record, legacyMembersField))
       this.#nodesWithoutIsolation.set(node, record.name)
     else this.#nodesWithoutIsolation.delete(node)
     const isChanged = this.#legacyHosts.update(node, record)
@@ -190,7 +190,7 @@ class ProjectPolicySource implements PolicySource {
       this.#initialLeaseFingerprint !== fingerprintLeases(this.#base.ipam.view().leases())
     )
       this.#initialLeaseFingerprint = undefined
-    const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
+    const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
     // If a container was removed, publish with the highest priority (`stop`). Removals are urgent, because other hosts
     // keep accepting traffic from the container's address until they receive the updated list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')

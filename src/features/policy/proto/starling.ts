@@ -1,7 +1,7 @@
 /** Generated from starling.proto by test/api/descriptor.test.ts. */
 
 declare module '../../../wire/proto/starling.ts' {
-  interface Calls {
+  interface RpcMethods {
     readonly Policy: [PolicyRequest, PolicyResponse]
     readonly FindContainers: [FindContainersRequest, FindContainersResponse]
   }

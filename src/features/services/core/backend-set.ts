@@ -6,7 +6,7 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
-import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   type NftTableChain,
   type NftTableObjects,
@@ -55,7 +55,7 @@ export function createBackendSet(address: Address, targets: readonly Address[]):
   }
 }
 
-export function buildBackendNftObjects(
+export function buildNftObjectsForBackends(
   backendSets: readonly BackendSet[],
   family: Family,
 ): NftTableObjects {
@@ -76,7 +76,7 @@ export function buildBackendNftObjects(
   }
 }
 
-const buildBackendShards = memoizeInShards(
+const buildBackendShards = memoizePerHashBucket(
   ({ address }: BackendSet) => address.text,
   (backendSets, family: Family) => {
     const counts = [...new Set(backendSets.map(({ elements }) => elements.length).filter(Boolean))]

@@ -4,7 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import type { ServiceListing } from './listing.ts'
-import { type ContainerCheckResults, tcpReadinessCheckOf } from './own-containers.ts'
+import { type ContainerCheckResults, createTcpReadinessCheck } from './own-containers.ts'
 
 export interface ObservedBridgeState {
   readonly mac: string
@@ -51,7 +51,7 @@ export class ContainerObservations {
   #createCheckResults(): ContainerCheckResults {
     return {
       isPortOpen: (lease, port) =>
-        this.#openPorts.get(tcpReadinessCheckOf(lease, port).key) ??
+        this.#openPorts.get(createTcpReadinessCheck(lease, port).key) ??
         (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),
       isAbandoned: (lease) => this.#predatesStart(lease) && this.bridge.absent.includes(lease.mac),
     }

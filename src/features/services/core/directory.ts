@@ -4,7 +4,7 @@
  */
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
-import { keyOfListLine, type LineDiff } from '../../../core/lists/pages.ts'
+import { keyOfLine, type LineDiff } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { compareStrings } from '../../../core/text/order.ts'
 import { parseServiceIdFromKey } from './list.ts'
@@ -116,7 +116,7 @@ export class ServiceDirectory {
       changed.set(service, lines)
       return lines
     }
-    for (const key of removed.map(keyOfListLine)) {
+    for (const key of removed.map(keyOfLine)) {
       const lines = linesFor(key)
       if (key === parseServiceIdFromKey(key)) lines.service = undefined
       else lines.containers.delete(key)
@@ -125,7 +125,7 @@ export class ServiceDirectory {
       // Force a copy of the line. V8 stores a substring as a view of its parent string, so the line would keep a whole
       // outdated page of the list in memory.
       const line = ` ${slice}`.slice(1)
-      const key = keyOfListLine(line)
+      const key = keyOfLine(line)
       if (key === parseServiceIdFromKey(key)) linesFor(key).service = parseServiceLine(line)
       else linesFor(key).containers.set(key, parseContainerLine(line))
     }

@@ -5,10 +5,14 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
+import type {
+  Base,
+  FeatureStateMachine,
+  FeatureStateMachineFactory,
+} from '../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
-import { findListVersionHeader } from '../../../core/lists/replicas.ts'
-import { readListFromLegacyField, recordUnlessTombstone } from '../../../core/records/record.ts'
+import { findContainerListHeader } from '../../../core/lists/replicas.ts'
+import { readLegacyContainerList, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
@@ -18,7 +22,10 @@ import { lanAddressTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    dormant: { readonly type: 'services-loaded'; readonly createFeatureCore: FeaturePartFactory }
+    dormant: {
+      readonly type: 'services-loaded'
+      readonly createStateMachine: FeatureStateMachineFactory
+    }
   }
 }
 
@@ -38,14 +45,14 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createFeatureCore: FeaturePartFactory = (context, base) =>
+export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
   new LazyServicesLoader(context, base)
 
-class LazyServicesLoader implements FeaturePart {
-  readonly view: FeaturePart['view']
+class LazyServicesLoader implements FeatureStateMachine {
+  readonly view: FeatureStateMachine['view']
   readonly #context: AgentContext
   readonly #base: Base
-  #loadedFeature: FeaturePart | undefined
+  #loadedFeature: FeatureStateMachine | undefined
   #isNeeded = false
   #checkedContainers: readonly ContainerLeases[] = []
 
@@ -86,15 +93,15 @@ class LazyServicesLoader implements FeaturePart {
 
   handle(event: FeatureEvent): void {
     if (event.type === 'services-loaded')
-      this.#loadedFeature ??= event.createFeatureCore(this.#context, this.#base)
+      this.#loadedFeature ??= event.createStateMachine(this.#context, this.#base)
     else this.#loadedFeature?.handle(event)
   }
 
   handleRecordChange(change: RecordChange): void {
     const record = recordUnlessTombstone(change.after)
     if (
-      findListVersionHeader(record, servicesListDefinition.name)?.root ||
-      readListFromLegacyField(record, servicesListDefinition)
+      findContainerListHeader(record, servicesListDefinition.name)?.root ||
+      readLegacyContainerList(record, servicesListDefinition)
     )
       this.#requestLoad()
     this.#loadedFeature?.handleRecordChange(change)

@@ -11,9 +11,9 @@ import type {
   LanReachabilityCheck,
 } from './lan/lan.ts'
 import {
+  createTcpReadinessCheck,
   type LocalServiceContainer,
   type TcpReadinessCheck,
-  tcpReadinessCheckOf,
 } from './own-containers.ts'
 import type { ServiceRuleset } from './ruleset.ts'
 import type { ConntrackFlow } from './stale-flows.ts'
@@ -74,7 +74,7 @@ export class ServiceEffectEmitter {
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.checkPort > 0)
       .flatMap(({ leases, labels }) =>
-        leases.map((lease) => tcpReadinessCheckOf(lease, labels.checkPort)),
+        leases.map((lease) => createTcpReadinessCheck(lease, labels.checkPort)),
       )
     const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
     this.#emitIfChanged({ type: 'check-ports', checks })

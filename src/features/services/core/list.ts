@@ -7,12 +7,8 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { ListAsSingleString, ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
-import {
-  keyOfListLine,
-  splitPageIntoLines,
-  truncateLinesToLimit,
-} from '../../../core/lists/pages.ts'
+import type { ContainerListDefinition, ListAsSingleString } from '../../../core/lists/list-kind.ts'
+import { keyOfLine, splitPageIntoLines, truncateLinesToLimit } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
@@ -20,7 +16,7 @@ const bytesMax = 12_288
  * Defines the list in which a node publishes its services. A node starts to publish it once it has seen any service in
  * the cluster.
  */
-export const servicesListDefinition: ReplicatedListDefinition = {
+export const servicesListDefinition: ContainerListDefinition = {
   name: 'services',
   bytesMax,
   toLegacyString: encodeLegacyList,
@@ -46,13 +42,13 @@ interface ServiceLines {
  * every service is capped at the same number of containers, so that a large service cannot crowd out the rest.
  */
 function encodeLegacyList(lines: readonly string[]): ListAsSingleString {
-  const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfListLine(line)))
+  const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfLine(line)))
   const all = [...byService].map(([name, own]): ServiceLines => {
     const containers = own.flatMap((line) =>
-      keyOfListLine(line) === name ? [] : line.slice(keyOfListLine(line).length + 1),
+      keyOfLine(line) === name ? [] : line.slice(keyOfLine(line).length + 1),
     )
     return {
-      line: own.find((line) => keyOfListLine(line) === name) ?? name,
+      line: own.find((line) => keyOfLine(line) === name) ?? name,
       // Put ready containers first, because the list may be truncated and a container that is cut from it loses its
       // connections. The sort is stable, so older containers stay ahead of newer ones within each group.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
@@ -95,7 +91,7 @@ function maxContainersThatFit(services: readonly ServiceLines[]): number {
  * appears twice, its first line is used.
  */
 function decodeLegacyList(text: string): string[] {
-  const byService = Map.groupBy(splitPageIntoLines(text), keyOfListLine)
+  const byService = Map.groupBy(splitPageIntoLines(text), keyOfLine)
   return [...byService].flatMap(([service, [line = '']]) => {
     if (parseServiceIdFromKey(service) !== service) return []
     const others: string[] = []

@@ -127,7 +127,7 @@ export const emptyServiceListing = (service: string): ServiceListing => ({
 })
 
 /** Formats what a node publishes about one service: a line for the service, followed by one line per container. */
-export const formatListingLines = memoized((listing: ServiceListing): string[] => [
+export const serializeServiceListing = memoized((listing: ServiceListing): string[] => [
   serviceLine(listing),
   ...listing.containers.map((container) => containerLine(listing.service, container)),
 ])

@@ -3,7 +3,7 @@
  * container can have the same name.
  */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
 import { memoized } from '../../../core/step/memoized.ts'

@@ -1,7 +1,7 @@
 /** Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list. */
 
-import type { Base } from '../../../core/feature-part.ts'
-import { hasPublishedList } from '../../../core/lists/list-kind.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
+import { publishesContainerList } from '../../../core/lists/list-kind.ts'
 import { isNodeDown } from '../../../core/liveness/failure-reports.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
@@ -40,7 +40,7 @@ export class NodesThatSupportServices {
 
   update(node: NodeId, record: NodeRecord | undefined): void {
     if (node === this.#context.config.self) return
-    if (!record || hasPublishedList(record, servicesListDefinition))
+    if (!record || publishesContainerList(record, servicesListDefinition))
       this.#withoutListSince.delete(node)
     else if (!this.#withoutListSince.has(node)) this.#withoutListSince.set(node, this.#context.now)
   }

@@ -170,7 +170,7 @@ export const readyAddresses = (
     .flatMap(({ backends }) => backends)
     .flatMap(({ address, unready }) => (address.family === family && !unready ? address : []))
 
-export const tcpReadinessCheckOf = (
+export const createTcpReadinessCheck = (
   { address, sinceMs }: Lease,
   port: number,
 ): TcpReadinessCheck => ({

@@ -3,7 +3,7 @@
  * one. It remembers the address for a day after the service's last container is gone.
  */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
@@ -18,10 +18,10 @@ import type { ServiceDirectory } from './directory.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from './labels.ts'
 import {
   emptyServiceListing,
-  formatListingLines,
   graceSecondsForEmptyService,
   type ServiceAddressClaim,
   type ServiceListing,
+  serializeServiceListing,
 } from './listing.ts'
 import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
@@ -340,7 +340,7 @@ export class LocalServicePublisher {
   #flushToDirectory(): void {
     const { directory, list } = this.#deps
     if (this.#isChanged) {
-      const lines = fastFlatMap(this.#listings.values(), formatListingLines)
+      const lines = fastFlatMap(this.#listings.values(), serializeServiceListing)
       directory.update(this.#context.config.self, list.set(lines))
     }
     this.#isChanged = false

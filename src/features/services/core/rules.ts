@@ -3,14 +3,18 @@
 import { formatPortRange, type PortRange } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
   nftFamilyKeyword,
 } from '../../../core/kernel/tables/table.ts'
-import { type BackendSet, buildBackendNftObjects, loadBalancingDnatRules } from './backend-set.ts'
+import {
+  type BackendSet,
+  buildNftObjectsForBackends,
+  loadBalancingDnatRules,
+} from './backend-set.ts'
 import type { LanPortForward } from './lan/plan.ts'
 import type { LocalLoadBalancingRule } from './local-calls.ts'
 
@@ -113,7 +117,7 @@ function buildFamilyRules(
     type: key,
     elements,
   })
-  const backendObjects = buildBackendNftObjects(backendSets, v)
+  const backendObjects = buildNftObjectsForBackends(backendSets, v)
   const sets = [
     set('ranges', `type ${type}; flags interval`, addressStringsOfFamily(v, inputs.ranges)),
     ...backendObjects.sets,
@@ -185,7 +189,7 @@ const hairpinSet = (family: Family, elements: readonly string[]) => ({
   elements,
 })
 
-const buildHairpinShards = memoizeInShards(
+const buildHairpinShards = memoizePerHashBucket(
   ({ text }: Address) => text,
   (backends, family: Family): NftTableObjects => ({
     sets: [
@@ -209,7 +213,7 @@ const hostToLocalBackendMap = (family: Family, calls: readonly LocalLoadBalancin
  * and there is only one local backend. That case uses an nftables map entry instead of a rule, because a map lookup
  * takes constant time.
  */
-const buildLocalRuleShards = memoizeInShards(
+const buildLocalRuleShards = memoizePerHashBucket(
   ({ address }: LocalLoadBalancingRule) => address.text,
   (calls, family: Family) => {
     const fitsInMap = ({ caller, except, targets }: LocalLoadBalancingRule) =>

@@ -1,6 +1,6 @@
 /** Keeps the services' nftables table up to date, and identifies the connections that its changes have made stale. */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
@@ -8,7 +8,7 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import { buildServiceRules } from './rules.ts'
-import { type ConntrackFlow, isFlowStale, type LocalServiceRuleInputs } from './stale-flows.ts'
+import { type ConntrackFlow, isFlowStale, type StaleFlowDetectionInputs } from './stale-flows.ts'
 import { servicesTable, type TableContentsWithRevision } from './table.ts'
 
 interface InstalledRules {
@@ -38,7 +38,7 @@ export class ServiceRuleset {
   readonly #base: Base
   readonly #backends: ServiceBackends
   readonly #summaryByTable = new WeakMap<TableContentsWithRevision, InstalledRules>()
-  #inputs: LocalServiceRuleInputs | undefined
+  #inputs: StaleFlowDetectionInputs | undefined
   #cachedTable: TableContentsWithRevision | undefined
   #revision = 0
   /** Counts the changes on this host that affect the service rules, such as a new container. */
@@ -93,7 +93,7 @@ export class ServiceRuleset {
     this.#needsRebuild = true
   }
 
-  update(inputs: LocalServiceRuleInputs): void {
+  update(inputs: StaleFlowDetectionInputs): void {
     if (!isEqual(inputs, this.#inputs)) {
       this.#localRevision += 1
       this.#needsRebuild = true
@@ -154,7 +154,7 @@ export class ServiceRuleset {
   }
 }
 
-const addressesCoveredByNat = ({ ranges, lan }: LocalServiceRuleInputs): unknown[] => [
+const addressesCoveredByNat = ({ ranges, lan }: StaleFlowDetectionInputs): unknown[] => [
   ranges,
   lan.filter(({ isHeld }) => isHeld),
 ]

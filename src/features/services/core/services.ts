@@ -5,12 +5,16 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
+import type {
+  Base,
+  FeatureStateMachine,
+  FeatureStateMachineFactory,
+} from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
-import { allLinesOfList, diffListLines } from '../../../core/lists/pages.ts'
+import { allLinesOfList, diffPagedLists } from '../../../core/lists/pages.ts'
 import { recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
@@ -64,7 +68,7 @@ interface LocalServices {
 }
 
 export const servicesFeatureFactory =
-  (facts: ObservedBridgeState & { readonly isolates: boolean }): FeaturePartFactory =>
+  (facts: ObservedBridgeState & { readonly isolates: boolean }): FeatureStateMachineFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -78,8 +82,8 @@ const minReviewIntervalMs = 10
  */
 const periodicReviewMs = 30_000
 
-class Services implements FeaturePart {
-  readonly view: FeaturePart['view']
+class Services implements FeatureStateMachine {
+  readonly view: FeatureStateMachine['view']
   readonly #context: AgentContext
   readonly #base: Base
   readonly #ownContainers: LocalServiceContainers
@@ -223,7 +227,7 @@ class Services implements FeaturePart {
   #handleListChange({ node, before, after }: ReplicatedListChange): void {
     const hasNodeLeft = !this.#base.cluster.records.record(node)
     const orphans = hasNodeLeft ? this.#directory.listingsOf(node) : []
-    this.#directory.update(node, diffListLines(before, after))
+    this.#directory.update(node, diffPagedLists(before, after))
     if (orphans.length > 0) this.#inherit(orphans)
     this.#scheduleReview()
   }

@@ -6,7 +6,7 @@ import type { BackendsOfServiceAddress } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import type { ServiceRuleInputs } from './rules.ts'
 
-export interface LocalServiceRuleInputs
+export interface StaleFlowDetectionInputs
   extends Omit<ServiceRuleInputs, 'families' | 'backendSets' | 'bridge'> {
   /** The services' LAN addresses that have been assigned to this host at some point. */
   readonly formerlyHeld: readonly Address[]
@@ -31,7 +31,7 @@ const connectionProtocols = [6, 132]
  */
 export function isFlowStale(
   flow: FamilyFlow,
-  inputs: LocalServiceRuleInputs,
+  inputs: StaleFlowDetectionInputs,
   serviceBackends: BackendsOfServiceAddress | undefined,
 ): boolean {
   const { family, original, reply } = flow
@@ -59,7 +59,7 @@ export function isFlowStale(
 
 function needsRetranslation(
   flow: FamilyFlow,
-  { otherAddresses }: LocalServiceRuleInputs,
+  { otherAddresses }: StaleFlowDetectionInputs,
   targets: readonly Address[],
 ): boolean {
   const { family, original, reply, protocol, hasSeenReply } = flow
@@ -84,7 +84,7 @@ function needsRetranslation(
  */
 function requiredLocalBackends(
   { family, original, hasSeenReply }: FamilyFlow,
-  { localBalancingRules, subnets }: LocalServiceRuleInputs,
+  { localBalancingRules, subnets }: StaleFlowDetectionInputs,
 ): readonly Address[] | undefined {
   if (hasSeenReply) return undefined
   return localBalancingRules.find(

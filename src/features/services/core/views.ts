@@ -1,6 +1,6 @@
 /** Builds the descriptions of services that the CLI and the web page show. */
 
-import type { Base } from '../../../core/feature-part.ts'
+import type { Base } from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId } from '../../../core/records/record.ts'

@@ -1,7 +1,7 @@
 /** Generated from starling.proto by test/api/descriptor.test.ts. */
 
 declare module '../../../wire/proto/starling.ts' {
-  interface Calls {
+  interface RpcMethods {
     readonly Services: [ServicesRequest, ServicesResponse]
     readonly ForgetService: [ServicesRequest, ServicesResponse]
   }

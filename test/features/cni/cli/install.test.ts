@@ -20,9 +20,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
-  bandwidthPluginCrashesOnCheck,
   commonCniVersions,
   formatConflist,
+  isBuggyBandwidthPlugin,
   networkNameIfConflistIsOurs,
   parseSupportedVersions,
   whyConflistIsUnreadable,
@@ -259,9 +259,9 @@ describe('the format of a network', () => {
 
   it('recognises a crashing bandwidth plugin by its own description', () => {
     for (const about of ['', 'CNI bandwidth plugin version unknown', 'CNI bandwidth plugin v1.9.0'])
-      assert.equal(bandwidthPluginCrashesOnCheck(about), true, about)
+      assert.equal(isBuggyBandwidthPlugin(about), true, about)
     for (const about of ['CNI bandwidth plugin v1.9.1', 'CNI bandwidth plugin v2.0.0\nCNI x'])
-      assert.equal(bandwidthPluginCrashesOnCheck(about), false, about)
+      assert.equal(isBuggyBandwidthPlugin(about), false, about)
   })
 
   it('is explained if runtimes cannot read it', () => {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   extractEarlierVersion,
-  releaseBeforeEncryption,
+  lastReleaseWithoutEncryption,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
@@ -32,7 +32,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   })
   const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
   t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
-  if (!(await extractEarlierVersion(released, releaseBeforeEncryption)))
+  if (!(await extractEarlierVersion(released, lastReleaseWithoutEncryption)))
     return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: projectRoot, 'starling:released': released })
   // The released image brings no plugins.

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  releaseBeforeForwardingLimits,
+  lastReleaseWithOpenForwarding,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
@@ -63,7 +63,7 @@ test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      releaseBeforeForwardingLimits,
+      lastReleaseWithOpenForwarding,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const crowded = await lab.addHost()

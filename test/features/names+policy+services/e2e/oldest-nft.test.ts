@@ -15,7 +15,7 @@ import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/fixtures.ts'
 import { runShellCommand, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { writeStarlingWrapperWithCustomNft } from '../../../e2e/with-nft.ts'
+import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
   assertProblem,
@@ -44,7 +44,7 @@ test('with the oldest nft', (t) =>
     const [h1, h2] = hosts
     const outside = await lab.addHost('client')
     for (const host of lab.hosts) await lab.moveToLan(host, 1)
-    const program = await writeStarlingWrapperWithCustomNft(nft, lab.directory)
+    const program = await writeLauncherWithCustomNft(nft, lab.directory)
     for (const host of hosts) await host.startAgent([...options, '--tunnel', 'always'], program)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const lan = 'starling.lan=10.1.0.200:80 [fd00:1::200]:80,53-54/udp;starling.check=8080'

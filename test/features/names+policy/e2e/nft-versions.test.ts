@@ -6,7 +6,7 @@ import { nftOf } from '../../../../setup/other-nft.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { writeStarlingWrapperWithCustomNft } from '../../../e2e/with-nft.ts'
+import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
@@ -29,7 +29,7 @@ test('versions of nft', (t) =>
     await old.startAgent(everyTable)
     await recent.startAgent(
       [...everyTable, '--seed', old.address],
-      await writeStarlingWrapperWithCustomNft(nft, recent.directory),
+      await writeLauncherWithCustomNft(nft, recent.directory),
     )
     await waitUntilAllHealthy(lab)
 

@@ -6,7 +6,7 @@ import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
   type NodeRecord,
-  readListFromLegacyField,
+  readLegacyContainerList,
   recordLimits,
   recordUnlessTombstone,
 } from '../../../../src/core/records/record.ts'
@@ -14,7 +14,7 @@ import {
   dnsNameListDefinition,
   extractNamesAndSuffixes,
 } from '../../../../src/features/names/core/name-list.ts'
-import { createFeatureCore } from '../../../../src/features/names/core/names.ts'
+import { createStateMachine } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
 import {
   formatAllocationResult,
@@ -32,7 +32,7 @@ import {
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
-const dns = { parts: [createFeatureCore], featureTables: [dnsRedirectTable] }
+const dns = { parts: [createStateMachine], featureTables: [dnsRedirectTable] }
 
 function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
   const cluster = new TestCluster()
@@ -74,7 +74,7 @@ const named = (list: string): Partial<NodeRecord> => ({
 })
 
 const listOf = (host: Parameters<typeof published>[0]) =>
-  readListFromLegacyField(published(host), dnsNameListDefinition)
+  readLegacyContainerList(published(host), dnsNameListDefinition)
 
 /** Lets the host receive a record of b or c. */
 function publish(

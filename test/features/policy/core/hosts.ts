@@ -6,7 +6,7 @@ import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addres
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
-import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
+import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
   formatAllocationResult,
@@ -20,11 +20,11 @@ import {
   type NodeFixture,
   nodesInIdOrder,
 } from '../../../core/fixtures.ts'
-import { makeLinksReadEvent } from '../links.ts'
+import { fakeBridgeLinksEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const hostOptionsWithPolicyFeature = {
-  parts: [createFeatureCore],
+  parts: [createStateMachine],
   featureTables: [policyTable],
 }
 
@@ -32,7 +32,7 @@ export function startHost(options: TestHostOptions = {}): [TestCluster, TestHost
   const cluster = new TestCluster()
   const host = cluster
     .startHost(a, { ...hostOptionsWithPolicyFeature, ...options })
-    .push(makeLinksReadEvent())
+    .push(fakeBridgeLinksEvent())
   cluster.advance(5_000)
   return [cluster, host]
 }
@@ -41,7 +41,7 @@ export function startHostPair(options: TestHostOptions = {}): [TestCluster, Test
   const [cluster, host] = startHost(options)
   const other = cluster
     .startHost(b, { ...hostOptionsWithPolicyFeature, ...options, hasSeeds: true })
-    .push(makeLinksReadEvent())
+    .push(fakeBridgeLinksEvent())
   cluster.connectAll()
   cluster.advance(5_000)
   return [cluster, host, other]
@@ -89,7 +89,10 @@ export const stopContainer = (host: TestHost, name: string): number =>
   })
 
 /** Returns the isolation rules that the host has applied for a container. `name` is the container's name or address. */
-export const installedPolicyOf = (host: TestHost, name: string): LocalContainer | undefined =>
+export const findContainerInAppliedPolicy = (
+  host: TestHost,
+  name: string,
+): LocalContainer | undefined =>
   host.agent
     .view()
     .policy?.containersInKernel?.find(
@@ -98,7 +101,7 @@ export const installedPolicyOf = (host: TestHost, name: string): LocalContainer 
 
 export function isConnectionAllowed(host: TestHost, name: string, from: string): boolean {
   const { ingress, addresses } =
-    installedPolicyOf(host, name) ?? assert.fail(`no rules for ${name}`)
+    findContainerInAppliedPolicy(host, name) ?? assert.fail(`no rules for ${name}`)
   const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
   return !ingress.rules || rulesThatAllowConnection(ingress.rules, connection).length > 0
 }

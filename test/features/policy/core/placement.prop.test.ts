@@ -7,7 +7,7 @@ import {
   type ContainerIsolation,
   unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
-import { ContainerToBridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
+import { BridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
 import type { ObservedBridgePort } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
@@ -57,7 +57,7 @@ const isolationOf = (kind: string): ContainerIsolation => ({
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (portMatcher: ContainerToBridgePortMatcher) => ({
+const resultOf = (portMatcher: BridgePortMatcher) => ({
   containers: portMatcher.containers,
   unsettled: [...portMatcher.unsettled],
   otherPorts: portMatcher.otherPorts,
@@ -72,7 +72,7 @@ test('the placement equals the one made afresh, whatever changes between two upd
       const ports = new Map<number, ObservedBridgePort>()
       let hasSpread = false
       const create = () =>
-        new ContainerToBridgePortMatcher(
+        new BridgePortMatcher(
           {
             update: () => undefined,
             blockedUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { recordUnlessTombstone } from '../../../../src/core/records/record.ts'
 import {
-  createFeatureCore,
+  createStateMachine,
   type KubernetesObjectChange,
 } from '../../../../src/features/policy/core/pods.ts'
 import {
@@ -20,7 +20,7 @@ const nameOf = (host: TestHost): string => host.agent.view().own.name
 
 /** The Pod `db` on `near` admits Pods with the label `web`. */
 function cluster() {
-  const [testCluster, near, far] = startHostPair({ parts: [createFeatureCore] })
+  const [testCluster, near, far] = startHostPair({ parts: [createStateMachine] })
   const deliver = (changeOf: (host: TestHost) => KubernetesObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })

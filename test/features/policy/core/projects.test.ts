@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import {
-  readListFromLegacyField,
+  readLegacyContainerList,
   recordUnlessTombstone,
 } from '../../../../src/core/records/record.ts'
-import { legacyFieldForProjectMembers } from '../../../../src/features/policy/core/fields.ts'
+import { legacyMembersField } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
@@ -23,13 +23,13 @@ import {
   makeTombstone,
   poolOf,
 } from '../../../core/fixtures.ts'
-import { makeLinksReadEvent } from '../links.ts'
+import { fakeBridgeLinksEvent } from '../links.ts'
 import {
   a,
   b,
   c,
+  findContainerInAppliedPolicy,
   hostOptionsWithPolicyFeature,
-  installedPolicyOf,
   isConnectionAllowed,
   makeRecordWithProjectMembers,
   runContainer,
@@ -49,7 +49,7 @@ test('another host admits a container from its lease to its release, also after 
     [isConnectionAllowed(other, 'db.shop', web), isConnectionAllowed(other, 'db.shop', namesake)],
     [true, false],
   )
-  other.restart().push(makeLinksReadEvent())
+  other.restart().push(fakeBridgeLinksEvent())
   cluster.connectAll()
   cluster.advance(5_000)
   assert.ok(isConnectionAllowed(other, 'db.shop', web))
@@ -90,9 +90,9 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.advance(1_000)
   const lines =
-    readListFromLegacyField(
+    readLegacyContainerList(
       recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry),
-      legacyFieldForProjectMembers,
+      legacyMembersField,
     )?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
@@ -123,9 +123,9 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const before = host.desiredStates(policyTable).length
   cluster.advance(5_000)
   assert.equal(host.desiredStates(policyTable).length, before)
-  host.push(makeLinksReadEvent())
+  host.push(fakeBridgeLinksEvent())
   cluster.advance(100)
-  assert.ok(installedPolicyOf(host, 'db.shop'))
+  assert.ok(findContainerInAppliedPolicy(host, 'db.shop'))
   host.command({ type: 'purge' })
   cluster.advance(100)
   assert.equal(host.desiredStates(policyTable).at(-1), undefined)
@@ -134,7 +134,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
-  host.restart().push(makeLinksReadEvent())
+  host.restart().push(fakeBridgeLinksEvent())
   const before = host.desiredStates(policyTable).length
   const { attachment } = makeLeaseRequest('db.shop', {})
   host.command({
@@ -147,7 +147,7 @@ test('the rules of the last run stay until the agent has joined, even if a runti
   assert.equal(host.desiredStates(policyTable).length, before)
   runContainer([cluster, host], 'web.shop')
   cluster.advance(100)
-  assert.ok(installedPolicyOf(host, 'web.shop'))
+  assert.ok(findContainerInAppliedPolicy(host, 'web.shop'))
 })
 
 test('a host counts by its own address, unless that is link-local', () => {
@@ -168,7 +168,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
-  host.restart().push(makeLinksReadEvent())
+  host.restart().push(fakeBridgeLinksEvent())
   const before = host.desiredStates(policyTable).length
   cluster.advance(60_000)
   assert.equal(host.desiredStates(policyTable).length, before)
@@ -179,7 +179,7 @@ test('the agent has not converged until its first rules are written', () => {
   const host = cluster.startHost(a, hostOptionsWithPolicyFeature)
   cluster.advance(5_000)
   host.isKernelStalled = true
-  host.push(makeLinksReadEvent())
+  host.push(fakeBridgeLinksEvent())
   cluster.advance(100)
   assert.equal(host.agent.view().convergence.converged, false)
   host.isKernelStalled = false
@@ -196,7 +196,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       isVeth: name !== 'tap',
       siblings: [],
     }))
-    host.push(makeLinksReadEvent({ ports }))
+    host.push(fakeBridgeLinksEvent({ ports }))
     cluster.advance(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }

@@ -6,8 +6,13 @@ import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/fixtures.ts'
-import { makeLinksReadEvent } from '../links.ts'
-import { installedPolicyOf, runContainer, startHostPair, stopContainer } from './hosts.ts'
+import { fakeBridgeLinksEvent } from '../links.ts'
+import {
+  findContainerInAppliedPolicy,
+  runContainer,
+  startHostPair,
+  stopContainer,
+} from './hosts.ts'
 
 /** `web.shop` has the address at first. */
 function reusing(options: TestHostOptions = {}) {
@@ -17,14 +22,14 @@ function reusing(options: TestHostOptions = {}) {
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
     runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
     host.push(
-      makeLinksReadEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
+      fakeBridgeLinksEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
     )
   }
   start('web.shop')
   cluster.advance(60_000)
   return {
     start,
-    sides: () => installedPolicyOf(host, address)?.otherNetworks.addresses.length,
+    sides: () => findContainerInAppliedPolicy(host, address)?.otherNetworks.addresses.length,
     stop(name = 'web.shop') {
       stopContainer(host, name)
       cluster.settle()
@@ -32,13 +37,13 @@ function reusing(options: TestHostOptions = {}) {
     restart(downMs = 0) {
       host.kill()
       cluster.advance(downMs)
-      host.restart().push(makeLinksReadEvent())
+      host.restart().push(fakeBridgeLinksEvent())
       cluster.connectAll()
       cluster.advance(600)
     },
     isHeldAfter(ms: number) {
       cluster.advance(ms)
-      return installedPolicyOf(host, address)?.isBlockedAfterReuse
+      return findContainerInAppliedPolicy(host, address)?.isBlockedAfterReuse
     },
   }
 }

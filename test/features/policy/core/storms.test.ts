@@ -8,20 +8,20 @@ import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
-import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
+import type { FeatureStateMachineFactory } from '../../../../src/core/feature-state-machine.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
-import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
+import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
 import { randomSeed as first } from '../../../seed.ts'
-import { makeLinksReadEvent } from '../links.ts'
+import { fakeBridgeLinksEvent } from '../links.ts'
 import { makeNomadWorkload } from './hosts.ts'
 
 const rolloutMs = 60_000
 
 /** The simulator has no adapter that reads the bridge's ports. */
-const withLinks: FeaturePartFactory = (context, base) => {
-  const part = createFeatureCore(context, base)
-  context.createTimer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
+const withLinks: FeatureStateMachineFactory = (context, base) => {
+  const part = createStateMachine(context, base)
+  context.createTimer('links', () => part.handle(fakeBridgeLinksEvent())).dueIn(1)
   return part
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  releaseBeforeNetworkPolicy,
+  lastReleaseWithoutNetworkPolicy,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import {
   fetchProblems,
@@ -21,7 +21,7 @@ test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      releaseBeforeNetworkPolicy,
+      lastReleaseWithoutNetworkPolicy,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  releaseBeforeServices,
+  lastReleaseWithoutServices,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
@@ -31,7 +31,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
   withLab('policy-upgrade', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      releaseBeforeServices,
+      lastReleaseWithoutServices,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost()] as const

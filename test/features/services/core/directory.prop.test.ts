@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   allLinesOfList,
-  diffListLines,
+  diffPagedLists,
   emptyList,
   type PagedList,
   replaceAllLinesOfList,
@@ -13,9 +13,9 @@ import type { NodeId } from '../../../../src/core/records/record.ts'
 import { ServiceDirectory } from '../../../../src/features/services/core/directory.ts'
 import { servicesListDefinition } from '../../../../src/features/services/core/list.ts'
 import {
-  formatListingLines,
   parseContainerLine,
   parseServiceLine,
+  serializeServiceListing,
 } from '../../../../src/features/services/core/listing.ts'
 import { hashText } from '../../../../src/wire/lists.ts'
 import { fc } from '../../../seed.ts'
@@ -47,7 +47,10 @@ const update = fc.tuple(small, fc.array(line, { maxLength: 3 }), fc.boolean())
 const resultOf = (directory: ServiceDirectory): string[] =>
   [...directory.all()]
     .map(({ name, claims, listings }) => {
-      const lines = listings.flatMap(([node, listing]) => [node, ...formatListingLines(listing)])
+      const lines = listings.flatMap(([node, listing]) => [
+        node,
+        ...serializeServiceListing(listing),
+      ])
       return `${name} ${claims.map(({ address }) => address.text)} ${lines}`
     })
     .sort()
@@ -67,7 +70,7 @@ test('the directory equals one that is built afresh, and gives each address once
           hashText,
         )
         latest.set(node, after)
-        directory.update(node, diffListLines(before, after))
+        directory.update(node, diffPagedLists(before, after))
         if (settles) directory.reevaluateStale()
       }
       for (const [node, list] of [...latest].reverse())
@@ -92,7 +95,7 @@ test('a line is read as it was written, and no text makes its reader throw', () 
         ...(parseServiceLine(first) ?? assert.fail()),
         containers: others.map(parseContainerLine),
       }
-      assert.deepEqual(formatListingLines(listing), lines)
+      assert.deepEqual(serializeServiceListing(listing), lines)
       assert.equal(servicesListDefinition.toLegacyString(lines).text, text)
     }),
   )

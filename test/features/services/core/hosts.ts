@@ -15,13 +15,13 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
 
-export const createFeatureCore = servicesFeatureFactory({
+export const createStateMachine = servicesFeatureFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
   isolates: false,
 })
 export const hostOptionsWithServicesFeature = {
-  parts: [createFeatureCore],
+  parts: [createStateMachine],
   featureTables: [servicesTable, lanAddressTable],
 }
 

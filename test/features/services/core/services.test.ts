@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type NodeRecord, recordUnlessTombstone } from '../../../../src/core/records/record.ts'
-import { createFeatureCore as createDormant } from '../../../../src/features/services/core/dormant.ts'
+import { createStateMachine as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import {
@@ -17,7 +17,7 @@ import {
 import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
-  createFeatureCore,
+  createStateMachine,
   dnatTargetsForAddress,
   runContainer,
   serviceAddressSeenBy,
@@ -447,7 +447,7 @@ describe('an agent', () => {
     const own = runContainer(cluster, a, 'api.shop')
     assert.equal(a.notes('services-found').length, 1)
     assert.equal(a.featureEffects('load-services').length, 1)
-    a.push({ type: 'services-loaded', createFeatureCore })
+    a.push({ type: 'services-loaded', createStateMachine })
     cluster.advance(1_000)
     assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     const written = a.desiredStates(servicesTable).length

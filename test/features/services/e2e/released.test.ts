@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  releaseBeforeServices,
+  lastReleaseWithoutServices,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { subnetOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { assertProblem, startServiceContainer, waitForBackends } from '../containers.ts'
@@ -14,7 +14,7 @@ test('a release without services is named, and takes no subnet of theirs', (t) =
   withLab('old-services', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      releaseBeforeServices,
+      lastReleaseWithoutServices,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const first = await lab.addHost()

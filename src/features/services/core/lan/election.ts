@@ -16,7 +16,7 @@
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
-import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
+import { AddressConflictTracker, type NonClusterMachine } from './foreign-machines.ts'
 
 /**
  * Describes this host as a candidate to hold a service's LAN address. A host is a candidate if it is attached to the
@@ -76,7 +76,7 @@ export interface LanAddressElectionOutcome {
   readonly tenure: LanAddressOwnership | undefined
   /** When this host last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
-  readonly stranger: ForeignMachine | undefined
+  readonly stranger: NonClusterMachine | undefined
 }
 
 export type ActionOnLanAddress = 'probe' | 'announce' | 'hold' | 'release'
@@ -133,7 +133,7 @@ export class LanAddressElection {
   ifindex: number
   /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
   nextStepAt: Millis = never
-  readonly #foreignMachines: ForeignMachineTracker
+  readonly #foreignMachines: AddressConflictTracker
   readonly #wallOffsetMs: number
   #ownership: LanAddressOwnership | undefined
   #takenAt: number
@@ -167,7 +167,7 @@ export class LanAddressElection {
     this.#ownership = previousOutcome.tenure
     this.#takenAt = previousOutcome.takenAt
     this.#wallOffsetMs = previousOutcome.wallMs - now
-    this.#foreignMachines = new ForeignMachineTracker(previousOutcome.stranger?.mac, now)
+    this.#foreignMachines = new AddressConflictTracker(previousOutcome.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewIntervalMs
   }

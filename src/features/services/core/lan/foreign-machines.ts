@@ -3,7 +3,7 @@
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
 
-export interface ForeignMachine {
+export interface NonClusterMachine {
   readonly mac: string
   /**
    * When the cluster may consider the service's LAN address free again. Undefined while the machine outside the
@@ -44,7 +44,7 @@ const strayPacketWindowMs = 300
  */
 const formerNodeMacTtlMs = 60_000
 
-export class ForeignMachineTracker {
+export class AddressConflictTracker {
   /** The MAC addresses of cluster nodes, each with the last time that it was known to belong to a node. */
   readonly #nodeMacsSeenAt = new Map<string, Millis>()
   #lastSighting:
@@ -103,7 +103,7 @@ export class ForeignMachineTracker {
     return this.#lastSighting !== undefined
   }
 
-  machineToReport(now: Millis): ForeignMachine | undefined {
+  machineToReport(now: Millis): NonClusterMachine | undefined {
     if (
       !this.hasForeignMachine(now) ||
       !this.#lastSighting ||

@@ -3,7 +3,7 @@
  * each, and maintains the nftables table used to probe them.
  */
 
-import type { Base } from '../../../../core/feature-part.ts'
+import type { Base } from '../../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../../core/host/firewall.ts'
 import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
@@ -19,8 +19,8 @@ import { lanAddressTable, type TableContentsWithRevision } from '../table.ts'
 import type { CandidateForLanAddress, LanAddressElectionOutcome } from './election.ts'
 import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
 import {
+  buildPlanForLanAddress,
   type PlanForLanAddress,
-  planHandlingOfLanAddress,
   problemForRefusedLanAddress,
 } from './plan.ts'
 import { buildRulesToProbeLanAddresses, type ProbedLanAddress } from './probe-rules.ts'
@@ -247,7 +247,7 @@ export class LanAddressPlanner {
     }
     const hostAddressOnLan = findHostAddressOnLan(this.#base, address)
     const mac = hostAddressOnLan && this.#interfaceInfo.macs.get(hostAddressOnLan.ifindex)
-    return planHandlingOfLanAddress(
+    return buildPlanForLanAddress(
       {
         address,
         containers,

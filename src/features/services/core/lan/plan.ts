@@ -4,7 +4,7 @@
  */
 
 import { formatPortWithProtocol, type PortRange } from '../../../../core/addresses/label-text.ts'
-import type { Base } from '../../../../core/feature-part.ts'
+import type { Base } from '../../../../core/feature-state-machine.ts'
 import type { Address } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
@@ -23,9 +23,9 @@ import type { PublishedLanAddressRequest, RequestsForLanAddresses } from './requ
 import {
   allocateLanPorts,
   compareHostsByOldestService,
+  computeSeniorityTimestamps,
   type LanAddressRequester,
   type LanPortAllocation,
-  timestampsForRankingRequest,
 } from './sharing.ts'
 
 export interface PlanForLanAddress {
@@ -66,7 +66,7 @@ interface Contender extends RivalForLanAddress {
   readonly isAlive: boolean
 }
 
-export function planHandlingOfLanAddress(
+export function buildPlanForLanAddress(
   input: InputForLanAddressPlan,
   deps: PlanDeps,
 ): PlanForLanAddress {
@@ -167,7 +167,7 @@ function buildOwnRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...timestampsForRankingRequest(service, requesters, Math.floor(context.wallMs / 1_000)),
+      ...computeSeniorityTimestamps(service, requesters, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,

@@ -57,7 +57,7 @@ export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanP
  * Returns the timestamps used to rank a service's request for a LAN address. Older requests win. A new request always
  * gets a later `since` than all existing ones, so that a slow clock cannot put it first.
  */
-export function timestampsForRankingRequest(
+export function computeSeniorityTimestamps(
   service: string,
   requests: readonly LanAddressRequester[],
   nowSeconds: number,

@@ -1,5 +1,5 @@
 /**
- * The interface through which an optional feature plugs a component (a `FeaturePart`) into the core. That component
+ * The interface through which an optional feature plugs a component (a `FeatureStateMachine`) into the core. That component
  * must follow the same rules as the core's own components.
  */
 
@@ -11,7 +11,7 @@ import type { Family } from './ip/address.ts'
 import type { ContainerListReplicator } from './lists/lists.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
-import type { Path } from './paths/path.ts'
+import type { PathToPeer } from './paths/path.ts'
 import type { OwnRecord } from './records/own-record.ts'
 import type { NodeId } from './records/record.ts'
 import type { RecordChange, RecordMap } from './records/record-map.ts'
@@ -19,13 +19,13 @@ import type { StagedSettings } from './records/staged-settings.ts'
 import type { AgentContext } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
-export type FeaturePartFactory = (context: AgentContext, base: Base) => FeaturePart
+export type FeatureStateMachineFactory = (context: AgentContext, base: Base) => FeatureStateMachine
 
 /**
  * A check for a disabled feature: it returns the problems that arise because the feature is off. It runs only when
  * someone asks for the agent's problems.
  */
-export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]
+export type ProblemDetector = (base: Base) => Problem[]
 
 /** A read-only view of selected members of a class. */
 type ReadonlyPick<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
@@ -55,13 +55,13 @@ export interface Base {
     'openOwnList' | 'subscribe' | 'hasDeliveredList' | 'isInSync' | 'stopAnnouncementDelayMsMax'
   >
   readonly own: ReadonlyPick<OwnRecord, 'uplink' | 'underlay' | 'extraPrefixes' | 'stateToStore'>
-  readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
+  readonly paths: { get(node: NodeId, family: Family): Readonly<PathToPeer> | undefined }
   readonly staged: ReadonlyPick<StagedSettings, 'add' | 'isWaiting'>
   /** The `view` objects of all enabled features, merged into one. It is empty until all features have been created. */
   readonly featureViews: Partial<AgentView>
 }
 
-export interface FeaturePart {
+export interface FeatureStateMachine {
   readonly view: Partial<AgentView>
   /**
    * True while some of the feature's state has yet to be written to the kernel. Until then, the agent does not count
