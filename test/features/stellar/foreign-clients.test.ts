@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
-import { createGrpcService as stellarService } from '../../../src/features/stellar/agent.ts'
+import { createGrpcService } from '../../../src/features/stellar/agent.ts'
 import { reflectionProto } from '../../api/reflection-proto.ts'
 import { type FakeAgent, failingPeerRpc, startFakeAgent } from '../../cli/fake-agent.ts'
 
@@ -12,7 +12,7 @@ let agent: FakeAgent
 let client: grpc.Client
 before(async () => {
   agent = await startFakeAgent(undefined, undefined, (agentControl) => [
-    stellarService({ config: {}, agentControl, peerRpc: failingPeerRpc }),
+    createGrpcService({ config: {}, agentControl, peerRpc: failingPeerRpc }),
   ])
   client = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
 })
