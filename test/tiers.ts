@@ -102,8 +102,7 @@ export const isCpuIntensiveTest = (file: string): boolean =>
 
 export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  // Start the CPU-intensive test files back to back, so that they overlap. While any of them is running, only two
-  // files may run at once. Overlapping them keeps that slow phase short.
+  // CPU-intensive tests limit parallelism to two files. Run them all together, to keep that slow phase short.
   const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )

@@ -66,7 +66,7 @@ export class ChaosHost extends AgentHost {
     return `${this.#project}_${composeServiceOfPauseContainer(this.number)}_1`
   }
 
-  // Observations
+  // Methods that read the host's state
 
   /** Returns the agent's pid as seen from outside its container, or 0 if it is not running. */
   async agentPid(): Promise<number> {
@@ -96,7 +96,7 @@ export class ChaosHost extends AgentHost {
     return until(`the agent of ${this.name} answers`, ask, startTimeoutMs)
   }
 
-  // Actions
+  // Methods that change the host's state
 
   /**
    * Registers the host's network namespace with `ip netns`. Call it after each start of the container that holds the

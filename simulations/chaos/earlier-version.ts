@@ -20,9 +20,7 @@ export const lastReleaseWithoutNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b6064
  */
 export const lastReleaseWithoutServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
-/**
- * The last 0.2.0 release. Its Debian package prevents Docker from setting the policy of the iptables FORWARD chain.
- */
+/** The last release that left forwarding unrestricted on Docker hosts. It is a build of 0.2.0. */
 export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */

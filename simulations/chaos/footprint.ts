@@ -10,7 +10,7 @@ import { namespacesWithPrefix } from '../lab/iproute.ts'
 import { fallbackIfMissing } from '../lab/leftovers.ts'
 import { runAllowingFailure } from '../lab/programs.ts'
 
-/** The sysctl directories to snapshot, because running containers can change their values. */
+/** The sysctl directories to snapshot. Docker may change these sysctls when it starts a container. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
 
 export interface MachineSnapshot {

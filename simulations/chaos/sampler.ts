@@ -40,8 +40,8 @@ export class ResourceUsageSampler {
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
         rules,
       )
-    // Count packets for container addresses that leak to the default gateway; there should be none. The switch is that
-    // gateway, and its input hook sees only packets sent to the switch itself.
+    // Count the container packets that leak to the default gateway; there should be none. In this lab, the switch also
+    // acts as the gateway.
     const leaked = await count('input', `ip daddr ${chaosAddressPool} counter`)
     const reported = await count(
       'forward',

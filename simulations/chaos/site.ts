@@ -242,16 +242,16 @@ export class ChaosCluster {
       const wereRoutes = last.areRoutes
       last = await this.#findFailures(ignoredProblems)
       if (last.wrong.length > 0) return undefined
-      // The cluster has recovered, so return the time of recovery. If the previous poll was still waiting for routes,
-      // use the time of the last route change, which is more precise than the time of this poll.
+      // The cluster has recovered. If routes were the last thing missing, the last route change gives the exact time
+      // of recovery.
       return wereRoutes ? Math.min(askedAtMs, this.lastRouteChangeAtMs) : askedAtMs
     }, timeoutMs)
     return { rightAtMs, wrong: last.wrong }
   }
 
   /**
-   * Checks the hosts' routes and agents, and returns the failures in `findFailures`. `areRoutes` is true if the failure is
-   * that a host's kernel has the wrong number of routes.
+   * Checks the hosts' routes and agents. In the result, `wrong` lists the failures, and `areRoutes` is true if a host
+   * has too many or too few routes.
    */
   async #findFailures(
     except: readonly string[],

@@ -103,8 +103,8 @@ class AttackRunner implements PostAttackObservations {
   }
 
   /**
-   * Runs one attack and checks the cluster afterwards. The last attack (`isLast`) is followed by more checks: a new
-   * host must be able to join. If the attack targeted the agent's core, an agent must also be able to restart.
+   * Runs one attack and checks the cluster afterwards. After the last attack (`isLast`), also checks that a new host
+   * can join and, for some attacks, that an agent can restart.
    */
   async #runCase({ subnets }: Pick<Baseline, 'subnets'>, isLast: boolean): Promise<AttackResult> {
     const before = { subnets, residentMb: this.#measureResidentMb() }

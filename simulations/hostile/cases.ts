@@ -128,8 +128,7 @@ export const attackCases: readonly AttackCase[] = [
     sharedCluster: 'established',
     guarantee: 'hosts that are connected to each other are evicted by nobody',
     defendedBy: 'core',
-    // This case sets `established` to make evictions take effect sooner. The option shortens `tenureMs`, the period in
-    // which a node can object to its eviction.
+    // This option also makes evictions take effect sooner, which is why this case sets it.
     needsProtectedClaims: true,
     ...withoutClusterKey,
   },
@@ -173,7 +172,7 @@ export const attackCases: readonly AttackCase[] = [
     name: 'many-tombstones',
     sharedCluster: 'many',
     guarantee: '9,000 tombstones of nobody cost neither memory nor the next start',
-    // Allow extra memory, because an agent keeps 8,192 of the 9,000 tombstones, and decoding them creates garbage.
+    // This attack sends 9,000 tombstones. Allow extra memory, because the agent decodes them all and stores 8,192.
     growthMbMax: 150,
     defendedBy: 'core',
     ...withoutClusterKey,

@@ -112,7 +112,7 @@ async function runInGuest(
 const qemuCommand = ({ machine, root, kernel }: Guest): string[] => [
   // Run QEMU at a low priority, because it uses a whole core for minutes. This does not affect the guest's clock.
   'nice',
-  // `board.words` includes `-icount`, which drives the guest's clock by executed instructions. Emulation is so slow
+  // `machine.words` includes `-icount`, which drives the guest's clock by executed instructions. Emulation is so slow
   // that handshakes would time out on a real-time clock.
   ...[
     ...machine.words,

@@ -114,8 +114,8 @@ function massRestart(cluster: SimulatedCluster): void {
   cluster.start(cluster.hosts, 500)
   cluster.settle('before')
   cluster.world.runFor(10_000)
-  // Briefly make one host unreachable before all hosts restart. This makes its node record the most likely to be out
-  // of date on disk.
+  // Disconnect one host briefly before all hosts restart. The other hosts are then likely to restart with an outdated
+  // copy of its record.
   const missed = random.sample(cluster.hosts, 1)
   const others = cluster.hosts.filter((host) => !missed.includes(host))
   const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)

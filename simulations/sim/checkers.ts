@@ -121,8 +121,8 @@ export const checkWireguardDeliversToRightHost = ({ hosts }: GroupOfConnectedHos
   )
 
 /**
- * True for an `unreachable` route to the subnet of a stopped node behind NAT. Such a route is not a violation, because
- * the nodes that relay traffic to the stopped node may have changed in the meantime.
+ * True for an `unreachable` route to a stopped node behind NAT. This is not a violation: a stopped agent cannot switch
+ * to a new relay, so it may really be unreachable.
  */
 const isUnreachableNatRoute = (
   { records, hosts }: GroupOfConnectedHosts,
@@ -227,9 +227,7 @@ export function checkClaimLossIsJustified(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // The rival claim (`owned`) wins in either of two cases:
-    // - More nodes support it.
-    // - `compareClaims` ranks it first, and its `fence` shows that it was made after the prefix was last freed.
+    // The other claim wins if it has more votes, or if it is up to date and `compareClaims` ranks it first.
     (countVotes(owned) > countVotes({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))
@@ -253,8 +251,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   expectedSubnets: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // A host can hand over single addresses in its subnet to containers on other nodes. Collect those addresses, because
-  // their routes need not lead to the subnet's owner.
+  // After a subnet changes owner, the previous owner's containers may keep their addresses. Collect those addresses,
+  // because they are not routed to the new owner.
   const handedOver = new Map(hosts.map((host) => [host.id, addressesHandedOverBy(host)]))
   return hosts.flatMap((host) => {
     const own = expectedSubnets.get(host.id)

@@ -244,8 +244,8 @@ export class SimulatedCluster {
   markStolen(host: SimulatedHost): void {
     this.addTimelineMark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
-    // New hosts' addresses are derived from `hosts.length + #moves`. Keep that sum from shrinking, so that no address
-    // is reused.
+    // A new host's address is derived from `hosts.length + #addressOffset`. Keep that sum from shrinking, so that no
+    // address is reused.
     this.#addressOffset += 1
     this.monitor.expectedRunning.delete(host)
     this.monitor.allocations.leaseChecker.forgetHost(host)
@@ -253,10 +253,7 @@ export class SimulatedCluster {
     this.#handleAdmissionChange()
   }
 
-  /**
-   * Simulates a thief who restarts a stolen host under a new node id. The checkers expect the cluster to exclude the
-   * new id. Use `markStolen` to mark the host as stolen.
-   */
+  /** Simulates a thief who restarts a stolen host under a new node id. The cluster must reject that id. */
   restartUnderNewId(host: SimulatedHost): SimulatedHost {
     if (host.isRunning) host.crash()
     this.#addressOffset += 1

@@ -52,8 +52,8 @@ export class ExpectedRoutes {
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
-        // Return false (inconclusive) if another program's route overlaps an address pool. Such a route makes the
-        // agent omit some of its own routes, and only the caller's full check allows for that.
+        // This quick check cannot handle another program's route that overlaps an address pool. Return false, so that
+        // the caller runs the full check.
         const isElsewhere = config.pools.every(({ prefix }) => !overlaps(prefix, route.prefix))
         if (isElsewhere || held.some(({ prefix }) => prefix.text === route.prefix.text)) continue
         return false

@@ -154,8 +154,7 @@ export const faults = {
     startStoppedHosts(cluster, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      // Restart the crashed agents at several later times. An agent may still be in the slow disk write that is set to
-      // crash it, so a single immediate restart could miss it.
+      // Try the restart several times, because an agent on a slow disk may not have crashed yet.
       for (const laterMs of restartDelaysMs)
         cluster.world.after(laterMs, () => startStoppedHosts(cluster, hit))
     }

@@ -42,7 +42,8 @@ import type { SimulatedWorld } from './world.ts'
 /** Hooks through which a simulated host reports its activity to the checkers. */
 export interface HostObserver {
   /**
-   * Called just before the host writes its own record or tombstone to disk. Other nodes may receive it from then on.
+   * Called when the host starts to write its own record or tombstone to disk. From then on, the checkers treat the
+   * entry as possibly published.
    */
   onPersist(host: SimulatedHost, entry: SignedEntry): void
   onPublish(host: SimulatedHost, entry: SignedEntry): void
@@ -542,8 +543,8 @@ export class SimulatedHost {
   }
 
   /**
-   * Runs an adapter call after a simulated delay, and applies any injected fault. The caller gets the result as soon
-   * as the call takes effect, so no later notification can overtake the result.
+   * Runs an adapter call after a simulated delay, and applies any injected fault. The result is delivered without
+   * further delay, so events stay in order.
    */
   readonly #callAdapter: AdapterCallWrapper = (port, act, items = 0) => {
     const fault = this.adapterFaults.get(port)

@@ -39,7 +39,7 @@ export class CompromisedMember {
       address,
       pool,
       randomBytes: (count) => random.bytes(count),
-      // The insider's clock has no skew.
+      // The attacker's clock is accurate.
       wallMs: () => Math.round(1_800_000_000_000 + world.now),
     })
     const transport = network.attach({

@@ -59,8 +59,8 @@ export function switchClusterKey(
   invariant(keyHistory !== undefined, 'the host has a key')
   const classification = classifyKeyChange(change, keyHistory)
   if (classification !== 'next' && classification !== 'winning-rival') return classification
-  // Use the key ids that the agent reports only if it has loaded the current key files. The real `starling key`
-  // command never sees outdated ids, because it waits for the agent to load the files.
+  // Ignore the agent's key ids if it has not loaded the current key files yet. (The real `starling key` command waits
+  // until it has.)
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === createClusterKey(keyHistory.key).id
   const { key, changes } = applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined)

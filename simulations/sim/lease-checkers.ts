@@ -29,8 +29,7 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // All reachable hosts may report that they have lost this address. That is not a violation if an unreachable host
-    // may own the address.
+    // None of the reachable hosts owns this address. That is fine if its owner could be an unreachable host.
     if (
       !only &&
       records.some((record) => isUnreachable(record.origin) && mayOwnAddress(record, all))
@@ -244,8 +243,8 @@ export function* expectedPerContainerRoutes(
       [...addressesIn(each)].some(({ text }) => text === address.text),
     )
     const awardee = nodes.find((node) => node === award?.node)
-    // If several nodes want to keep the same address, the current owner of its subnet picks one (`awardee`). If the
-    // subnet has no reachable owner, the node with the lowest id keeps the address.
+    // If containers on several nodes use the same address, the subnet's owner picks the winner. If the owner is
+    // unreachable, the lowest node id wins.
     const isUnheld = holder === undefined || isUnreachable(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue

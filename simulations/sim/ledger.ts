@@ -78,8 +78,8 @@ export class PublishedRecords {
   }
 
   /**
-   * Resets this log's entry for the node `origin` to what other hosts know about it, given as `entries`. Used when the
-   * node's disk is lost, because its latest record may have existed only on that disk.
+   * Rolls a node's record back to the copies that other hosts have (`entries`). Call this when the node's disk is
+   * lost, because its latest record may have existed only there.
    */
   resetOrigin(origin: NodeId, entries: Iterable<SignedEntry>): void {
     const before = this.#entries.get(origin)

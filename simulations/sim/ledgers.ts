@@ -40,8 +40,8 @@ export class PublishedRecordsPerPartition {
   }
 
   /**
-   * For each side (`group`) of a network partition, keeps only the records and tombstones that `storedBy` returns for
-   * that side.
+   * Discards the entries that exist only in memory. `storedBy` returns what the hosts of one network partition have on
+   * disk.
    */
   keepOnlyStored(storedBy: (group: number) => Iterable<SignedEntry>): void {
     for (const [group, ledger] of this.#byGroup) {

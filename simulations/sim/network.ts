@@ -475,7 +475,10 @@ export class SimulatedNetwork {
     })
   }
 
-  /** Delivers the first heartbeat after a silence, or closes this end if the peer has closed its own meanwhile. */
+  /**
+   * Called when a stalled connection can carry traffic again. Delivers a heartbeat or, if the peer has disconnected in
+   * the meantime, closes our end.
+   */
   #endSilence(
     transport: SimulatedTransport,
     connection: SimulatedConnection<SimulatedTransport>,

@@ -16,8 +16,8 @@ export class SimulatedCertificateIssuer {
   readonly #certificatesByNode = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
   /**
-   * Holds both the node id and the subnets of each certificate that reserves subnets for a node. `mayForceSubnetChange` uses the
-   * set to tell whether a reservation explains why a node's subnet changed.
+   * The ids of the nodes whose certificates reserve subnets, and the reserved subnets. The checkers tolerate a subnet
+   * change that involves either.
    */
   readonly #pinnedNodesAndSubnets = new Set<string>()
   #serial = 0

@@ -124,8 +124,7 @@ export class InvariantMonitor implements HostObserver {
    */
   handleAgentStarting(host: SimulatedHost): void {
     this.#inSync.delete(host)
-    // Create the ledger of published records for the host's partition, if it is missing. Otherwise the checks would
-    // skip that partition, and the host would wrongly count as converged.
+    // Make sure that the host's network partition is tracked. Otherwise the convergence checks would skip it.
     this.#entryLogOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#recordsAtStartup.set(host, entry)

@@ -41,7 +41,7 @@ class Rollout implements FaultStormHooks {
    * as one line of text.
    */
   readonly #keyChanges: ClusterKeyChange[] = []
-  /** All identities of the stolen host. */
+  /** All node ids that the simulated thief has used. */
   readonly #stolenNodeIds = new Set<NodeId>()
   /** The hosts that have been seen to require encryption. */
   readonly #hostsRequiringEncryption = new Set<SimulatedHost>()
@@ -63,8 +63,8 @@ class Rollout implements FaultStormHooks {
     const count = 1 + this.#random.below(2)
     for (const host of this.#random.sample(this.#cluster.hosts, count)) {
       this.#rotateKey(host, [])
-      // Advance the clock just enough to give the two rotations different serial numbers, but too little for either
-      // host to hear from the other.
+      // A key rotation's serial number comes from the clock. Advance the clock slightly, so that the next rotation
+      // gets a different number before any message is delivered.
       this.#cluster.world.runFor(0.01)
     }
     for (const keyChange of this.#keyChanges)
@@ -173,9 +173,8 @@ class Rollout implements FaultStormHooks {
       const isStolen = view.nodes.some(({ record }) => this.#stolenNodeIds.has(record.origin))
       cluster.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // Once a host requires encryption, it must keep doing so. The exception is a host restored from a backup, which
-      // may predate the requirement. Restored hosts are exempt from the record version check, so `isExempt` identifies
-      // them.
+      // Once a host requires encryption, it must keep doing so, unless it was restored from an older backup.
+      // `isExempt` identifies restored hosts.
       const mayForget = cluster.monitor.versionChecker.isExempt(host.config.self)
       cluster.expect(
         isRequired || mayForget || !this.#hostsRequiringEncryption.has(host),

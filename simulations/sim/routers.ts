@@ -33,8 +33,7 @@ const lanOf = (cluster: SimulatedCluster, host: SimulatedHost): number =>
 function acrossRouters(cluster: SimulatedCluster): void {
   for (const host of cluster.hosts) {
     const lan = lanOf(cluster, host)
-    // Leave the hosts on LAN 0 at their addresses. They include the seed host, whose address is in every other host's
-    // configuration.
+    // Do not move the hosts on LAN 0. One of them is the seed, and all other hosts are configured with its address.
     if (lan > 0) cluster.assignNewAddresses(host, lan)
   }
   cluster.start(cluster.hosts, 500)

@@ -321,8 +321,8 @@ function runInsiderAttacks(cluster: SimulatedCluster): void {
       cluster.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // If a host was crashed above, keep this wait short, so that the host restarts before it can be evicted. Any
-    // member may evict a host that has been down for longer than `tenureMs`.
+    // If a host is down (`absent`), wait only 8 s before restarting it. After a longer outage, the other nodes could
+    // evict it.
     cluster.monitor.expectStableSubnets(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     cluster.start([absent], 0)

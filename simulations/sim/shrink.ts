@@ -31,7 +31,7 @@ export const runFaultStorm = (
     ...(onTrace && { onTrace }),
   })
 
-/** Returns the smallest failing storm found, which is `failing` itself if no smaller storm fails. */
+/** Shrinks a failing test case to the fewest hosts and faults that still fail. */
 export function shrinkFaultStorm(failing: RandomFaultTestCase): Promise<RandomFaultTestCase> {
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
     (nodes) => (each: RandomFaultTestCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),

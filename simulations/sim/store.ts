@@ -27,8 +27,8 @@ export class FakeStore {
   #own: OwnNodeState = emptyOwnState
   #known: readonly SignedEntryWithTtl[] = []
   /**
-   * The records most recently passed to `persistKnown`. When a pending write completes, it stores these records, even
-   * if they arrived after the write began.
+   * The records from the latest call to `persistKnown`. Writes are coalesced: each one stores whatever is here when it
+   * completes.
    */
   #newestKnown: readonly SignedEntryWithTtl[] = []
   #lists: readonly StoredContainerLists[] = []

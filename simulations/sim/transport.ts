@@ -316,8 +316,7 @@ export class SimulatedTransport {
     const target = this.#dialTargets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.handleDialResult(address, 'connected')
-    // Do not dial a seed that is a known cluster member, because its neighbours in the overlay ring will dial it.
-    // Check again later.
+    // Skip a seed that is already a cluster member, because other members monitor it. Check again later.
     if (this.#isSkippableSeed(address)) {
       if (this.#refusingSeeds.delete(address)) this.#reportSeedRefusal(address, '')
       return this.#dialLater(address)

@@ -7,8 +7,8 @@ export class VirtualTimePromise<T> implements AsyncResult<T> {
   readonly #computeResult: () => T
 
   /**
-   * `schedule` schedules the delivery, and `computeResult` computes the result at that time. If `computeResult` throws, the result is a
-   * rejection.
+   * `schedule` decides when the promise settles, and `computeResult` provides its value. If `computeResult` throws,
+   * the promise rejects.
    */
   constructor(schedule: (callback: () => void) => void, computeResult: () => T) {
     this.#schedule = schedule

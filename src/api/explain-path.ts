@@ -102,9 +102,8 @@ async function fetchHostTrace(
 /**
  * Collects each host's trace steps for one direction.
  *
- * Both the source host and the destination host probe the destination container. If one probe is answered, only that
- * probe is reported. The other may have failed merely because the container has no route to the probing host's
- * address.
+ * The steps may include two probes of the destination container, one from each host. If one succeeded, the failed
+ * probe is omitted: the container is evidently alive.
  */
 function collectHops(hosts: readonly HostTrace[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])

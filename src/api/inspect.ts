@@ -54,8 +54,8 @@ export async function traceFlowOnThisHost(
 }
 
 /**
- * Returns the packet's source address as this host sees it, which may differ from `from`. The sending host rewrites
- * the source of a tunnelled packet if the source or the destination is a host rather than a container.
+ * Returns the source address that the packet has when it arrives here. This may differ from `from`, because the tunnel
+ * applies source NAT to all traffic except container-to-container traffic.
  */
 function sourceAddressOnArrival(view: AgentView, { from, to }: FlowEndpoints): Address {
   const sender = findAddressOwner(view, from)
@@ -78,8 +78,8 @@ async function inspectDirection(
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
   const isOnThisHost = { from: sender?.origin === view.self, to: owner?.origin === view.self }
-  // Find the interface on which the packet arrives, by looking up the route back to the sending host. Use that host's
-  // own address rather than the packet's source address, because the route to the source may be misconfigured.
+  // Find the interface on which the packet arrives, by looking up the route back to the sending host. Do not use the
+  // route to the sending container, which may be the very thing that is broken.
   const isTunnelled = isEncapsulating(longestMatchingRoute(view.routes, from)?.wanted)
   const hop =
     isOnThisHost.from || isTunnelled
@@ -110,7 +110,7 @@ async function inspectDirection(
         !owner && view.ipam.subnets.some(({ prefix }) => containsAddress(prefix, from)),
     },
   }
-  // Run the trace once with placeholder answers, to see which steps it reaches. Then query the kernel only for those
+  // Do a dry run of the trace with dummy data, to see which steps it reaches. Then query the kernel only for those
   // steps.
   const stepCodes = tracePacketOnHost({ ...known, ...placeholderFacts }).map(({ code }) => code)
   const isForwarded = stepCodes.includes('firewall')

@@ -16,10 +16,8 @@ export function toLeaseInfoList(
 }
 
 /**
- * Converts a lease to its API message. `lostTo` has three cases:
- * - undefined: this node still owns the lease's subnet.
- * - empty: this node has lost the subnet, but the local container keeps the address.
- * - a node's name: a container on that node has taken over the address.
+ * Converts a lease to its API message. `lostTo` is set only if the lease's subnet no longer belongs to this node. It
+ * names the node that has taken over the address, or is empty if the local container may keep it.
  */
 const toLeaseInfo = (lease: Lease, lostTo: string | undefined): LeaseInfo => ({
   address: lease.address.text,

@@ -71,8 +71,7 @@ function resolveReleaseTarget(
   if (address === '') return { attachment: manualAttachment(id), address: undefined }
   const requested = parseAddressFromRequest(address)
   const lease = agentControl.view().ipam.at(requested)
-  // If the address is not leased, use a placeholder for the container (`attachment`). Releasing an unused address must
-  // succeed.
+  // Releasing an unused address must succeed. The command needs a container, so give it a dummy one.
   return { attachment: lease?.attachment ?? manualAttachment('nobody'), address: requested }
 }
 

@@ -27,8 +27,8 @@ export type LinkNamesByIndex = ReadonlyMap<number, string>
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
-  // `view.kept` lists this node's leases in subnets that it has lost. The status uses the cluster's subnet claims only
-  // to show who owns those subnets now, so skip reading the claims if the list is empty.
+  // Reading all claims is slow. The status needs them only to describe the leases in `view.kept`, which is usually
+  // empty.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([

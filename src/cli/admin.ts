@@ -88,7 +88,7 @@ export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<
     printJson({
       /** The operator's public key. Use it as the `operatorKey` setting on every host. */
       operatorKey: key,
-      /** Cluster whose nodes the key admits. */
+      /** Name of the cluster that this operator key belongs to. */
       cluster,
       /** Path of the private key. */
       file,

@@ -90,9 +90,8 @@ export function loadConfig(input: {
   const config = deepFreeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, previousPools),
-    // `staged` lists the settings that take effect only once all hosts are ready. Keep a setting on the list only if
-    // the setting and the list were given in the same place: flags, environment or settings file. For example, if the
-    // file lists a setting as staged but a flag sets its value, the flag takes effect immediately.
+    // A staged setting waits until all hosts are ready for it. Staging applies only to values from the same source.
+    // For example, the settings file cannot delay a value that is given as a flag.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&
@@ -124,10 +123,8 @@ export function loadConfig(input: {
 export const kubernetesSettingsFile = 'kubernetes.yaml'
 
 /**
- * Reads the cluster-wide settings of a Kubernetes installation, which have the lowest precedence. Two of them may be
- * ignored:
- * - The cluster key, if the operator has set a key file.
- * - The subnet prefix length, if the operator has set a different address pool.
+ * Reads the cluster-wide settings of a Kubernetes installation, which have the lowest precedence. Skips the cluster
+ * key if this host has a key file, and the prefix length if this host has a different address pool.
  */
 function readKubernetesSettings(
   schema: SettingsSchema,

@@ -104,8 +104,8 @@ export const hasUndersizedSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   addressBits(prefix.family) - subnetLength <= 4
 
 /**
- * Returns the address pools that inherited a very small subnet size from an earlier run. A pool counts only if
- * `prefixLength` sets no size for it, and its default subnets would be at least eight times as large.
+ * Returns the pools whose subnets are needlessly small, as can happen after a pool is widened. That means at most an
+ * eighth of the default size. A size that the operator chose explicitly is never reported.
  */
 export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Pool[] =>
   pools
@@ -127,8 +127,8 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
- * Derives the firewall settings. `acceptedPrefixes` holds the `acceptPrefixes` setting, or is empty if the operator did not
- * set it. The default of `acceptPrefixes` is not used, because it is too broad to identify the cluster's own prefixes.
+ * Derives the firewall settings. Pass only those `acceptedPrefixes` that the operator configured explicitly, because
+ * the default is too broad for firewall rules.
  */
 function deriveFirewallConfig(
   settings: BaseSettings,

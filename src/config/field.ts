@@ -78,8 +78,8 @@ interface SettingSpec extends SettingHelpText {
    * The value that `starling up` uses when the flag is given with no value. For example, a bare `--encrypt` means
    * `required`.
    *
-   * Only security settings have a `impliedValue` value. A joining host must take those settings from its invitation, and may
-   * not override them.
+   * Setting this also marks the setting as security-related, so that a joining host cannot override the cluster's
+   * value.
    */
   readonly impliedValue?: string
   /**

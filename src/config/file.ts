@@ -50,10 +50,7 @@ export function readKeyFile(path: string, where: string): string | ConfigProblem
   }
 }
 
-/**
- * Reads a file with one key per line, or returns the problem with it. An empty file is valid, and is normal after a key
- * change.
- */
+/** Reads a file with one key per line, or returns the problem with it. The file may be empty. */
 export function readKeyListFile(path: string, where: string): readonly string[] | ConfigProblem {
   const bytes = readBytesOrProblem(path, where)
   if ('mend' in bytes) return bytes

@@ -12,7 +12,7 @@ export const environmentVariablePrefix = 'STARLING_'
 /** The flag and the variable that select the settings file. They have no equivalent key in the file. */
 export const configFileFlag = '--config'
 export const configFileVariable = 'STARLING_CONFIG'
-/** The variable that holds an invitation. Only `starling up` reads it. */
+/** The environment variable that stands in for `starling up --join`. */
 export const invitationEnvVarName = 'STARLING_JOIN'
 
 /** Returns the known name closest to `input`, or undefined if none is similar. */

@@ -261,8 +261,8 @@ export class Agent {
     admission.handlePeerAdmitted(peer, address, certificate)
     this.#components.rotation.handleConnect(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
-    // Offer the peer free subnets before exchanging records with it, because a joining node chooses its subnet as soon
-    // as that exchange ends.
+    // Suggest free subnets to the peer first. A joining node chooses its subnet as soon as the record exchange below
+    // ends.
     sponsor.handleConnect(peer)
     antiEntropy.handleConnect(peer)
     this.#components.lists.handlePeerConnected()
@@ -310,7 +310,7 @@ export class Agent {
     if (this.#context.phase === 'left') kernel.wake()
   }
 
-  // Running the agent's components
+  // The methods below run the agent's components.
 
   /**
    * Runs the components that were scheduled with `context.wake`. A component runs once even if it was woken several
@@ -387,8 +387,8 @@ export class Agent {
   }
 
   #prepareToPublish(): void {
-    // Renew our subnet claims before publishing. If this node was wrongly evicted, the cluster considers its subnets
-    // free. Our next record must claim them again before another node does.
+    // If this node was evicted by mistake, the cluster considers its subnets free. Claim them again before another
+    // node does.
     this.#components.claimant.renewFreedClaims()
     this.#evaluateChangedPrefixes()
     this.#components.keptAddresses.flush()

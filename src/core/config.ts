@@ -147,8 +147,8 @@ export interface CoreTiming {
   /** How long a node's tentative claim to a subnet must go unopposed before the node confirms it. */
   readonly settleMs: number
   /**
-   * How long a node must hold a prefix before its claim is protected against rivals. This is also how long the vote on
-   * a contested prefix lasts.
+   * How long a node must hold a prefix before other nodes defend it against conflicting claims. They do so by voting,
+   * and the vote lasts equally long.
    */
   readonly tenureMs: number
   readonly joinTimeoutMs: number

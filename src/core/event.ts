@@ -168,10 +168,7 @@ export type AgentEvent =
       readonly outcome: ResourceReconcileResult
     }
   | ({ readonly type: 'probe-echoed' } & ProbeReply)
-  /**
-   * Sending a probe failed on this host, before it reached the network. A dry run sends no probes, and reports this
-   * event with an empty `error`.
-   */
+  /** The probes never left this host. `error` gives the cause, or is empty in a dry run, which sends nothing. */
   | { readonly type: 'probes-blocked'; readonly probes: ProbeBatch; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }

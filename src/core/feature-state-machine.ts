@@ -76,19 +76,19 @@ export interface FeatureStateMachine {
   /** Called when a path to another host may have stopped answering probes, or works again. */
   handlePathChange?(): void
   /**
-   * Called after any of these changes:
-   * - the kernel has been read for the first time, or the host's routable addresses have changed;
-   * - a purge (the removal of all our routes) has begun or ended;
-   * - the other nodes' container lists have arrived after startup;
-   * - a node has stopped responding, or responds again.
+   * Called when the conditions that a feature may be waiting for change:
+   * - The kernel has been read for the first time, or the host's addresses have changed.
+   * - `starling purge` has begun or ended.
+   * - The other nodes' container lists have arrived after startup.
+   * - A node has stopped responding, or responds again.
    */
   handleConditionsChange?(): void
   /**
-   * Called in any of these cases:
-   * - this host's address leases may have changed;
-   * - the container lists that this host publishes were truncated;
+   * Brings the feature's state up to date. The core calls this when:
+   * - local address leases may have changed;
+   * - this host's container lists were truncated;
    * - the other nodes' container lists have arrived;
-   * - a command has started to wait for kernel changes to finish.
+   * - a command is waiting for kernel changes to finish.
    */
   flush(): void
 }

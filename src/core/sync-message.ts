@@ -12,14 +12,11 @@ import type { NodeId, SignedEntry } from './records/record.ts'
  */
 export interface VersionStamp {
   readonly id: string
-  /**
-   * The item's version. For a node's record or tombstone, this is `[incarnation, seqno]`. For a prefix that has been
-   * freed n times, it is `[n, 0]`.
-   */
+  /** `[incarnation, seqno]` for a node's record or tombstone, or `[token, 0]` for a prefix's fencing token. */
   readonly version: readonly [number, number]
   /**
-   * The first 16 hex digits of the hash of the node's record or tombstone. Empty if this item describes a freed prefix
-   * instead of a node.
+   * The first 16 hex digits of the hash of the node's record or tombstone. Empty if the id is a prefix rather than a
+   * node.
    */
   readonly hash: string
 }
@@ -28,8 +25,8 @@ export interface VersionStamp {
 export interface SignedEntryWithTtl {
   readonly entry: SignedEntry
   /**
-   * A tombstone's remaining lifetime. It is 0 for an expired tombstone, which is still sent as proof that its prefixes
-   * were freed. For a record it is Infinity.
+   * The entry's remaining lifetime, or Infinity if it is not a tombstone. An expired tombstone has 0, but is still
+   * sent as proof that its prefixes were freed.
    */
   readonly remainMs: number
 }
@@ -66,8 +63,8 @@ export type SyncMessage =
       readonly want: readonly string[]
       readonly last: boolean
       /**
-       * True if the sender is relaying records on behalf of a joining node. These messages keep the receiver up to
-       * date, so it can postpone connecting to new gossip peers while they keep arriving.
+       * True if the sender is relaying records to or from a joining node. While it does, the receiver stays up to
+       * date, and can postpone opening more connections.
        */
       readonly isSponsored?: true
     }

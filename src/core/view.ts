@@ -60,7 +60,7 @@ export interface DnatExplanation {
   readonly text: string
   /** The addresses to which DNAT redirects the packets. Empty if the packets are rejected instead. */
   readonly targets: readonly Address[]
-  /** Tells the operator what to do if the packets are rejected (`targets` is empty). */
+  /** Advice for the operator, for when there are no `targets` to forward packets to. */
   readonly fix: string
 }
 
@@ -93,10 +93,7 @@ export interface IpamView {
   readonly reusedEarly: number
 }
 
-/**
- * Address usage in one subnet. `size` is the sum of `used`, `resting` (released and not yet reused), `withheld`, `free`
- * and the unused reserved addresses.
- */
+/** Address usage in one subnet. The counts below, plus the unused addresses in reserved ranges, add up to `size`. */
 export interface SubnetView {
   readonly prefix: Prefix
   readonly gateway: Address
@@ -130,9 +127,9 @@ export interface SubnetClaimView {
   readonly name: string
   /**
    * The outcome of this claim to a subnet:
-   * - `winner`: the claim owns the subnet.
+   * - `winner`: it owns the subnet.
    * - `yielding`: it lost to another claim.
-   * - `fenced`: it lost, and is also outdated, because it was made before the subnet was last freed.
+   * - `fenced`: it lost, and is stale. The cluster has released the subnet since the claim was made.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /**

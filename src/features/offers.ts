@@ -24,8 +24,8 @@ declare module '../core/view.ts' {
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
-     * Returns the ports on which network policy lets `peer` connect to the local container `server`. If `peer` is a
-     * host's bridge address, `node` is that host's address on the underlay network.
+     * Returns the ports on which network policy lets `peer` connect to the local container `server`. If the peer is a
+     * host rather than a container, pass the host's main address as `node`.
      */
     readonly admittedPorts?: (connection: {
       readonly server: Address
@@ -92,7 +92,7 @@ export interface DockerContainersView {
 export interface DockerContainerView {
   /** One of the container's addresses on starling's network. */
   readonly leased: Address | undefined
-  /** Resolves a name as Docker would, on the container's networks other than starling's. */
+  /** Resolves a name as Docker would, on the container's other Docker networks. */
   resolve(name: string): readonly Address[]
 }
 
@@ -150,8 +150,8 @@ export interface ServicesView {
 export interface ServiceDnsAnswer {
   readonly addresses: readonly Address[]
   /**
-   * A container on one of the DNS client's other Docker networks may have the same name as this service. If true, the
-   * name resolves to the service rather than to that container. Never true for a service without containers.
+   * True if this service wins over a container of the same name on the client's other Docker networks. Always false
+   * for a service without containers.
    */
   readonly takesPrecedence: boolean
 }

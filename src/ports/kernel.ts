@@ -39,20 +39,18 @@ export interface RoutesOfInterest {
   /** The route protocol number that marks our routes. No other route is ever changed. */
   readonly protocol: number
   /**
-   * Other programs' routes are reported only if they fall within these prefixes. The rest are just counted, which
-   * keeps unrelated route churn cheap. This applies to every routing table that a routing rule refers to.
+   * Other programs' routes are reported only if they fall within these prefixes, in any routing table that is in use.
+   * The rest are just counted, which keeps unrelated route churn cheap.
    */
   readonly interest: readonly Prefix[]
 }
 
 export interface Kernel {
   /**
-   * Starts watching the kernel. Changes are delivered in order, through a bounded queue. Changes that this agent made
-   * are not delivered. If notifications are lost, `kernel-overrun` is delivered once watching has resumed, so a dump
-   * taken then misses nothing.
+   * Starts watching the kernel for changes that other programs make. They are delivered in order, through a bounded
+   * queue. If notifications are lost, `kernel-overrun` is delivered once watching has resumed.
    *
-   * If another program's route makes `apply` fail with `exists`, that route is reported until it is removed, even if it
-   * is outside `RoutesOfInterest.interest`.
+   * Besides the routes of interest, this also watches any route that has made `apply` fail with `exists`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): AsyncResult<KernelDump>
@@ -90,8 +88,7 @@ export interface Kernel {
   /** Probes neighbours to find the addresses that do not respond. Takes seconds, without blocking other calls. */
   probeNeighbours(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourProbeResults>
   /**
-   * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
-   * port has a responding address.
+   * Finds out which addresses respond on the bridge, and on which ports. Returns early once every port has responded.
    */
   scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourScanResult>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */

@@ -150,8 +150,8 @@ export class EffectRunner {
           kernelUnreadableEvent,
         )
       case 'locate-uplink':
-        // Locating the uplink may spend seconds resolving a seed's host name. Run it outside the queue of kernel
-        // requests, so that it does not delay them.
+        // This may spend seconds on a DNS lookup. Run it outside the queue of kernel requests, so that it does not
+        // delay them.
         return this.#deliverResult(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),

@@ -403,9 +403,7 @@ function decodeKeptAddresses(value: unknown, parseCache: AddressParseCache): Pac
 }
 
 /**
- * Decodes the record's `awarded` field. When a node takes over a subnet, other nodes' containers may still use
- * addresses in it. The new owner decides which node gets each of those addresses, and lists its decisions in this
- * field.
+ * Decodes the record's `awarded` field: the addresses in the node's subnet that the subnet's previous owners may keep.
  */
 function decodeOwnershipDecisions(
   value: unknown,

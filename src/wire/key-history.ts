@@ -39,8 +39,8 @@ export function createKeyChange(
   request: KeyRotationRequest,
 ): ClusterKeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
-  // Carry over the locked-out nodes from earlier key rotations that are still in progress. A host that missed one of
-  // those rotations will then still lock those nodes out.
+  // Repeat the list of nodes that unfinished earlier rotations have expelled, in case some host missed those
+  // rotations.
   const earlier = keyRotationsInProgress(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,
@@ -52,13 +52,12 @@ export function createKeyChange(
 }
 
 /**
- * How a key change relates to a host's key history:
+ * How a key change fits into a host's key history:
  * - `next`: it replaces the host's current key.
- * - `applied`: its new key is the host's current key.
- * - `earlier`: its new key is one of the host's previous keys.
- * - `winning-rival`, `losing-rival`: it comes from a concurrent rotation, and replaces one of the host's previous
- *   keys. It wins if its serial number is higher than that of the host's latest change.
- * - `foreign`: it replaces no key in the host's history.
+ * - `applied`: it is the host's latest change.
+ * - `earlier`: the host applied it before its latest change.
+ * - `winning-rival`, `losing-rival`: it is concurrent with the host's latest change. The higher serial number wins.
+ * - `foreign`: it is unrelated to the host's keys.
  */
 export type KeyChangeClassification =
   | 'next'

@@ -88,8 +88,7 @@ export class BootedSystem {
   /** Kills all processes of the system at once. Its files and network namespace remain. */
   async powerOff(): Promise<void> {
     this.#process.kill('SIGKILL')
-    // Wait until all of the system's processes have exited. Only systemd needs watching: as PID 1, it is the last
-    // process in its namespace to exit.
+    // Wait for systemd to exit. It is PID 1 of its namespace, so all other processes are gone by then.
     await until('systemd has ended', async () =>
       /^$|\) Z /.test(await readFileOrEmpty(`/proc/${this.#pid}/stat`)),
     )

@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack on the part of the agent that `component` names: `core` or `transport`. Some attacks
- * run as a group on one test cluster. The group's first attack decides which part the whole group belongs to.
+ * Registers the attack tests for one `component` of the agent. Attacks that share a test cluster stay together, under
+ * the component of the first one.
  */
 export function registerAttackTests(component: AttackCase['defendedBy']): void {
   suite(`an attacker, and the ${component}`, () => {

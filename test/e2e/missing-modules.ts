@@ -98,8 +98,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   )
   const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
   const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
-  // `starling doctor` may omit nfnetlink from its list of missing modules, so add it before comparing. The omission is
-  // harmless: the list has nf_tables, which depends on nfnetlink and comes in the same package.
+  // `starling doctor` need not list nfnetlink, because installing nf_tables also installs it. Add it before comparing.
   assert.deepEqual(named.add('nfnetlink'), new Set(all))
   for (const { mend } of faults)
     assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)

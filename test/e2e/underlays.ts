@@ -22,8 +22,8 @@ export interface UnderlayScripts {
 export interface UnderlayScenario extends UnderlayScripts {
   readonly name: string
   /**
-   * The number of the second host's LAN. The first host is always on LAN 1. For other topologies, give a function that
-   * adds all hosts. Traffic is then tested between the last two that it adds.
+   * The LAN of the far host; the near host is on LAN 1. Alternatively, a function that builds a custom topology, and
+   * adds the near and far hosts last.
    */
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
@@ -48,10 +48,7 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly expectedRoute: RegExp
   /** The name of the host that must be relaying traffic between the two tested hosts when the test ends. */
   readonly expectedRelay?: string
-  /**
-   * An extra connection to test. `host` connects to the second tested host's own address. `service` connects to a
-   * service address that is forwarded to that host's container.
-   */
+  /** An extra destination to test: the far host's own address, or a service whose backend runs on the far host. */
   readonly extraConnection?: 'host' | 'service'
 }
 

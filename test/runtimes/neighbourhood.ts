@@ -5,8 +5,8 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { runShellCommand } from '../e2e/lab.ts'
 
 /**
- * The addresses of a test machine that sits behind the host, on the host's second interface. The tests announce the
- * network of `plant` to the cluster, but not the two `office` networks.
+ * The addresses of a test machine on the host's second interface. Only the `plant` address is in a network that the
+ * host announces to the cluster.
  */
 export const addressesBehindHost = {
   office: '192.168.7.9',

@@ -43,7 +43,7 @@ export interface TestTrafficFlow {
  * flight.
  */
 const inFlightMs = 50
-/** How long a test packet may be in flight while another fault is delaying traffic. Used instead of `inFlightMs`. */
+/** Replaces `inFlightMs` while an injected fault is delaying traffic. */
 const delayedInFlightMs = 300
 /**
  * Some faults only reroute traffic, and so lose packets only as they start and end. Packet loss is tolerated for this

@@ -62,8 +62,8 @@ function unexcusedSilentPeriods(
 }
 
 /**
- * True if several hosts were unreachable at once, so that ICMP errors may have been rate-limited. Linux sends each
- * sender only one error every 2 s, because ip_error() and icmp_send() share a limit.
+ * True if several hosts were unreachable at once, so that some ICMP errors may have been suppressed. Linux sends each
+ * sender at most one of these errors every 2 s.
  */
 function mayBeRateLimited(
   injectedFaults: readonly InjectedFault[],
@@ -80,9 +80,8 @@ function mayBeRateLimited(
 }
 
 /**
- * Takes a series of unanswered probes, and returns the faults that kept the target host dead while they were sent.
- * Probes to a dead host should have got an ICMP error. A fault is left out if the sender may not have known that the
- * target was dead.
+ * Finds probes to a dead host that timed out instead of getting an ICMP error. Returns the faults that had killed the
+ * host. Skips a fault if the sender had no chance to learn of the death.
  */
 function faultsKeepingTargetDead(
   { from, to, firstMs, lastMs, count }: LostProbeLine,
@@ -95,8 +94,8 @@ function faultsKeepingTargetDead(
     const fromMs = tookEffectAtMs + deathDetectionMs
     const toMs = repairStartedAtMs - icmpReplyTimeoutMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // Only the first and last send times of the unanswered probes are recorded. If a series of three or more probes
-    // spans the whole interval, assume that a probe was also sent within the interval.
+    // The log has the send times of only the first and the last unanswered probe. If there were more probes in
+    // between, assume that one of them was sent between `fromMs` and `toMs`.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !injectedFaults.some(

@@ -65,7 +65,7 @@ export type ChaosLogLine =
       readonly kind: PacketLossKind
       readonly isFull: boolean
       /**
-       * True if the packets were probes, which are meant to trigger an ICMP error. A probe counts as lost only if
+       * True for probes, which test that an unreachable address returns an ICMP error. A probe counts as lost only if
        * nothing at all comes back.
        */
       readonly isProbe: boolean

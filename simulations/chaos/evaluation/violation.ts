@@ -12,10 +12,12 @@ export type CheckerName =
   // `leak`: packets for pool addresses reached the LAN's gateway. `plaintext`: the switch saw a packet that should have
   // been encrypted.
   | ('leak' | 'plaintext')
-  // `right`: the cluster took too long to reach the correct state. `observed`: the cluster never reached the correct
-  // state. `quiet`: routes changed although no fault was injected.
+  // Violations of these expectations:
+  // - `right`: the cluster reaches the right state in time.
+  // - `observed`: the right state is observed at all.
+  // - `quiet`: routes do not change unless a fault is injected.
   | ('right' | 'observed' | 'quiet')
-  // The fault had no observable effect.
+  // Nothing witnessed the injected fault: it had no observable effect.
   | 'witness'
   // A node lost its subnet, or its incarnation number decreased.
   | ('subnet' | 'incarnation')

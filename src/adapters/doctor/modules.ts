@@ -88,8 +88,7 @@ export function moduleAvailabilityOf(
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
-  // Count `nft_meta_bridge` as present if the kernel has the option NF_TABLES_BRIDGE. Those kernels support the
-  // nftables `bridge` family without the module.
+  // A kernel with NF_TABLES_BRIDGE does not need `nft_meta_bridge`, so do not report that module as missing.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
   if (value === 'n') return 'not-built'

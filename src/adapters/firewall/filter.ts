@@ -118,8 +118,8 @@ const mustPrecedeOurJump = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
 /**
- * Returns the earliest index among `others` at which our jump rule may go: just after the last rule for which
- * `precedes` is true. Rules after an unconditional verdict never run, so they are ignored.
+ * Returns the earliest position for our jump rule among the chain's other rules. `precedes` identifies the rules that
+ * must run before ours. Unreachable rules are ignored.
  */
 const earliestJumpIndex = (
   others: readonly string[],

@@ -45,8 +45,8 @@ export interface FirewallOptions {
   readonly ownTables: readonly NftTableDefinition[]
   readonly clock: Clock
   /**
-   * Subscribes to nftables change notifications. Without this function, every request to update a table rewrites the
-   * whole table.
+   * Subscribes to nftables change notifications. Without them, we cannot know that a table is unmodified, so every
+   * update rewrites the whole table.
    */
   readonly listen?: NftListenerFactory
   /** Runs the commands that change the firewall. A dry run passes a function that only records the commands. */
@@ -108,8 +108,8 @@ export function createFirewall({
       .filter(({ objectKind }) => objectKind !== 'elements')
     const isSurveyed = isSurveying && others.some((change) => rules.isAffectedBy(change))
     if (isSurveyed) rules.markDirty()
-    // A change to one of starling's own tables must also trigger `changed`. If someone restores a saved rule set, it
-    // may bring back the table of a feature that is now disabled.
+    // Also watch for changes to any table with our name. Restoring a saved rule set can bring back a table that we
+    // have deleted.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (isSurveyed || others.some((change) => isOurs(change) || acceptRules.isAffectedBy(change)))
       changed()

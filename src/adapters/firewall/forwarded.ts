@@ -27,8 +27,8 @@ const pendingReads = new Map<Family, Promise<readonly BaseChain[]>>()
 /**
  * Evaluates a forwarded packet against the host's firewall.
  *
- * If `--open-forward` is off, pass the container bridge's name as `bridgeToOpen`. The result then also says whether
- * turning the flag on would let the packet through. If the flag is on, pass an empty string.
+ * If `bridgeToOpen` names the container bridge, the result also says whether enabling `--open-forward` would help.
+ * Pass an empty string to skip that check.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,

@@ -13,7 +13,8 @@ import type { BaseChain } from './verdict.ts'
 /** The minimum interval for polling rules that send no change notifications, such as those of legacy iptables. */
 const pollIntervalMs = 15_000
 /**
- * The minimum pause before the rules are listed again. It grows with the size of the last listing: 95 s for a megabyte.
+ * The minimum pause before the host's firewall rules are listed again. Large rule sets are expensive to list, so the
+ * pause grows with their size.
  */
 const relistPauseMs = (characters: number): number => (characters - 50_000) / 10
 

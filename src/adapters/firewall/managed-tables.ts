@@ -30,10 +30,7 @@ interface Entry {
   readonly table: ManagedNftTable
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isAwaitingOwnCommit: boolean
-  /**
-   * The nftables sets changed by the first transaction that the kernel reported during our write. We assume that this
-   * transaction was our write.
-   */
+  /** The sets changed by the commit that we assume was ours: the first one reported after our write began. */
   presumedOwnSets: readonly string[]
   /**
    * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
@@ -55,7 +52,7 @@ const repairRateLimit = {
 
 export class ManagedNftTables {
   readonly #deps: ManagedNftTablesDeps
-  /** The managed tables. One entry may cover several kernel tables, and is keyed by the first one's name. */
+  /** The managed tables, by name. Tables that are written together share one entry, under the first table's name. */
   readonly #entries = new Map<string | undefined, Entry>()
   /**
    * The number of nftables transactions whose notifications were lost, minus those known to be our own. Any of the
@@ -120,9 +117,8 @@ export class ManagedNftTables {
         entry.presumedOwnSets = sets
         continue
       }
-      // We expected no transaction, so another program has changed the table. Mark the affected nftables sets as
-      // altered. Also mark the sets of the transaction that we took for our own (`presumedOwnSets`). If both transactions
-      // arrived during our write, we may have mixed them up.
+      // Another program has changed the table, so mark the affected sets as altered. Include the sets of the commit
+      // that we assumed was ours, in case that assumption was wrong.
       entry.table.markAltered([...sets, ...entry.presumedOwnSets])
       this.#deps.onRepairNeeded()
     }
@@ -157,13 +153,11 @@ export class ManagedNftTables {
     entry.isAwaitingOwnCommit = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // If our write succeeded but its notification never arrived (perhaps the socket overflowed), one of the missed
-    // transactions was our own. Subtract it from `#unexplainedCommits`, the count of missed transactions that may be another
-    // program's.
+    // `#unexplainedCommits` counts the nftables commits whose notifications were lost. If our write succeeded without
+    // a notification, one of those commits is now explained.
     if (outcome.status === 'fulfilled' && entry.isAwaitingOwnCommit && this.#unexplainedCommits > 0)
       this.#unexplainedCommits -= 1
-    // During our write, the kernel reported a transaction that we assumed was ours. But the write failed, so another
-    // program may have changed the table. Mark its contents as unknown.
+    // Our write failed, yet the kernel reported a commit. So another program may have changed the table.
     if (outcome.status === 'rejected' && !entry.isAwaitingOwnCommit) entry.table.markInDoubt()
     entry.isAwaitingOwnCommit = false
     entry.presumedOwnSets = []

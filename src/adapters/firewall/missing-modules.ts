@@ -70,11 +70,8 @@ async function findMissingModules(error: string, rules: string): Promise<string[
 }
 
 /**
- * True if the nf_conntrack module is missing. Submits two rules that make the kernel load the module, then checks
- * whether the module's sysctl exists.
- *
- * A rejected rule would not be proof enough. Every rule that needs nf_conntrack also needs a second module, which
- * could be the missing one.
+ * True if the nf_conntrack module is missing. Submits rules that make the kernel load the module, and then looks for
+ * its sysctl. Whether the rules are accepted proves nothing, because they need other modules too.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRejectedByKernel))

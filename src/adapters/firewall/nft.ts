@@ -48,7 +48,7 @@ export async function runNftWithFallback(
   if (outcome.stderr.includes('Could not open file "/dev/stdin"'))
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
   if (outcome.exitCode !== segfaultExitCode || (await isNewerNft(execute, used))) return outcome
-  // An old nft has crashed. Forget the cached result of its version check, because the operator may now upgrade nft.
+  // nft has crashed because it is too old. Check its version again next time, in case the operator upgrades it.
   isDefaultNftNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrashMessage.cause }
@@ -67,8 +67,8 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 const setTypePattern = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
 /**
- * The word replacements that convert an nftables set declaration to its `typeof` form: for example, `type ipv4_addr`
- * becomes `typeof ip saddr`. nft 1.0.6 can read all sets in this form, and nft 0.9.8 all except verdict maps.
+ * Converts an nftables set declaration to its `typeof` form, which old versions of nft can list: for example, `type
+ * ipv4_addr` becomes `typeof ip saddr`. (nft 0.9.8 still cannot list verdict maps.)
  */
 const typeofReplacements: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],

@@ -73,10 +73,10 @@ export function findRuleBlockingInbound(
 }
 
 /**
- * Finds a chain that drops all new connections in one direction: either to containers or from them.
+ * Finds a chain that accidentally drops all new connections to containers, or all from them.
  *
- * If the chain blocks one direction but filters the other by port or address, it looks like a deliberate policy and is
- * not reported. Only TCP and UDP are tested, because ufw lets pings through by default.
+ * A chain that has rules for specific ports or addresses in the opposite direction looks deliberate, and is not
+ * reported. Only TCP and UDP are tested, because ufw lets pings through by default.
  */
 export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],

@@ -14,8 +14,8 @@ export const scriptToReplaceTable = (table: string, contents: NftTableObjects): 
   `table ${table}\ndelete table ${table}\n${formatTableDeclaration(table, contents)}`
 
 /**
- * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
- * packets in flight would see a deleted set as empty.
+ * Returns a script that rewrites an existing table in place. It refills each set, which is atomic. Deleting and
+ * recreating a set would briefly show packets an empty set.
  *
  * `intact` lists the sets that nobody has modified since our last write. The script skips those that already match
  * `contents`.

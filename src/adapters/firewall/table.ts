@@ -183,8 +183,8 @@ export class ManagedNftTable {
 const intervalsMax = 10_000
 
 /**
- * True if rewriting the whole table would be faster than running `script`, an incremental update. Before nft 1.0.6
- * adds or deletes a set element, it reads all interval sets. That takes 60 ms for 10,000 intervals.
+ * True if rewriting the whole table would be faster than running the incremental update `script`. Updates can be slow,
+ * because nft 1.0.6 reads all interval sets just to change an element (60 ms for 10,000 intervals).
  */
 const isFullRewriteFaster = (script: string, tables: readonly NftTableObjects[]): boolean =>
   /^\w+ element /m.test(script) && countAllIntervals(tables) > intervalsMax

@@ -64,8 +64,8 @@ const unknownNamespaces: NamespaceList = { inodes: new Set(), isComplete: false 
 /** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
 interface NamespaceSnapshot {
   /**
-   * Returns an id for the directory `place`, made of its path and inode. For /proc, the inode is that of the agent's
-   * pid namespace. Returns an empty string if the directory is inaccessible.
+   * Returns an id that changes if the directory is replaced, or an empty string if it is inaccessible. The id of /proc
+   * depends on the agent's pid namespace.
    */
   directoryId(place: string): Promise<string>
   view(place: string): Promise<NamespaceList>

@@ -29,11 +29,10 @@ export const peerRateLimits: PeerRateLimits = {
 }
 
 /**
- * Returns the higher per-peer rate limits that apply while this node joins the cluster.
+ * Returns the higher rate limits that apply while this node joins the cluster.
  *
- * A joining node must receive the whole cluster state in a peer's first response, or it could claim a subnet that is
- * taken. The limits therefore allow for `nodesMax` node records. They also allow for the entries that mark removed
- * nodes and freed prefixes, which have two signatures each.
+ * A joining node needs the whole cluster state at once, or it could claim a subnet that is taken. So the limits allow
+ * one peer to send `nodesMax` records, plus the tombstones. Each tombstone costs two signature checks.
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,

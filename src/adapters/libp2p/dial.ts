@@ -163,8 +163,8 @@ export class Dialler {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, connectTimeoutMs, signal)),
     )
-    // Ignore `displaced` (a different node answered) for all but the first address. The other addresses may be
-    // floating or private IPs that several hosts share, so a different node answering there proves nothing.
+    // `displaced` means that a different node answered. Trust that result only for the host's primary address, which
+    // comes first. Its other addresses may be shared with other hosts.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
     const best = probeResultRanking.find((type) =>
       conclusive.some((answer) => answer.type === type),

@@ -44,13 +44,13 @@ const intervalFactors = {
    */
   overduePing: 5,
   /**
-   * How long an alarm lasts. When one peer's reply is overdue, this host may be the one that is cut off. To find out,
-   * it starts an alarm: a period in which it monitors all peers closely.
+   * How long an alarm lasts, in heartbeat intervals. An overdue reply raises an alarm. This host then monitors all
+   * peers closely, to find out whether it is itself cut off.
    */
   alarm: 4,
   /**
-   * After a false alarm, no new alarm starts for this long. An alarm makes this host monitor all peers closely.
-   * Without the pause, each alarm among overloaded hosts would trigger the next.
+   * During an alarm, this host monitors all its peers closely. After a false alarm, it raises no new one for this many
+   * heartbeat intervals, because the extra load could cause more false alarms.
    */
   alarmPause: 15,
   /**
@@ -222,8 +222,8 @@ export class HeartbeatMonitor {
   }
 
   /**
-   * Called when this node starts applying the short heartbeat deadline to a peer. Moves the peer's last-heard time
-   * forward if it is old. Otherwise a long-idle peer could miss the deadline before it has even been pinged.
+   * Called when we begin to monitor a peer closely. Resets a long idle time, so that the peer gets a ping before it
+   * can time out.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * intervalFactors.firstPing

@@ -20,8 +20,8 @@ export type MessageProcessingSteps = Iterator<number, void>
  */
 export const entriesPerEventLoopTurn = 4
 /**
- * Lets a slow event loop process more entries (signed records or tombstones) per turn: one for every `pauseMsPerEntry`
- * ms since the previous turn. For example, a gap of 100 ms allows 50 entries.
+ * For every this many ms spent waiting for the event loop, the inbox may process one record. After a wait of 100 ms,
+ * for example, it processes 50. This lets a busy host catch up.
  */
 const pauseMsPerEntry = 2
 /**
@@ -68,8 +68,8 @@ export class InboundMessageQueue {
   }
 
   /**
-   * Queues `processQueue`, which handles one gossip message. Each turn of the event loop has a work budget, and the message
-   * uses two units of it: one for validation and one for forwarding.
+   * Queues `read`, which handles one gossip message. It costs two units of the work budget: one to validate the
+   * message, and one to forward it.
    */
   pushGossip(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): MessageProcessingSteps {
@@ -106,8 +106,8 @@ export class InboundMessageQueue {
   }
 
   /**
-   * Resumes processing queued messages in a new turn of the event loop. The longer the pause was, the more work this
-   * turn may do. On an overloaded host turns are far apart, and a fixed limit would leave messages queued for seconds.
+   * Continues with the queued messages after yielding to the event loop. The work budget grows with the time spent
+   * waiting. With a fixed budget, an overloaded host would leave messages queued for seconds.
    */
   #resume(): void {
     const earned =

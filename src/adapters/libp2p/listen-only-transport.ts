@@ -22,8 +22,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // A listen-only node never publishes. Drop other nodes' records, because the real cluster members forward them.
-      // If asked to publish this node's own record, stop the transport, so that no peer can see the record.
+      // Publish nothing. Once the agent tries to publish its own record, also disconnect, so that no peer can fetch
+      // the record either.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()

@@ -1,4 +1,4 @@
-/** Retries dialling tasks with backoff: immediately at first, then at growing intervals of up to 10 s. */
+/** Retries failed dials with backoff: immediately at first, then at growing intervals of up to 10 s. */
 
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'

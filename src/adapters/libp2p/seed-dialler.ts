@@ -15,9 +15,8 @@ export interface SeedDiallerDeps {
   readonly dialler: Dialler
   readonly needsConnection: (peer: NodeId) => boolean
   /**
-   * Returns the id of the cluster member that is known to have this address. This identifies a seed (bootstrap peer)
-   * without a connection. Otherwise, after a cluster-wide restart, every node would keep dialling the seed to learn
-   * its id.
+   * Returns the id of the cluster member that has this address. This saves us from dialling a seed just to learn its
+   * id, which every node would do after a cluster-wide restart.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly onResolved: (ip: string) => void

@@ -16,8 +16,8 @@ import type { Clock } from '../../ports/clock.ts'
  */
 const keepAliveMs = 1_000
 /**
- * This node keeps an idle TCP connection to each hung peer, and checks the connection whenever it probes the peer. A
- * connection that goes unchecked for this long is closed, so the value must exceed the interval between probes.
+ * How long to keep an unused monitoring connection to a hung peer. Each liveness probe uses the connection, so this
+ * must exceed the interval between probes.
  */
 const uncheckedTimeoutMs = 3 * dialBackoff.maxMs
 

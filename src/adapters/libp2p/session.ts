@@ -46,8 +46,8 @@ export interface TransportSession
 }
 
 /**
- * A liveness probe waits this many heartbeat intervals (`watchMs`) for its TCP connection to open. The probe survives
- * a lost SYN only if it waits more than one second, which is when TCP retransmits.
+ * The TCP connect timeout of a liveness probe, in heartbeat intervals. The timeout should exceed one second, so that
+ * TCP has time to retransmit a lost SYN.
  */
 const connectTimeoutFactor = 1.2
 /**
@@ -271,9 +271,8 @@ export async function openTransportSession(
         // different address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // The probe opened a new connection. If the peer was connected before the probe began, have `handleProbeConnection` close
-        // the redundant connection. Otherwise close nothing: the two nodes may have dialled each other simultaneously,
-        // and closing one connection could make the peer drop both.
+        // If we were already connected, the probe's new connection is redundant, so close one of the two. Otherwise
+        // keep it. The peer may be dialling us too, and if each side closed a different connection, none would remain.
         else if (answer.type === 'connected' && hadLink) links.handleProbeConnection(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -42,8 +42,8 @@ export function* readSyncFrame(
   const { link, connection } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // While this node is joining, process the whole frame without yielding to the event loop. During a pause, the node
-  // would ask other peers for entries that are already in the unread part of this frame.
+  // While joining, process the whole frame in one go. If we yielded halfway, we would ask other peers for entries that
+  // we have already received.
   const shouldYield = !deps.isJoining()
   for (const [at, part] of (shouldYield
     ? splitDeltaMessage(frame, entriesPerEventLoopTurn)

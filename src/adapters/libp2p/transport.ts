@@ -25,9 +25,8 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Also send the record directly to new peers that gossip does not reach yet. It may contain a subnet claim, and
-      // those peers must see the claim before we confirm it. Set `last: false`, or a joining peer would take this
-      // message for the end of its initial sync.
+      // Gossip does not reach newly connected peers yet, so send them the record directly. Otherwise they could miss a
+      // subnet claim. `last: false` tells a joining peer that its initial sync is not over.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.peersAwaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

@@ -72,17 +72,13 @@ export interface AddressWriteRequest {
   /** The protocol number that marks the address as added by this agent. Old kernels ignore it. */
   readonly protocol: number
   /**
-   * Marks a special-purpose address, for which the kernel adds no prefix route. The role decides when the kernel may
-   * pick it as a packet's source address:
-   * - `source`: without restriction.
-   * - `hidden`: not for packets that leave through other interfaces.
-   * - `floating`: not if the interface has an address that was added earlier.
+   * Marks a special-purpose address, for which the kernel adds no prefix route:
+   * - `source` may be the source address of any packet.
+   * - `hidden` may be a source address only on its own interface.
+   * - `floating` may be a source address only if its interface has no older address.
    */
   readonly role?: 'source' | 'hidden' | 'floating'
-  /**
-   * Only for the `floating` role. The kernel removes the address after this time, unless it is renewed by adding it
-   * again.
-   */
+  /** The lifetime of a floating IP address. The kernel removes the address after this time, unless we add it again. */
   readonly lifetimeMs?: number
 }
 

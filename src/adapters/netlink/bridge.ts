@@ -139,11 +139,12 @@ export class BridgeConfigurator {
   }
 
   /**
-   * Removes obsolete addresses, and adds missing addresses to the bridge. If `ifindex` is 0, nothing is added.
+   * Removes obsolete addresses, and adds missing ones to the bridge. If `ifindex` is 0, nothing is added.
    *
-   * Additions normally come first, because removing a link's last IPv4 address deletes all its routes. But if a new
-   * address shares a subnet with an obsolete one, it is added last. Otherwise the kernel would delete it along with
-   * the obsolete address.
+   * The order matters:
+   * 1. Add new addresses, because a link that loses its last IPv4 address also loses its routes.
+   * 2. Remove obsolete addresses. The kernel also removes their secondary addresses.
+   * 3. Add the new addresses that step 2 would have removed as secondaries.
    */
   async #reconcileAddresses(
     wanted: DesiredBridgeState,

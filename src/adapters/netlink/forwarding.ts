@@ -93,8 +93,8 @@ export async function disableIpv6Autoconfig(
 }
 
 /**
- * The agent sets this sysctl to 2 as a marker that means "the agent enabled IPv6 forwarding". Later runs read the
- * marker. The sysctl has no effect in the kernel.
+ * The kernel reads `accept_ra` only per interface, and ignores the `all` entry. The agent sets that entry to 2, to
+ * remember across restarts that it has enabled IPv6 forwarding.
  */
 const markerSysctl = 'net/ipv6/conf/all/accept_ra'
 
@@ -109,8 +109,8 @@ export async function keepAcceptingRouterAdvertisements(
   await ensureSysctl(sysctls, markerSysctl, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
-    // Ignore a missing sysctl, because the link may have just been removed. Any other error must stop the caller from
-    // enabling forwarding, or the host could lose its default route.
+    // Set `accept_ra` to 2, or enabling forwarding would cost the host its IPv6 default route. The only harmless error
+    // is a missing sysctl, which means that the link is gone.
     const value = await sysctls.read(path).catch(ignoreMissingFile)
     if (value === '1') await sysctls.write(path, '2').catch(ignoreMissingFile)
   }

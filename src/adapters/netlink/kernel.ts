@@ -261,8 +261,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Called when the monitor is receiving notifications again. `seq` is the sequence number of our last write;
-   * notifications from before that write may have been lost.
+   * Called when the monitor is receiving notifications again. It may have missed those for our own writes up to
+   * sequence number `seq`.
    */
   #onMonitorReady(seq: number, lossReason: string | undefined): void {
     this.#ownWrites.acknowledgeUpTo(seq)

@@ -13,7 +13,10 @@ import { messageFlag, messageType, netlinkHeaderLength } from './rtnetlink.ts'
 const queueSizeMax = 16_384
 
 export interface KernelNotification {
-  /** The netlink sequence number of the last route write that the agent made before this notification. */
+  /**
+   * The sequence number of the agent's last route write before this notification. It tells us which of the agent's
+   * writes are newer.
+   */
   readonly seq: number
   readonly bytes: Buffer
 }
@@ -40,8 +43,8 @@ export class KernelNotificationQueue {
   #lastTakenSeq = 0
 
   /**
-   * Treats the agent's own route writes up to sequence number `seq` as if their kernel notifications had arrived. Call
-   * it when those notifications will never come.
+   * Stops waiting for notifications of our own route writes up to sequence number `seq`. Call it when they will never
+   * come.
    */
   skipOwnWritesUpTo(seq: number): void {
     // Advance only if `seq` is newer. `| 0` keeps the comparison correct when the 32-bit numbers wrap around.
@@ -109,8 +112,8 @@ export class KernelNotificationQueue {
   }
 
   #offerRoute(message: NetlinkMessage): void {
-    // A header-only message stands for one of the agent's own route writes. The netlink monitor process reports only
-    // the sequence number of those writes.
+    // The monitor process shortens notifications of our own route writes to just the header. We need only their
+    // sequence number.
     if (message.end - message.start === netlinkHeaderLength) {
       this.#seq = message.seq
       return
@@ -152,8 +155,8 @@ export class KernelNotificationQueue {
       addressOffset,
       addressOffset + (family === 4 ? 4 : 16),
     )
-    // Include `removed` in the key, so that re-adding an address does not overwrite the queued notification of its
-    // removal. The agent must see the removal, because it may also have deleted routes.
+    // Queue a removal separately from a later addition of the same address. The agent must see both, because the
+    // kernel deletes routes along with an address.
     this.#enqueue(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 

@@ -26,8 +26,8 @@ export interface MonitorHandlers {
   /** Called when notifications are pending. It is not called again until `takeBatch` has been called. */
   readonly onNotifications: (takeBatch: () => NotificationBatch) => void
   /**
-   * Called once the monitor process is running. The monitor reports every change after the agent's route write with
-   * sequence number `seq`. If earlier notifications may have been lost, `lossReason` gives the reason.
+   * Called once the monitor process is running. `seq` is the sequence number of the agent's last write before
+   * monitoring began. `lossReason` is set if notifications may have been lost.
    */
   readonly onReady: (seq: number, lossReason: string | undefined) => void
   readonly report: (report: ProblemReport) => void
@@ -68,8 +68,8 @@ export class KernelMonitor {
   readonly #queue = new KernelNotificationQueue()
   #process: NetlinkMonitorProcess | undefined
   /**
-   * The promise for the latest configuration update sent to the monitor process. It is stored so that `handlers.onReady`
-   * is called only once, even if several callers await the same update.
+   * The latest configuration update sent to the monitor process. Concurrent callers use it to tell whether someone is
+   * already waiting for the same update.
    */
   #latestConfigUpdate: Promise<unknown> | undefined
   #isAnnounced = false

@@ -48,9 +48,8 @@ export class NftablesListener implements NftListener {
   /** The nftables generation number of the last transaction that was reported to `#handlers`. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * A marker that is set when kernel notifications are lost, and cleared once the missed transactions have been
-   * counted. Each loss stores a new object. If `catchUp` finds a different object after counting, more notifications
-   * were lost in the meantime.
+   * Set while we have lost notifications to catch up on. Each loss stores a new object, so that `catchUp` can tell
+   * whether another loss happened while it ran.
    */
   #lossMarker: object | undefined = {}
   #hasAnswered = false

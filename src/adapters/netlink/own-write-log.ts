@@ -65,12 +65,8 @@ export class LogOfOwnRouteWrites {
   }
 
   /**
-   * True if a kernel notification about `route` is obsolete, because the agent has written the route since. `seq` is
-   * the sequence number of the agent's last write before the notification.
-   *
-   * Two kinds of later write make the notification obsolete:
-   * - The agent added a route with the same key.
-   * - The agent removed a route with the same key, and `route` belongs to the agent.
+   * True if a kernel notification about `route` is obsolete, because the agent has since replaced or removed that
+   * route. Only the agent's writes after sequence number `seq` are considered.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

@@ -80,8 +80,8 @@ export class BridgePortReader {
     const linksToReread = links.filter((link) => !this.#isCacheValidFor(link, query))
     if (links.length <= maxLinksToSkipCache || 2 * linksToReread.length > links.length)
       return undefined
-    // Reread every link that is not known to belong to a container with an address lease. Its cached details may be
-    // stale, because the kernel sends no notification when a veth's other end moves into a container.
+    // Reread the links that we have not yet matched to a container. Our cache may be stale, because the kernel does
+    // not tell us when a veth's peer moves into a container.
     const fresh = await this.#queryLinks(linksToReread, ({ ifindex }) => ({ ifindex }))
     const unsettled = new Set(linksToReread)
     return links
@@ -114,8 +114,8 @@ export class BridgePortReader {
   }
 
   /**
-   * Queries the kernel once for each entry of `links`. `selectLinkToQuery` chooses which link to ask about. Each answer is
-   * keyed by the interface index of the entry in `links`.
+   * Queries the kernel about each link, or about a related link such as its veth peer (`selectLinkToQuery`). The
+   * answers are keyed by the original link's index.
    */
   async #queryLinks(
     links: readonly LinkDetails[],

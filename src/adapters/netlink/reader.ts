@@ -175,8 +175,8 @@ export class KernelReader {
   }
 
   /**
-   * Performs route lookups, and returns the results in order. `decode` decodes each response. If it returns undefined,
-   * the result is the fallback value `none`.
+   * Performs route lookups, and returns the decoded results in order. Uses `fallback` wherever `decode` returns
+   * undefined.
    */
   async #queryRoutes<T>(
     questions: readonly Omit<RouteQuery, 'resultKind'>[],

@@ -155,8 +155,8 @@ export interface RouterAdvertisedRoute {
 }
 
 /**
- * Decodes a route that was learned from a router advertisement, and returns undefined for any other route. Every IPv6
- * route with an expiry time counts as advertised, because other routes have one only if it was set by hand.
+ * Decodes a route that was learned from a router advertisement, or returns undefined for any other route. We assume
+ * that every IPv6 route with an expiry time was learned that way.
  */
 export function decodeRouterAdvertisedRoute(
   message: NetlinkMessage,

@@ -85,9 +85,8 @@ async function updateDeviceAddresses(
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted)
     if (!includesAddress(currentAddresses, address)) await write('add', address)
-  // Remove the broadcast route of each trial address, so that the agent can send from it. A trial address is the first
-  // address of a subnet, and is the source of probes that test alternative paths to a peer. Only Linux before 5.14
-  // treats it as a broadcast address and creates this route.
+  // The agent sends some probes from the first address of its subnet (`trialAddresses`). Linux before 5.14 treats that
+  // address as a broadcast address, so delete the broadcast route that it creates.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

@@ -208,8 +208,8 @@ async function findInterfaceLeadingTo(
 }
 
 /**
- * Returns the host's first stable address in the same network as `seedAddress`. `seedAddress` itself is only the fallback, because
- * it may be a floating address that moves to another host.
+ * Returns the host's first stable address in the same network as the given address. This avoids floating addresses,
+ * which may move to another host. Falls back to the given address.
  */
 const firstStableAddressInNetwork = (
   seedAddress: KernelAddress,

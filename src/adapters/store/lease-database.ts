@@ -63,7 +63,7 @@ export class LeaseDatabase {
   #lastBatchNumber: number
 
   /**
-   * Opens the lease database. A missing file is created, unless `setup.mustExist` is set. Throws a StoreError if the
+   * Opens the lease database. A missing file is created, unless `options.mustExist` is set. Throws a StoreError if the
    * file is required but missing, is damaged, or belongs to another node.
    */
   static open(options: LeaseDatabaseOptions): LeaseDatabase {
@@ -110,8 +110,8 @@ export class LeaseDatabase {
   }
 
   /**
-   * Writes the changes and the number `batch` in one transaction. The write may have succeeded even if this throws. To
-   * find out, compare the batch number in the file with `batchNumber`.
+   * Writes the changes and `batchNumber` in one transaction. The write may have succeeded even if this throws. To find
+   * out, reopen the file and check its batch number.
    */
   commit(changes: readonly LeaseChange[], batchNumber: number): void {
     this.#database.exec('BEGIN IMMEDIATE')

@@ -25,9 +25,10 @@ export type SerializedLeaseDetails = Readonly<
 >
 
 /**
- * Serializes a lease's details, prefixed with the lease's start time so that stale details can be detected. After a
- * downgrade, an older version may lease the address to another container but leave the details behind. Their start time
- * then no longer matches.
+ * Serializes a lease's details, tagged with the lease's start time.
+ *
+ * Older versions of starling replace a lease without updating its details. The tag lets us detect such stale details
+ * after a downgrade and upgrade.
  */
 export function serializeLeaseDetails({
   sinceMs,

@@ -26,8 +26,8 @@ export class StoreError extends CodedError<StoreErrorCode> {
 type ContentErrorCode = 'damaged' | 'newer-version' | 'foreign-key'
 
 /**
- * Builds the error for a file with unusable contents. `detail` is a detail for the message. Depending on `code`, it
- * gives the kind of damage, the format version or the node that owns the file.
+ * Builds the error for a file with unusable contents. Depending on `code`, `detail` is the kind of damage, the format
+ * version or the node that owns the file.
  */
 export const invalidContentError = (
   code: ContentErrorCode,

@@ -82,10 +82,8 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const record = unframed.ok
       ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
       : undefined
-    // `isUnused` means that the node has never had containers. Two things must hold:
-    // - None of its subnets is marked `used`.
-    // - `probePort` is non-zero, which shows that the agent managed the container bridge. Otherwise containers got
-    //   their addresses without the agent, and `used` says nothing about them.
+    // The node has never had containers if none of its subnets is marked `used`. That mark is reliable only if the
+    // agent managed the bridge, and only such an agent has a `probePort`.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !hasCachedPeers(directory)) ? [] : record.pools
   } catch {

@@ -94,8 +94,8 @@ export const firewallChecks: readonly DoctorCheck[] = [
     failureDescription:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    // Report a warning or nothing, but never `ok`. When run in a container, the doctor cannot tell whether starling
-    // enabled forwarding, so an empty `unlimited` list does not prove that the host is safe.
+    // Never report `ok`. When `starling doctor` runs in a container it cannot detect this problem, so finding nothing
+    // proves nothing.
     evaluate: ({ unlimited }) =>
       unlimited.length > 0
         ? warningFinding(unrestrictedForwardingWarning(unlimited), unrestrictedForwardingAdvice)

@@ -57,8 +57,8 @@ export async function gatherFacts(
   const agent = await fetchAgentFacts(socket, features)
   const runningAgent = typeof agent === 'string' ? undefined : agent
   const setup = runningAgent ? parseDoctorSettings(runningAgent.settings) : fallbackSettings
-  // Skip network probes if the agent runs in another network namespace. From ours, the same addresses and host names
-  // may lead to different hosts.
+  // Skip network probes if the agent runs in another network namespace, because our probes might reach different hosts
+  // than the agent does.
   const isInOtherNamespace = runningAgent?.isInThisNamespace === false
   const [seeds, routes, links] = await Promise.all([
     isInOtherNamespace ? [] : probeSeeds(setup),

@@ -71,8 +71,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         { force: usesStarlingBridge(config) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
-      // The agent sets `unconfirmed` if no peer acknowledged its departure. Older agents never set it, so `||=`
-      // preserves the result of the earlier `hasPeer` check.
+      // `unconfirmed` means that no peer acknowledged the departure. Older agents never set it, so false must not
+      // overwrite our own finding.
       isUnconfirmed ||= leaveResponse.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')

@@ -198,8 +198,8 @@ function assertReadyToRotate(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // Another node reports a newer key than ours, which normally forbids a new rotation. A compromised node could fake
-  // that report to avoid being removed. So a rotation that removes nodes goes ahead, with a warning.
+  // Normally we refuse to rotate while another node claims to have a newer key. But if this rotation expels nodes,
+  // only warn. Otherwise a compromised node could lie about its key to avoid being expelled.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

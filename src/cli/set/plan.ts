@@ -83,9 +83,8 @@ export async function planSettingEdits(
 }
 
 /**
- * Returns the new value of `staged`, the list of settings that take effect only once all hosts are ready. A setting
- * joins the list only when its value changes. Otherwise, repeating a `starling set` command would make a setting that
- * is already in effect wait again.
+ * Returns the new value of `staged`, the list of settings that take effect only once all hosts are ready. Only changed
+ * settings are added, so that repeating a `starling set` command does not restart a rollout.
  */
 function stagedKeysAfterEdits(
   schema: SettingsSchema,

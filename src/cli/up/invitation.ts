@@ -60,8 +60,8 @@ export function buildJoinInvitation(
 }
 
 /**
- * Replaces dead seeds with the addresses of live nodes. A seed is dead if no cluster node has its address. No extra
- * seeds are added, so that the invitation (the `--join` string for new hosts) stays the same as the cluster grows.
+ * Replaces each seed address that no longer belongs to a cluster node with a live node's address. Working seeds are
+ * kept, so that the `--join` string changes as rarely as possible.
  */
 export async function replaceDeadSeeds(
   seeds: readonly string[],

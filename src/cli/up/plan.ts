@@ -297,7 +297,7 @@ function settingsConflictAdvice(
 
 const invitationSourceName = 'the invitation'
 
-/** Normalizes the `rawValues` values of a setting, so that they can be compared with the result of `effectiveSettingValues`. */
+/** Normalizes a setting's values, so that they can be compared with the result of `effectiveSettingValues`. */
 function normalizeSettingValues(
   { schema, config }: LoadedConfig,
   key: string,

@@ -123,8 +123,8 @@ export function isNetworkUp({
 }: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => connectivityProblemCodes.has(code)))
     return false
-  // Without any installed route, the network counts as up only in a single-node cluster. A successful probe is not
-  // enough: a peer's bridge address may respond while another route diverts the traffic for the peer's containers.
+  // If no routes are installed, containers on other hosts are unreachable, even if probes succeed. That is acceptable
+  // only in a single-node cluster.
   if (routes.installed === 0) return nodes === 1
   // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
   // accept an untested path, provided that the status lists no problems.

@@ -54,7 +54,7 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
       steps: steps.reported,
       /** The value for `--join` on other hosts, with the cluster key in it. Empty in a dry run. */
       invitation,
-      /** The command that starts the agent, if you must run it yourself. */
+      /** The command that starts the agent. Empty unless the operator has to start it by hand. */
       agentCommand,
       /** Instructions for making Docker use the agent's resolver. Empty without Docker or `dns`. */
       dockerDns,

@@ -64,11 +64,8 @@ export class IpamSubsystem {
   }
 
   /**
-   * True if this node may allocate addresses from the prefix. There are two conditions:
-   * - This node has a confirmed claim to the prefix, both in its published record and on disk.
-   * - No other node holds the prefix.
-   *
-   * A node that was wrongly evicted as dead can keep allocating while both are true.
+   * True if this node may allocate addresses from the prefix. Its claim must be confirmed, published and saved, and no
+   * other node may hold the prefix. Being evicted by mistake does not stop allocation.
    */
   #mayAllocateFrom(prefix: Prefix): boolean {
     const { self } = this.#context.config

@@ -17,8 +17,8 @@ export class AddressAllocator {
   readonly #writes: LeaseWriteQueue
   readonly #freeByFamily = new Map<Family, FreeAddresses>()
   /**
-   * Released addresses wait here until their subnet becomes available for allocation, for example during startup. They
-   * then move to that subnet's reuse queue.
+   * Released addresses whose subnet is not active yet, as happens during startup. They are queued for reuse once the
+   * subnet becomes active.
    */
   #releasedAwaitingSubnet: readonly ReleasedAddress[]
   #usedOnOtherNodes: readonly Address[] = []

@@ -149,8 +149,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Queues an unused address for reuse. May return an address that the caller should delete from the store, as
-   * `release` does. For an address that still counts as in use, call `release` instead.
+   * Queues an already released address for reuse. Returns an address that the queue does not retain, if any, so that
+   * the caller can delete it from the store.
    */
   queueForReuse(released: ReleasedAddress): Address | undefined {
     const { address: rested } = released.lease

@@ -43,8 +43,8 @@ import {
  */
 const earlyReuseWindowMs = 60_000
 /**
- * Interval between retries after a failed lease write. Only a retry can reveal that the disk has recovered: after the
- * failure, the agent reports that it is not ready, so container runtimes send no requests that would cause a write.
+ * How often to retry after a failed lease write. We must retry on our own, because container runtimes stop sending
+ * requests while the agent reports a disk failure.
  */
 const writeRetryIntervalMs = 10_000
 
@@ -117,8 +117,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. The list stays empty until the first leases are on disk, so
-   * that a crash cannot leave a subnet marked as used without any stored lease.
+   * The subnets that have at least one address in use. Empty until the lease file has been written. Otherwise, after a
+   * crash, the missing file would look like data loss.
    */
   get subnetsInUse(): readonly Prefix[] {
     if (!this.#hasStored) return []
@@ -267,8 +267,8 @@ export class Ipam {
     const lease = this.#leaseIndex.leaseAt(address)
     if (!lease || lease.seenBy === by) return
     this.#leaseIndex.replace(lease, { ...lease, seenBy: by })
-    // Ignore a failed disk write. The stored value matters only after a restart, when a container that is still
-    // running will be seen again.
+    // Save the fact that we have seen the container. A failed write is harmless, because we will see the container
+    // again after a restart.
     this.#writes.add([{ type: 'seen', address, by }])
   }
 

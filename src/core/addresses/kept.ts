@@ -1,14 +1,16 @@
 /**
- * Manages kept addresses: addresses that containers still use after their node has lost the subnet to another node, for
- * example when a network partition heals.
+ * Lets containers keep their addresses when their node loses its subnet to another node, as can happen when a network
+ * partition heals.
  *
- * The losing node lists these addresses in the `kept` field of its record. The node that now holds the subnet assigns
- * each address to one node, and publishes the result in its `awarded` field. It does not allocate addresses that it has
- * assigned to other nodes. If several nodes use an address, the holder wins, then the node that was awarded it before,
- * then the lowest node id. Only the holder awards addresses, so no node can take an address that the holder uses.
+ * The old owner publishes the addresses that are still in use (`kept`). The new owner decides who gets each address,
+ * publishes that decision (`awarded`), and does not allocate the addresses that it has given away. If several nodes
+ * use an address, the order of priority is:
+ * 1. the new owner itself, so nobody can take an address from it;
+ * 2. the node that was given the address before;
+ * 3. the node with the lowest id.
  *
- * Each host's bridge answers ARP and NDP for the addresses on the other host. All of this state disappears when the
- * last container with a kept address ends.
+ * The subnet now spans two hosts, so each bridge proxies ARP and NDP for the remote containers. All of this ends when
+ * the old owner's last container in the subnet exits.
  */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
@@ -36,9 +38,7 @@ import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /**
- * Delay before publishing a change of address ownership that matters only for neighbour discovery, and so is not
- * urgent. This node publishes who owns each address (`awarded` in its record) when several hosts have containers in
- * its subnet.
+ * How long to delay publishing a change that is not urgent: one that only updates another host's proxy NDP entries.
  */
 const deferredPublishMs = 5_000
 
@@ -77,9 +77,8 @@ export class FormerSubnetTracker {
   readonly #context: AgentContext
   readonly #deps: FormerSubnetTrackerDeps
   /**
-   * The addresses that local containers were using in subnets that this node has lost, as published before the agent
-   * restarted. Normally this list is recomputed from the leases. If the lease file is unreadable, this old copy is
-   * published instead.
+   * The addresses from former subnets that were in use before the agent restarted. This is the fallback if the lease
+   * file is unreadable.
    */
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: KeptAddresses = { leases: [], packedLists: [] }
@@ -147,14 +146,14 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Recomputes the kept addresses: those that local containers still use after this node has lost their subnet.
-   * `haveRecordsChanged` is true if other nodes' records may have changed, and false if only local leases have.
+   * Recomputes which addresses local containers still use in subnets that this node no longer owns. Pass false for
+   * `haveRecordsChanged` if only local leases have changed.
    */
   #updateKeptAddresses(haveRecordsChanged: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
-    // While the stored leases are unreadable, we cannot tell which addresses our containers still use in subnets that
-    // this node has lost. Keep publishing the addresses that were listed before the agent restarted.
+    // Without the lease file, we cannot tell which addresses are still in use. Keep publishing the list from before
+    // the restart.
     if (ipam.isUnreadable) {
       this.#kept = { leases: [], packedLists: this.#keptBeforeRestart }
       return
@@ -181,10 +180,10 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Checks a lease in a subnet that this node has lost. Returns the node that has taken over the lease's address, or
-   * undefined if this node may keep the address. The subnet's new holder, if there is one, decides who gets it.
+   * Checks whether a container may keep its address, now that this node no longer owns the subnet. Returns undefined
+   * if it may, or else the node that now owns the address.
    *
-   * `publishedAddresses` holds the addresses that this node publishes as still in use.
+   * `publishedAddresses` holds the addresses that we have told the cluster we still use.
    */
   #findNewOwner({ address }: Lease, publishedAddresses: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
@@ -223,16 +222,17 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Other nodes may still have containers in a subnet that this node now owns. This method assigns each of those
-   * containers' addresses to one node. If an address goes to another node, the local allocator must not grant it.
+   * Prevents duplicate addresses after this node takes over a subnet. Previous owners may still have containers in it,
+   * so this node picks one owner for each of their addresses. The local allocator then skips the addresses that other
+   * nodes own.
    */
   #assignContestedAddresses(): void {
     const { cluster, ipam } = this.#deps
     const { isInSync, config } = this.#context
     if (cluster.keptAddressOwners.isEmpty && this.#ownershipDecisions.length === 0) return
     const before = ownersByAddress(this.#ownershipDecisions)
-    // Do not decide which node gets each contested address until this node is in sync with the cluster and can read
-    // its leases. Meanwhile, do not allocate the addresses that earlier decisions gave to other nodes.
+    // We cannot assign addresses without current records and readable leases. Until then, keep our earlier assignments
+    // in force.
     if (!isInSync || ipam.isUnreadable)
       return ipam.allocator.excludeFromAllocation(this.#addressesAssignedToOthers())
     const awards: AddressOwnershipDecision[] = []
@@ -249,8 +249,8 @@ export class FormerSubnetTracker {
     this.#logAddressesKeptByOthers(assignedToOthers)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#ownershipDecisions = contents
-    // If a contested address now belongs to a different node, publish immediately, because a container may lose the
-    // address. Changes that only affect neighbour discovery can wait.
+    // Publish at once if an address has changed owner, because the previous owner must stop using it. Other changes
+    // can wait.
     if (isUrgent) this.#context.wake('record')
     else this.#deps.publisher.scheduleNonUrgentPublish(deferredPublishMs)
   }
@@ -274,8 +274,8 @@ export class FormerSubnetTracker {
     const { records, keptAddressOwners } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // If a node's record has disappeared, let the node keep the addresses that we assigned to it. Its containers may
-    // still be running.
+    // A previous owner of our subnet keeps its addresses even if its record has disappeared, because its containers
+    // may still be running.
     for (const award of this.#ownershipDecisions) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {
@@ -309,8 +309,8 @@ export class FormerSubnetTracker {
     others.delete(self)
     let bytesLeft = Math.floor(recordLimits.awardedBytes / this.#claimedSubnets.length)
     const awards: AddressOwnershipDecision[] = []
-    // This node's record lists which node owns which addresses in the subnet, but has only `bytesLeft` bytes for that.
-    // Nodes that already owned addresses go first and take the space they need. The other nodes share what is left.
+    // Our record has limited space (`bytesLeft`) for listing other nodes' addresses. Give priority to the nodes that
+    // are already listed.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),
@@ -318,9 +318,8 @@ export class FormerSubnetTracker {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const bytesMax = known.has(node) ? bytesLeft : bytesLeft / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // For IPv6, list every address that this node uses in the subnet. The subnet's previous owner needs the full
-      // list, to add a proxy NDP entry for each address. Without those entries, its remaining containers in the subnet
-      // cannot reach ours.
+      // For IPv6, publish every address that we use in the subnet. Another host still has containers in this subnet,
+      // and needs a proxy NDP entry for each of our addresses.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.packAddressesInUse(prefix, bytesLeft / 2)
@@ -332,8 +331,8 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Logs an event when another node is first allowed to keep addresses in this node's subnets. `keptByOthers` lists all
-   * addresses that other nodes currently keep there.
+   * Logs each previous owner of our subnets that still has containers in them, once per node. `keptByOthers` lists
+   * those containers' addresses.
    */
   #logAddressesKeptByOthers(keptByOthers: readonly AssignedAddress[]): void {
     const before = this.#nodesKeepingAddresses
@@ -347,9 +346,10 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Returns the addresses for which the bridge must proxy ARP and NDP. Containers expect their whole subnet to be
-   * on-link, even if some of its addresses are on another host. Proxy ARP follows the routing table, but proxy NDP
-   * needs an entry for each address.
+   * Returns the addresses for which the bridge must proxy ARP and NDP.
+   *
+   * After a subnet changes owner, two hosts may have containers in it, which expect each other to be on-link. Proxy
+   * ARP follows the routing table, but proxy NDP needs an entry for each address.
    */
   #neighbourProxyConfig(): NeighbourProxyConfig {
     const { cluster } = this.#deps

@@ -126,8 +126,8 @@ export class LeaseLeakDetector {
       this.#nextCheckAt = now + this.#leakTimeoutMs
       this.#checkAll({ type: 'evaluate' })
     } else {
-      // Between periodic checks, look for the containers of new leases immediately. A container can be declared gone
-      // only if it was once seen alive, and a short-lived container could exit before the next periodic check.
+      // Inspect new containers right away, rather than at the next periodic check. We can detect that a container has
+      // exited only if we once saw it running.
       this.#inspectContainers(this.#uncheckedLeases, { type: 'meet' })
     }
   }
@@ -156,9 +156,8 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.leaseAt(address)
       if (!lease) return false
-      // `elsewhere` means that the inode of the container's network namespace was found, but at a different path. The
-      // kernel reuses inodes, so the namespace may belong to another container. Treat this container as gone if a live
-      // one has the same inode and interface name.
+      // We found the namespace's inode, but at a different path. The kernel reuses inodes. So if a live container has
+      // the same inode and interface name, this container must be gone.
       if (life === 'elsewhere') return liveInterfaces.has(interfaceKeyOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }
@@ -190,8 +189,8 @@ export class LeaseLeakDetector {
   }
 
   /**
-   * Probes the addresses of suspected leaks by ARP or NDP. Periodically also probes the leases whose containers cannot
-   * be checked in any other way.
+   * Checks by ARP or NDP whether the containers of possibly leaked leases still exist. From time to time, also probes
+   * the containers that cannot be checked in any other way.
    */
   #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
@@ -226,8 +225,8 @@ const interfaceKeyOf = ({ attachment, witness }: Lease): string =>
   `${witness.inode} ${attachment.ifname}`
 
 /**
- * The number of leak checks between two rounds of ARP or NDP probes. A round costs one packet per lease, but a longer
- * interval keeps leaked addresses unavailable for longer.
+ * Only every n-th check for leaked leases sends ARP or NDP probes, because they cost one packet per lease. The price
+ * is that leaks are found later.
  */
 const checksPerProbeRound = 10
 

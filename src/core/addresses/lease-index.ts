@@ -150,8 +150,7 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#releasing.delete(lease.address.text)
-    // Undo the release by reactivating the lease. Skip a lease whose grant has not reached the disk yet, because
-    // `cancelGrant` cleans that lease up.
+    // Undo the release, unless the lease itself was never saved. In that case, `cancelGrant` removes it.
     if (!this.#granting.has(lease.address.text)) this.activate(lease)
   }
 

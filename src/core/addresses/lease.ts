@@ -47,8 +47,8 @@ export interface Lease {
   readonly sinceMs: number
   readonly witness: NamespaceIdentity
   /**
-   * Identifies the directory or process tree in which the agent saw the container's network namespace. The namespace
-   * counts as gone only if it vanishes from the same place. Empty if the agent has never seen it.
+   * Where the agent has seen the container's network namespace, such as /run/netns or /proc. Empty if it never has. An
+   * agent that cannot see that location must not conclude that the container is gone.
    */
   readonly seenBy: string
   /** MAC address of the container's interface. Empty if unknown. */
@@ -177,8 +177,8 @@ export const attachmentKey = ({ door, network, id, ifname }: ContainerAttachment
   [door, network, id, ifname].join('\0')
 
 /**
- * Returns a key that all leases of one container share. The key is the MAC address if known, because a Docker container
- * has a different attachment for each address family.
+ * Returns a key that all leases of one container share. The MAC address is preferred, because a Docker container's
+ * IPv4 and IPv6 leases have different ids.
  */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 
@@ -202,10 +202,10 @@ export interface ContainerLivenessResult {
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**
-   * Where the agent looked for the container's network namespace, such as a directory or a process tree. Empty if the
-   * agent can see no namespaces.
+   * Where the agent looked for the container's network namespace, such as /run/netns or /proc. Empty if it could not
+   * look anywhere.
    *
-   * Failing to find a container proves that it is gone only if an earlier check found it in the same place.
+   * A missing container counts as gone only if an earlier check found it in the same place.
    */
   readonly by: string
 }

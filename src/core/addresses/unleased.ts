@@ -44,7 +44,7 @@ export class UnleasedAddressScanner {
    */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #pendingQueries: NeighbourQuery[] = []
-  /** The bridge ports whose containers have not been found among the leases yet. */
+  /** The bridge ports that have not been matched to a lease yet. */
   #unmatchedPorts: readonly number[] | undefined
   #foundAddresses: Address[] = []
   /** When the next scan may start. Infinity while one runs. */
@@ -90,9 +90,8 @@ export class UnleasedAddressScanner {
     const { now, startedAt } = this.#context
     if (now < startedAt + requestTimeoutMs) this.#timer.dueBy(startedAt + requestTimeoutMs)
     else for (const request of this.#waitingRequests.splice(0)) request(refusalWhileSearching)
-    // Wait for pending lease writes before scanning the bridge for containers that have no lease. The writes may be
-    // releasing leases from before a reboot. An address found by the scan cannot get a new lease until its old one is
-    // gone.
+    // Let pending lease writes finish before scanning the bridge. They may be freeing addresses that the scan will
+    // need to lease again.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
     if (now < this.#nextScanAt) return this.#timer.dueBy(this.#nextScanAt)
     this.#nextScanAt = Number.POSITIVE_INFINITY

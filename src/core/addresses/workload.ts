@@ -14,8 +14,8 @@ export interface Workload {
    */
   readonly aliases?: readonly string[]
   /**
-   * The container's hostname. Set only if the container's aliases are exactly its short id and its hostname, which
-   * Podman and older Docker versions add automatically.
+   * The container's hostname, if the runtime has automatically made it a network alias. Podman and older Docker
+   * versions do that. Unset if the container also has other aliases.
    */
   readonly hostname?: string
   /** The Compose project or Nomad job. */
@@ -103,8 +103,8 @@ export function parseComposeName(
 }
 
 /**
- * Returns the aliases that the operator chose. Removes the aliases that runtimes add: the short id, and a container
- * name that Compose generated. A custom container name stays, because it may also be the service name.
+ * Returns the aliases that the operator chose, without the generated ones: the short container id, and the name that
+ * Compose gave the container. A custom container name counts as chosen by the operator.
  */
 export function userDefinedAliases(
   aliases: readonly string[],

@@ -1,12 +1,12 @@
 /**
- * Changes the cluster's shared key while the cluster runs.
+ * Changes the cluster's shared key while the cluster runs. This is also how a compromised host is locked out.
  *
- * The operator gives each host the new key and a roster: the list of nodes that were members when the rotation began.
- * Each node's record carries proofs of which keys the node has. A host that has switched to the new key admits only
- * nodes that prove that key or are on the roster. The rule applies to gossiped records as well as connections. A
- * locked-out host therefore cannot return under a new identity, or through a host that has not switched.
+ * The operator gives each host the new key and a roster of the legitimate members. Each node publishes proof of which
+ * keys it has. A host with the new key admits a node only if that node has the new key too, or is on the roster. The
+ * rule applies to gossiped records as well as connections. So a compromised host cannot return under a new identity,
+ * or through a host that has not switched yet.
  *
- * A host stops accepting the old key once every node on the roster has proved the new key, left, or been evicted by the
+ * A host stops accepting the old key once every node on the roster has switched, left, or been evicted by the
  * operator.
  */
 
@@ -61,7 +61,7 @@ export class KeyRotation {
   #sharedKeyId = ''
   /** The key rotations whose old keys are still accepted, oldest first. */
   #unfinishedRotations: readonly KeyRotationSpec[] = []
-  /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
+  /** The key rotations that currently restrict admission. Each lists the nodes that were members when it began. */
   #enforcedRotations: readonly KeyRotationSpec[] = []
   /**
    * The members that the latest key rotation is still waiting for, because they have not switched to the new key.
@@ -149,9 +149,8 @@ export class KeyRotation {
   isEntryLockedOut(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // The entry is a tombstone, which says that a node has left or was evicted. Check its author only if it evicts a
-    // current member. Accept voluntary departures, expired tombstones and evictions of non-members from anybody. Those
-    // cannot force a member out, and all nodes need them in order to agree on which prefixes were freed.
+    // A locked-out node must not be able to evict a member. Any other tombstone is harmless, whoever wrote it, and all
+    // nodes need it to agree on which prefixes are free.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -181,18 +180,16 @@ export class KeyRotation {
   }
 
   /**
-   * True if `node` uses a different cluster key than this node, as happens during a key rotation.
-   *
-   * In that case the two nodes may legitimately hold different records. A rotation can exclude members from the
-   * cluster, and only a node that has switched to the new key has dropped those members' records.
+   * True if `node` uses a different cluster key than this node, as happens during a key rotation. Its records may then
+   * differ from ours, because switching to a new key can drop members.
    */
   usesDifferentKey(node: NodeId): boolean {
     return this.#nodesWithoutNewKey.has(node) || this.#nodesWithNewerKey.has(node)
   }
 
   /**
-   * Stops waiting for a node to switch to the new key, because the operator has evicted it. Automatic evictions do not
-   * call this, so a host that was merely offline can still return with the old key.
+   * Lets a key rotation finish without a node that the operator has evicted. Do not call this for automatic evictions:
+   * the host may just be offline, and would be locked out once the rotation finishes.
    */
   stopAwaiting(node: NodeId): void {
     if (this.#keyring) this.#removeAwaited(keyedHashOfNodeId(this.#keyring.key, node))
@@ -219,9 +216,8 @@ export class KeyRotation {
       this.#nodesWithoutNewKey.size > 0
     )
       return
-    // We have no records of the nodes that remain in `#awaitedMembers`, so we cannot see whether they have switched keys.
-    // Stop waiting for them once any other node has finished the rotation, because a node finishes only when nobody
-    // needs the old key.
+    // We know nothing about the remaining nodes, so rely on our peers. If any peer has finished the key rotation, then
+    // all nodes have switched.
     const hasAnotherNodeFinished = this.#nodesDoneRotating.size > 0 && this.#context.isInSync
     if (this.#awaitedMembers.size > 0 && !hasAnotherNodeFinished) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -274,9 +270,8 @@ export class KeyRotation {
     this.#awaitedMembers = indexByTag(
       [...(this.#unfinishedRotations.at(-1)?.roster ?? [])].map(placeholderForUnseenNode),
     )
-    // `#awaitedMembers` holds the nodes that still have to switch to the new key. Remove this node, and every node that an
-    // unfinished key rotation has locked out. The latest rotation's member list (roster) may still include nodes that
-    // an earlier rotation locked out.
+    // Do not wait for this node itself, or for nodes that have been locked out of the cluster. The latter will never
+    // switch to the new key.
     const lockedOut = this.#unfinishedRotations.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaitedMembers.delete(keyedHashOfNodeId(key, node))
@@ -299,8 +294,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if every enforced key rotation admits the node. To be admitted, a node must be on the rotation's roster of
-   * existing members, or have that rotation's key or a later one.
+   * True unless a key rotation has locked the node out. Each rotation admits the members that it lists, and any node
+   * that has the rotation's key or a later one.
    */
   #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
     for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {

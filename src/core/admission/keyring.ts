@@ -46,8 +46,8 @@ export interface KeyRotationProgress {
 export interface NodeAwaitingNewKey {
   readonly tag: string
   /**
-   * The id by which `starling evict` refers to this node. Normally the node id, but `unseen-<tag>` if the local agent
-   * has never seen the node's record.
+   * The id to pass to `starling evict`. If the real node id is unknown, this is a placeholder that starts with
+   * `unseen-`.
    */
   readonly id: string
   readonly name: string

@@ -122,8 +122,8 @@ export class SubnetClaimant {
   }
 
   get #dueAt(): Millis {
-    // If this node is about to choose a different subnet, wake up only for that choice. No claim should be confirmed
-    // before it.
+    // If this node is about to choose a different subnet, that is the next deadline. Claims are not confirmed until
+    // then.
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
     if (!this.#deps.store.isStored) return next
@@ -134,11 +134,10 @@ export class SubnetClaimant {
   }
 
   /**
-   * Recomputes this node's exclusions: the parts of the pools that it asks other nodes not to claim.
+   * Recomputes this node's exclusions: the address ranges that it asks other nodes not to claim.
    *
-   * `reserved` lists the prefixes that a feature has set aside. They are published as exclusions too, but this node
-   * may still claim a subnet inside them. Otherwise reservations made by other nodes could leave this node without a
-   * subnet.
+   * The exclusions include `reserved`, such as the range for service addresses. As a last resort, this node may still
+   * claim a subnet in a reserved range itself.
    */
   updateExclusions(reserved: readonly Prefix[]): void {
     const context = this.#context
@@ -282,8 +281,8 @@ export class SubnetClaimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#chooser.isExcluded(pool, claim.prefix)) {
       if (isRechooseDue) return this.#claimFreeSubnet(pool)
-      // Restart the claim's confirmation delay by setting the claim again. The conflict may disappear before we choose
-      // another subnet, and the claim must not then be confirmed immediately.
+      // We are about to choose another subnet. Reset this claim's timer, so that it cannot be confirmed in the
+      // meantime.
       this.#setClaim(claim)
       return this.#rechooseSoon()
     }
@@ -331,9 +330,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Returns how many free subnets to skip when choosing one. Other nodes that have lost a subnet conflict are about to
-   * choose too, and skipping keeps us from picking the same subnet. After waiting for `settleMs`, this node assumes
-   * that they are gone and skips none.
+   * Returns how many free subnets to leave for other nodes that are choosing at the same time. The first node takes
+   * the first free subnet, the second node the next, and so on. After `settleMs`, we stop leaving any.
    */
   #countSubnetsToSkip(pool: Pool): number {
     const { now, config } = this.#context
@@ -374,9 +372,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Postpones confirming the claim while nodes compete for subnets or this host is starved of CPU. In both cases, a
-   * rival claim may arrive late, and we could lose a subnet that we had already confirmed. Returns true if
-   * confirmation was postponed.
+   * Waits longer for rival claims before confirming ours, if many nodes are competing or this host is starved of CPU.
+   * In both cases, claims may arrive late. Returns true if confirmation was postponed.
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context
@@ -401,8 +398,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if the prefix was freed after this node claimed it, but no other node has claimed it since. This happens when
-   * a wrongly evicted node comes back before anybody takes its subnet.
+   * True if the cluster has released our prefix, but nobody else has claimed it yet. This happens when a node comes
+   * back soon after being evicted.
    */
   #isFreedAndUnclaimed({ fence, prefix }: SubnetClaim): boolean {
     const { records, ownership } = this.#deps.cluster
@@ -413,9 +410,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews this node's claim after the cluster has freed its prefix, by copying the current fence (the count of how
-   * often the prefix was freed). The claim gets a new timestamp, so it loses to any node that confirmed the prefix in
-   * the meantime.
+   * Claims our prefix again after the cluster has released it. The renewed claim counts as new, so it loses to any
+   * node that took the prefix in the meantime.
    */
   #renewClaim(own: OwnClaim): true {
     const fence = this.#deps.cluster.records.fenceOf(own.claim.prefix)

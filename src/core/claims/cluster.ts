@@ -125,8 +125,8 @@ export class ClusterState implements PrefixOwnerLookup {
       const witnessed = this.#votes.update(node, published)
       this.reevaluateHolders(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
-    // Re-evaluate the node's subnet claims and announced prefixes only if they have changed. If the node has a new
-    // name, new addresses or new tunnel settings (`hasNameOrUnderlayChanged`), re-evaluate both regardless.
+    // A change of name, address or tunnel settings affects all of the node's prefixes. Otherwise, only the changed
+    // prefixes need re-evaluation.
     const hasNameOrUnderlayChanged =
       !oldRecord ||
       !newRecord ||
@@ -309,6 +309,6 @@ const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): bo
     )
   })
 
-/** Returns the addresses that the node's containers still use in subnets that it has lost, as /32 or /128 prefixes. */
+/** Returns the addresses from the node's former subnets that its containers still use, as /32 or /128 prefixes. */
 const keptAddressPrefixes = (record: NodeRecord | undefined): Prefix[] =>
   (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)

@@ -1,6 +1,6 @@
 /**
- * Decides which node owns individual addresses in a subnet that has changed hands. The former holder lists the
- * addresses that its containers still use (`kept`), and the new holder publishes the owner of each address (`awarded`).
+ * Tracks single addresses in a subnet that has changed owner. The previous owner publishes the addresses that its
+ * containers still use (`kept`). The new owner decides which node gets each of them (`awarded`).
  */
 
 import { type Address, address } from '../ip/address.ts'
@@ -19,9 +19,8 @@ interface NodeAddressLists {
 }
 
 /**
- * When a node loses a subnet, its containers can keep their addresses. This limits how many nodes may keep addresses
- * in that way; the nodes with the lowest ids win. The limit is cluster-wide, so a host cannot get around it by
- * creating many identities.
+ * How many nodes in the whole cluster may go on using addresses in subnets that they no longer own. This bounds the
+ * state that an attacker with many node ids can create.
  */
 const keepingNodesMax = 256
 
@@ -30,26 +29,25 @@ const emptyAddressLists: NodeAddressLists = { kept: [], awarded: [] }
 export class AddressOwnerIndex {
   readonly #isPoolSubnet: (prefix: Prefix) => boolean
   /**
-   * The two address lists that each node publishes, after validation:
-   * - `kept`: addresses that the node's containers still use, although the node has lost their subnet.
-   * - `awarded`: addresses that several nodes want, and for which the node has chosen a winner.
+   * The addresses that each node publishes after a subnet has changed owner:
+   * - `kept`: the previous owner lists the addresses that its containers still use.
+   * - `awarded`: the new owner lists who gets each of those addresses.
    */
   readonly #addressListsByNode = new Map<NodeId, NodeAddressLists>()
   /**
-   * The nodes that may keep using container addresses from a subnet that they have lost. There are at most
-   * `keepingNodesMax` of them, and only their addresses appear in `#usersByAddress`.
+   * The nodes that may go on using addresses from their former subnets. There are at most `keepingNodesMax` of them.
    */
   #nodesAllowedToKeep: ReadonlySet<NodeId> = new Set()
-  /** For each address, the nodes that still use it although they have lost its subnet. */
+  /** For each address, the previous owners of its subnet that still use it. */
   readonly #usersByAddress = new Map<string, Set<NodeId>>()
   /**
-   * A subnet's owner decides which node may use each contested address in the subnet. This map holds those decisions:
-   * address → deciding node → node that gets the address.
+   * Who has assigned each address to whom: address → assigning node → assignee. Several nodes may have made an
+   * assignment, because the subnet's owner can change.
    */
   readonly #decisionsByAddress = new Map<string, Map<NodeId, NodeId>>()
   /**
-   * Former subnet owners that have left or been evicted. An owner decides which node may use each contested address in
-   * its subnet. Its decisions stay valid until another node takes the subnet over, so we must remember it.
+   * Subnet owners that have left or been evicted. Their address assignments stay valid until the subnet has a new
+   * owner.
    */
   readonly #departedOwners = new Set<NodeId>()
 
@@ -63,11 +61,8 @@ export class AddressOwnerIndex {
   }
 
   /**
-   * Indexes two lists of addresses that the node `origin` publishes:
-   * - `kept`: addresses that it still uses in subnets that it has lost.
-   * - `awarded`: addresses for which it has chosen the owning node.
-   *
-   * If `body` is undefined, removes the node's entries. Returns the addresses whose owner may have changed.
+   * Updates the index from a node's record, or removes the node if `body` is undefined. Returns the addresses whose
+   * owner may have changed.
    */
   update(origin: NodeId, body: RecordOrTombstone | undefined): Address[] {
     const before = this.#addressListsByNode.get(origin) ?? emptyAddressLists
@@ -119,10 +114,7 @@ export class AddressOwnerIndex {
     return this.#decisionsByAddress.get(text)?.get(holder)
   }
 
-  /**
-   * Returns the node that may use the address, as decided by a former owner of the address's subnet. Only owners that
-   * are no longer in the cluster are considered.
-   */
+  /** Returns the node to which the subnet's owner had assigned this address before leaving the cluster. */
   ownerChosenByDeparted({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#decisionsByAddress.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#departedOwners.has(author)).sort()[0]
@@ -130,12 +122,11 @@ export class AddressOwnerIndex {
   }
 
   /**
-   * Decides where to route a single address after its subnet has passed to another node. Containers on several nodes
-   * may still be using the address. The first rule that applies wins:
-   * 1. The subnet's holder has awarded the address to one of those nodes. If the holder has left the cluster, its last
-   *    award still counts.
-   * 2. There is no live holder to decide, so the node with the lowest id gets the address.
-   * 3. The holder has not decided yet, so each of those nodes routes the address to itself.
+   * Decides where to route an address that containers on several nodes may be using, because its subnet has changed
+   * owner:
+   * 1. If the subnet's owner has chosen a node, use that node. The choice stands even after the owner leaves.
+   * 2. Otherwise, if the subnet has no live owner, use the node with the lowest id.
+   * 3. Otherwise, each node routes the address to its own container until the owner decides.
    */
   resolveOwner(
     prefix: Prefix,
@@ -155,9 +146,8 @@ export class AddressOwnerIndex {
   }
 
   /**
-   * Returns the valid parts of two address lists in a record or tombstone:
-   * - `kept`, the addresses that the node still uses in subnets that it has lost, must be inside our pools.
-   * - `awarded`, the addresses whose owner the node has chosen, must be inside subnets that it claims.
+   * Returns a record's address lists without the invalid entries. Addresses in `kept` must be inside our pools, and
+   * those in `awarded` must be inside the node's own subnets.
    */
   #validAddressListsOf(body: RecordOrTombstone): NodeAddressLists {
     const record = body.kind === 'record' ? body : body.ended.body
@@ -194,9 +184,8 @@ export class AddressOwnerIndex {
   }
 
   /**
-   * Updates the index of kept addresses, which a node goes on using after it has lost their subnet. At most
-   * `keepingNodesMax` nodes are indexed. Those with the lowest ids are chosen, so that the result does not depend on the
-   * order in which records arrived.
+   * Updates the index of addresses that nodes still use in subnets that they no longer own. To bound its size, the
+   * index covers only the `keepingNodesMax` nodes with the lowest ids. Choosing by id gives every host the same index.
    */
   #updateKeptIndex(origin: NodeId, before: NodeAddressLists, touched: Map<string, Address>): void {
     const keeping = [...this.#addressListsByNode].filter(([, { kept }]) => kept.length > 0)

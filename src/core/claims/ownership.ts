@@ -1,13 +1,15 @@
 /**
  * Resolves conflicts between overlapping subnet claims, to find the holder of each prefix.
  *
- * Claims are ranked by the rules in `ClaimPrecedenceRule`: the first rule that distinguishes two claims decides. A claim
- * wins unless it overlaps a higher-ranking winner. Winners therefore never overlap, and a claim without a rival always
- * wins.
+ * Claims are ranked by the rules in `ClaimPrecedenceRule`: the first rule that distinguishes two claims decides. A
+ * claim wins unless it overlaps a higher-ranking winner. Winners therefore never overlap, and a claim without a rival
+ * always wins.
  *
- * All nodes converge on the same holders, because the rules depend only on shared data: the records, the pools and the
- * operator's certificates. The one exception, the `held` rule, applies only temporarily. After a change, only the
- * claims that it can affect are re-evaluated.
+ * All nodes converge on the same holders, because the rules depend on shared data: the records, the pools and the
+ * operator's certificates. A node relies on its own observations only briefly, to protect a long-time holder during a
+ * vote.
+ *
+ * After a change, only the affected claims are re-evaluated.
  */
 
 import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
@@ -130,9 +132,8 @@ export class PrefixOwnership {
     const wasClaimed = this.#resolvedByPrefix.has(prefix.text)
     const slot = this.#poolClaims.get(prefix)
     this.#resolveClaimsOn(slot ? [slot] : [], evaluated)
-    // Re-evaluate the overlapping claims in `#foreignClaims` only if this subnet has just become claimed or unclaimed.
-    // `#foreignClaims` holds claims to prefixes that are not subnets of our pools. They always lose to a claim on a pool
-    // subnet, so it does not matter which node claims the subnet.
+    // Stop here unless the subnet has gone from free to claimed, or back. Only that can change the outcome of the
+    // overlapping claims below, which lose to any claim on the subnet.
     if (wasClaimed === (slot !== undefined)) return
     for (const other of [...this.#foreignClaims.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -188,8 +189,8 @@ export interface ClaimWithOwner {
 
 export interface ResolvedClaim extends ClaimWithOwner {
   /**
-   * `yielding` and `fenced` both mean that the claim lost. A `fenced` claim is also outdated: it was made before the
-   * prefix was last freed.
+   * `winner` owns the prefix. `yielding` lost to another claim. `fenced` lost, and is stale: the cluster has released
+   * the prefix since the claim was made.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
@@ -219,8 +220,8 @@ export interface ClaimRankingRules {
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: ClaimWithOwner): boolean
   /**
-   * True if the claimant has held the prefix for a long time. If so, its claim is protected against rivals until other
-   * nodes have voted on who holds the prefix.
+   * True if the node has held the prefix for a long time. A rival can then take the prefix only through a vote of the
+   * other nodes.
    */
   isProtected(owned: ClaimWithOwner): boolean
   /**
@@ -231,14 +232,14 @@ export interface ClaimRankingRules {
 }
 
 /**
- * Ranks overlapping claims, and marks each as a winner or a loser. Other nodes' votes on who held a prefix outweigh the
- * claim's own fields, such as its timestamp.
+ * Ranks overlapping claims, and marks each as a winner or a loser.
  *
- * Each prefix has a fence: a counter of how often the prefix was freed. A claim carries the value at the time when it
- * was made. A claim with an outdated value ranks lower, but still wins if it has no rival. Too high a value gives no
- * advantage, because an attacker could otherwise win every prefix.
+ * Other nodes' votes count most. The claims' own fields, such as their timestamps, come next.
  *
- * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
+ * One of those fields is a fencing token, which increases each time the prefix is released. A claim with a stale token
+ * loses to a current one. An inflated token gives no advantage, so an attacker cannot exploit it.
+ *
+ * `isTaken` tells whether a prefix already belongs to a claim outside `claims`.
  */
 export function resolveClaims(
   claims: Iterable<ClaimWithOwner>,
@@ -257,9 +258,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Record the rule by which this claim lost. The rule is `pool` if the claim overlaps a subnet that a node has
-    // claimed from our address pools (`overlapsPoolClaim`). Claims on pool subnets are resolved separately, and always beat other
-    // claims.
+    // Record why this claim lost. `pool` means that its prefix does not fit our pool configuration, and overlaps a
+    // claim that does.
     const lostBy =
       overlapsPoolClaim || !before ? 'pool' : (findDecidingRule(before, each)?.rule ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }

@@ -61,11 +61,11 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet. A subnet that was assigned or offered to this node comes first. Otherwise, the first `skipCount`
-   * free subnets are skipped.
+   * Returns a free subnet, preferably one that was set aside for this node. Otherwise, leaves the first `skipCount`
+   * free subnets to other nodes and takes the next.
    *
-   * Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that other nodes
-   * have excluded, or that overlap a claim from a different pool.
+   * Never picks a subnet that is reserved for another node. If possible, also avoids subnets that conflict with other
+   * nodes' networks or pools.
    */
   findFree(pool: Pool, skipCount: number): Prefix | undefined {
     for (const shareMax of exclusionShareLimits) {
@@ -153,8 +153,8 @@ export class SubnetChooser {
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#otherRecordsWithExclusions.flatMap(({ exclusions, kept }) => {
-      // Avoid the ranges that another node cannot route (`exclusions`). Also avoid subnets that it has lost, but in
-      // which its containers still have addresses (`kept`).
+      // Avoid the ranges that another node cannot route (`exclusions`), and any former subnet that its containers
+      // still use (`kept`).
       const inUse = kept.map(({ prefix }) => prefix)
       return [exclusions, inUse].flatMap((each) => exclusionsThatApplyToPool(each, pool, shareMax))
     })

@@ -89,11 +89,11 @@ export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool):
 }
 
 /**
- * Returns the pool's subnets that overlap this host's own addresses and routes (`localNetworks`). The result is merged and
- * sorted.
+ * Returns the pool's subnets that overlap this host's own networks, merged and sorted.
  *
- * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are
- * more specific. A prefix inside one of this node's subnets (`ownSubnets`) cannot be claimed by others anyway.
+ * Two kinds of network are harmless, and are ignored:
+ * - a network that covers the whole pool, because our more specific routes win;
+ * - a network inside `ownSubnets`, because this node already owns that range.
  */
 export function subnetsOverlappingHostNetworks(
   pool: Pool,

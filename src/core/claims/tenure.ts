@@ -1,10 +1,11 @@
 /**
- * Protects long-standing holders of prefixes against rival claims, whose timestamps could be forged.
+ * Stops an attacker from stealing a prefix with a backdated claim.
  *
- * Each node tracks who holds each prefix, and since when. If a rival would displace a holder of at least `tenureMs`,
- * the node votes for the holder by publishing a witness report. It then protects the holder for another `tenureMs`,
- * which gives the other nodes time to vote. The protection ends early if most established nodes vote for a different
- * holder. In the end, the claim with the most votes wins on every node.
+ * Each node observes for itself who holds each prefix. A holder becomes established after `tenureMs`. If a rival claim
+ * would displace an established holder, the node publishes a vote for the holder.
+ *
+ * While the votes come in, the node keeps treating the holder as the winner. That lasts for another `tenureMs`, or
+ * until a majority votes otherwise. In the end, the claim with the most votes wins on every node.
  */
 
 import type { Prefix } from '../ip/prefix.ts'
@@ -88,9 +89,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Restores state after a restart. `earlierVotes` holds this node's earlier votes on who holds each contested prefix.
-   * All nodes known before the restart are treated as long-time members. Unchallenged holders are treated as having
-   * always held their prefixes.
+   * Restores state after a restart. Timestamps are not stored, so every known node and every undisputed claim counts
+   * as old. `earlierVotes` says whom this node supported in disputes over prefixes.
    */
   restore(earlierVotes: readonly VoteOnPrefixHolder[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
@@ -100,9 +100,8 @@ export class PrefixHolderTracker {
       this.#observedHolders.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#observedHolders) {
-      // After a restart, assume that the prefix's holder has held it long enough to be protected against rivals. Do
-      // not assume so if another node claims the prefix too. In that case, the only evidence of the earlier holder is
-      // the report that this node published before the restart, which the loop above restores.
+      // After a restart, treat undisputed holders as long-established. For a disputed prefix, rely instead on our
+      // earlier vote, which the loop above has restored.
       if (this.#ownVotes.has(text) || !this.#isSoleClaimant(text, holder)) continue
       this.#observedHolders.set(text, { holder, since, isRestored: true })
     }
@@ -185,8 +184,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Checks whether another node is trying to take the prefix from a node that has held it for a long time. Conflicts
-   * of this kind are settled by vote. Returns the conflict if the holder needs our vote to keep the prefix.
+   * Returns the dispute over this prefix, if this node should vote in it. Nodes vote to protect a prefix's long-time
+   * holder from a challenger.
    */
   #findConflictNeedingVote(prefix: Prefix, now: Millis): ContestedClaim | undefined {
     const standings = this.#deps.ownership.rankedClaims(prefix)
@@ -213,9 +212,8 @@ export class PrefixHolderTracker {
   /**
    * True if `holder` has rivals for the prefix, and all of them are about to be evicted.
    *
-   * In that case `holder` must keep its priority until this node has evicted the rivals. Peers may evict them sooner,
-   * and then stop voting for `holder`. Without the priority, this node could then give the prefix to one of the
-   * rivals.
+   * We must keep protecting the holder until the evictions take effect here. Peers that are ahead of us already see no
+   * conflict, and have withdrawn their support.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)
@@ -232,9 +230,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * When several nodes claim a prefix, the other nodes vote on who held it before the conflict. Returns true if one of
-   * the rivals of `holder` has a majority, so that there is no point in waiting for more votes. Only nodes that we
-   * have known for at least `tenureMs` count as voters.
+   * True if the vote on a disputed prefix is already decided, because a majority supports a node other than `holder`.
+   * Recently joined nodes have no vote.
    */
   #hasRivalWithMajority(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, voters] of this.#deps.votes.votersByHolder(prefix)) {

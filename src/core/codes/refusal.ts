@@ -15,10 +15,7 @@ export type RouteRefusalReason =
    * host.
    */
   | 'same-address'
-  /**
-   * Another program on this host has a route inside an address pool, and the prefix would capture part of that route's
-   * traffic.
-   */
+  /** Our route would take traffic away from another program's route inside an address pool. */
   | 'local-network'
   /** The announcing host advertises no address of this family to route through. */
   | 'no-next-hop'

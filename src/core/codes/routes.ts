@@ -159,7 +159,7 @@ export const routeEventDefinitions = {
       ),
     check: '`starling routes`',
   }),
-  /** This node announces an extra prefix that no other node accepts. */
+  /** This node announces a route that no other node accepts. */
   'announcement-refused': defineProblem<{
     prefix: string
     why: 'inside-subnet' | 'inside-pool' | 'inside-extra'
@@ -211,8 +211,8 @@ function adviceForDockerBridge(route = ''): string | undefined {
  */
 function adviceForShadowedRoute(note: ShadowedRoute): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
-  // The suggested `ip rule` has no priority, so the kernel inserts it before the existing rules. `suppress_prefixlength
-  // 0` makes it ignore default routes, so that other traffic still reaches those rules.
+  // Suggest a routing rule that looks up our table first. (By default, `ip rule add` puts a new rule first.)
+  // `suppress_prefixlength 0` skips default routes, so other traffic is not affected.
   const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
   if (by.startsWith('no route'))
     return `a rule or a route may reject these packets (ip rule, ip route show table all); to skip a rule, run: ${rule}`

@@ -21,8 +21,7 @@ interface FullPool {
   readonly wider: string
   readonly prefixLength: number
   /**
-   * The IPv6 pool if the full pool is IPv4, and vice versa. One setting holds both pools, so the `starling set`
-   * command that we suggest must repeat this pool unchanged.
+   * The pool of the other IP family, if there is one. The `starling set` command that we suggest must list both pools.
    */
   readonly other?: { readonly pool: string; readonly prefixLength: number }
 }

@@ -51,8 +51,8 @@ export function answerBucketDigests(
     (part, index, parts) => ({
       type: 'summary',
       buckets: part.map(([bucket]) => bucket),
-      // Each stamp tells the peer which version of an entry this node has. If a single bucket has more stamps than fit
-      // in a message, drop the excess. At worst, the peer then sends entries that this node already has.
+      // Tell the peer which versions we have, as many as fit in the message. Truncating is safe: at worst, the peer
+      // sends entries that we already have.
       stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
       last: index === parts.length - 1,
     }),
@@ -101,8 +101,7 @@ export function buildDeltaMessages(
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
-  // Deduplicate by hash, so that no tombstone is sent twice. `give` can refer to the same tombstone by two ids: the id
-  // of the departed node, and the id of a prefix that its departure freed.
+  // Deduplicate by hash. A tombstone can be requested twice: by its node's id, and by a prefix that the node owned.
   const byHash = new Map<string, SignedEntryWithTtl>()
   for (const id of exchange.give) {
     const item = records.entryWithTtl(id, now)

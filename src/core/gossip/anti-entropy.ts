@@ -43,10 +43,9 @@ import type { JoinSponsor } from './sponsor.ts'
 const mismatchGraceMs = 1_000
 const earlyRoundDelayMs = 200
 /**
- * How long to tolerate a peer's digest differing from ours, if only container lists have changed. The lists are part
- * of the node records, so digests differ constantly while containers start and stop. Both periods start when the
- * digests last matched:
- * - `deferCompareMs`: how long this node may put off comparing records with the peer.
+ * While containers start and stop, nodes' digests differ all the time, which is harmless. So after the last match, we
+ * tolerate such differences for a while:
+ * - `deferCompareMs`: how long we put off comparing records with the peer.
  * - `countsAsInSyncMs`: how long the peer still counts as in sync.
  */
 const listChurnTolerance = { deferCompareMs: 20_000, countsAsInSyncMs: 60_000 }
@@ -250,8 +249,8 @@ export class AntiEntropy {
       case 'buckets':
         return this.#sendReplies(peer, answerBucketDigests(records, message.buckets))
       case 'summary':
-        // Answer the peer, but do not mark our initial synchronization as complete. The peer started this exchange, so
-        // we cannot tell when all of its entries have arrived.
+        // Just answer. An exchange that the peer started does not count as our initial sync, because only the
+        // initiator is told when it ends.
         return this.#sendReplies(peer, buildReplyToSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)

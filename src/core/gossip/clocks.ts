@@ -30,11 +30,10 @@ export class PeerClockOffsets {
   #cachedMedian: number | undefined
 
   /**
-   * Records a peer's clock offset. Returns true if this node should send its own time to the peer, which happens in
-   * two cases:
-   * - Our first reading shows the peer far behind, perhaps because its message was delayed. Sending our time asks the
-   *   peer for a second reading.
-   * - The peer is asking us for a second reading.
+   * Records a peer's clock offset. Returns true if we should reply with our own time.
+   *
+   * A delayed message makes a clock look slow. So if either side's first reading is far behind, the two exchange their
+   * times once more.
    */
   recordOffset(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#readings.get(peer)
@@ -51,10 +50,8 @@ export class PeerClockOffsets {
   }
 
   /**
-   * True if the peer's clock appears to be behind, which may just mean that its messages were delayed.
-   *
-   * Compares the peer with whichever known clock is furthest ahead. The median would be a poor reference, because
-   * delays can make most clocks appear behind.
+   * True if the peer's clock appears to be behind the fastest clock that we know. The fastest is the best reference,
+   * because message delays only ever make clocks look slower.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

@@ -22,9 +22,8 @@ import type { RecordPublisher } from './publisher.ts'
 const fastProbeIntervalMs = 1_000
 const slowProbeIntervalMs = 10_000
 /**
- * This host probes any suspected clone (another host with this node's identity). It concludes that the clone is absent
- * after this many failed probes, depending on how they fail. Repeating the probe gives a clone whose agent is
- * restarting a few seconds to answer.
+ * How many probes must fail before we conclude that no clone of this host is running, by kind of failure. The repeats
+ * give a restarting agent time to answer.
  */
 const suspectedCloneProbes = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
@@ -38,9 +37,8 @@ const confirmedCloneProbes = 6
  */
 const cloneTimeoutMs = 3 * slowProbeIntervalMs
 /**
- * A host that appears at new IP addresses may have moved, or may be a clone of the original machine. It counts as
- * having moved after this many `tenureMs` periods (a minute each by default). Until then, it gives up the node's
- * identity if the original turns up at the old addresses.
+ * A host that starts with new IP addresses may have moved, or may be a clone. For this many `tenureMs` periods (ten
+ * minutes by default), it yields to any host that has its identity at the old addresses.
  */
 const tenuresUntilMoved = 10
 
@@ -123,8 +121,8 @@ export class DuplicateIdentityGuard {
       return publisher.refute(foreign, 'eviction')
     }
     if (areDisjoint(foreign.nextHops, nextHops)) {
-      // Another host is using this node's id. If that host is the clone and we are the original, publish a newer
-      // record. The clone stops using the id when it receives our record.
+      // Another host is using this node's id. If we know that we are the original, publish a newer record to make it
+      // stop.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#startProbingRival(foreign)
     }
@@ -161,17 +159,16 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. After an IP address change, this host remembers its old addresses until peers have
-   * had time to see the new ones (`#moveTimer`). Time without peers does not count, so the timer restarts when the
-   * first peer connects.
+   * Called when a peer connects. `#moveTimer` gives peers time to learn this host's new IP address, so restart it if
+   * we had no peers until now.
    */
   handleConnect(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#restartMoveTimer()
   }
 
   /**
-   * Forgets this host's previous IP addresses, once the cluster has seen it at its new ones for long enough. If the
-   * host has no peers or is not ready, the wait restarts instead.
+   * Forgets this host's previous IP addresses, now that peers have had time to learn the new addresses. If the host
+   * has no peers or is not ready, restarts the timer instead.
    */
   #completeMove(): void {
     const { own, peers } = this.#deps
@@ -236,9 +233,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when another host that used this node's identity has disappeared, and this host takes over. Raises our
-   * `addressChangeCount` (the node's count of address changes) to that host's count. With a lower count, this host would look like
-   * an outdated clone.
+   * Takes over the node's identity from a clone that has disappeared. Of two clones, the one with the higher
+   * `addressChangeCount` wins, so we inherit the count too.
    */
   #takeOverFrom({ moves: addressChangeCount = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps

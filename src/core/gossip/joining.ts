@@ -114,14 +114,14 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if the problem concerns a seed (a host to join through) that is no longer in the cluster. Problems with
-   * former seeds can be ignored. The seed may have left, or a key rotation may have locked it out.
+   * True if the problem can be ignored, because it is about a seed host that has left the cluster or has been locked
+   * out of it.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
-    // An unreachable seed may have left the cluster. But a seed is known to still exist if it was discovered on the
-    // LAN (`heard`) or the orchestrator lists it, so return false in those cases.
+    // We assume that an unreachable seed has left the cluster, unless it was discovered on the LAN (`heard`) or the
+    // orchestrator still lists it.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false
@@ -130,8 +130,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node: it has another node's record, or it was on the member list of a key
-   * rotation. The second check is needed because a rotation erases the records of the nodes that it locks out.
+   * True if this node has ever been in a cluster with other nodes. A key rotation may have erased their records, so
+   * having taken part in a rotation also counts.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps

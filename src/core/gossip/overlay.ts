@@ -50,8 +50,8 @@ const pairHash = (a: NodeId, b: NodeId): number =>
   a < b ? fnv1aWithFinalizer(a + b) : fnv1aWithFinalizer(b + a)
 
 /**
- * Delay before an unneeded connection is closed. It lets a new node stay connected to the host that it joined through
- * until it has overlay neighbours. It also avoids reconnecting when nodes come and go.
+ * How long to keep a connection that is no longer needed. The delay gives a new node time to find other peers, and
+ * avoids reconnecting when nodes come and go.
  */
 const closeUnneededDelayMs = 20_000
 /**
@@ -211,8 +211,8 @@ export class PeerOverlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isBehindNat(node) === sites.isBehindNat(self) ? 'alike' : 'others',
     )
-    // Nodes on separate LANs behind the same public address cannot connect to each other. If this node has a peer like
-    // that, stay connected to a relay. The two nodes coordinate their path tests through the relay.
+    // Two nodes may share a public address, yet be on separate LANs. If that applies to us, stay connected to a relay,
+    // so that the two agents can still talk.
     const isSplit = alike.some((node) => sites.isBehindNat(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => monitoredNodes.has(node) || relays.includes(node)

@@ -18,7 +18,7 @@ import type { Timer } from '../step/timer.ts'
  * record.
  */
 const publishIntervalMsMin = 20
-/** Minimum time between two publications of this node's votes on who holds contested prefixes. */
+/** Nodes settle disputes over prefixes by voting. This node publishes its votes at most this often. */
 const voteIntervalMsMin = 10_000
 const voteJitterMs = 500
 /**
@@ -78,8 +78,8 @@ export class RecordPublisher {
   }
 
   /**
-   * True if all changes to this node's record have been published, which means that other nodes can see and contest
-   * its subnet claims. Also true if nothing has been published yet.
+   * True unless an update to this node's published record is pending. Before the first publication, there is nothing
+   * to update.
    */
   get isFullyPublished(): boolean {
     const isPending = this.#isAwaitingDiskWrite || this.#publishTimer.isSet
@@ -136,10 +136,10 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's votes on which node held each contested prefix first.
+   * Publishes this node's votes in disputes over prefixes.
    *
-   * In a large cluster, votes spread by anti-entropy rather than gossip. Gossip would let an attacker flood the
-   * cluster just by contesting a prefix: all nodes would vote at once, and each vote would be delivered several times.
+   * All nodes vote at the same time, so gossiping the votes could flood a large cluster. Large clusters leave them to
+   * the periodic anti-entropy instead.
    */
   #publishVotes(): void {
     this.#votesPublishedAt = this.#context.now
@@ -163,8 +163,8 @@ export class RecordPublisher {
    */
   refute(foreign: RecordOrTombstone, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // `foreign` may come from another host that uses our node id. Gossip would not deliver our new record to that
-    // host, so spread the record by anti-entropy as well.
+    // Another host may be using our node id. Gossip never delivers a message to its own author's id, so send our
+    // record by anti-entropy too.
     this.#deps.scheduleEarlyRound()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

@@ -34,8 +34,8 @@ import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
 /**
- * Rate limits on forwarding node records by gossip. `lists` applies if only a record's container lists changed, and
- * `news` otherwise. The limits are separate so that container churn cannot delay route changes.
+ * Rate limits on forwarding gossip. `lists` limits updates about containers, and `news` limits all other updates. They
+ * are separate so that container churn cannot delay route changes.
  */
 const forwardingRateLimits = {
   news: { burst: 16, perMinute: 16 * 60 },
@@ -191,10 +191,8 @@ export class GossipEntryReceiver {
   }
 
   /**
-   * Rate-limits the gossip of records in which only the container lists changed. Returns true, meaning "do not
-   * forward", in two cases:
-   * - The rate limit that all nodes' records share is exceeded.
-   * - The record's author publishes too often. This keeps one node from using up the shared limit.
+   * True if a gossiped update about containers must not be forwarded. There is a limit for the whole cluster, and one
+   * for each node, so that a single node cannot use up the cluster's limit.
    */
   #exceedsListsRateLimit({ body, envelope }: SignedEntry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
@@ -229,8 +227,7 @@ export class GossipEntryReceiver {
       return { verdict: 'ignore', hasChangedState: false }
     }
     const known = records.get(config.self)
-    // Merge even an outdated entry. If it is an eviction, it carries counters of how many times each prefix has been
-    // freed, and all nodes must agree on those counters.
+    // Merge even an outdated entry. An old eviction still tells us that the evicted node's prefixes were released.
     const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handleForeignEntry(body)
@@ -331,9 +328,8 @@ export function validateReceivedEntry(
   const ended = validateRecordClaims(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // Accept an eviction that is older than the node's current record. It is harmless, because the newer record keeps
-  // the node in the cluster. It is also needed: an eviction carries counts of how often each prefix has been freed,
-  // and all nodes must agree on those counts.
+  // Accept an eviction even if it is older than the node's current record. The node stays in the cluster. But the
+  // eviction also released the node's prefixes, and all nodes must learn of that.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.

@@ -54,10 +54,8 @@ export class JoinSponsor {
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * The digest that our records had when we last sent each of two messages. Neither message is repeated until the
-   * digest changes.
-   * - `#lastPolledDigest`: the request for the peers' digests.
-   * - `#lastAgreedDigest`: the notice to joining peers that all nodes agree.
+   * Our digest when we last polled our peers, and when we last told joining peers that all nodes agree. We repeat
+   * neither message until the digest changes.
    */
   #lastPolledDigest = ''
   #lastAgreedDigest = ''
@@ -96,21 +94,17 @@ export class JoinSponsor {
   }
 
   handleRecordChange({ node, before, after }: RecordChange): void {
-    // Records are relayed only while a peer is joining the cluster. The timer is always set during a join, so an unset
-    // timer means that there is nothing to relay.
+    // The timer runs only while we are helping a peer to join. At other times, there is nothing to do.
     if (!this.#timer.isSet) return
     const { config, currentSender, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offeredSubnets.delete(node)
-    // We relay records to help nodes that are joining. A previously unknown node that already has a confirmed subnet
-    // is not joining, but comes from another partition. It has its own connections, so stop relaying for it.
+    // A new peer that already has a confirmed subnet is not joining: it comes from another partition. It does not need
+    // us to relay records.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#stopSponsoring(node)
     this.#timer.dueBy(Math.max(now, this.#lastRelayedAt + relayIntervalMs))
-    // Choose the peers to relay the record to:
-    // - This node's own record is not relayed, because gossip delivers it to all peers.
-    // - A record from a joining peer goes to all peers if the cluster is small enough for a full mesh. In a larger
-    //   cluster, gossip spreads it.
-    // - In all other cases, the record goes only to the joining peers.
+    // Relay other nodes' records to the joining peers. In a small cluster, also relay a joining peer's record to all
+    // other peers. Gossip takes care of everything else, including our own record.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll =

@@ -88,8 +88,8 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
   }
 
   /**
-   * Sets the bridge's gateway addresses. `kept` lists subnets that this node has lost but that its containers still
-   * use. Their gateways stay on the bridge as /32 or /128 addresses, so that they create no subnet route.
+   * Sets the bridge's gateway addresses. `kept` lists former subnets that local containers still use. Their gateways
+   * stay on the bridge, but as /32 or /128, so that the kernel does not route the whole subnet there.
    */
   setGatewaySubnets({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
     const { bridge: link } = this.#context.config

@@ -62,10 +62,7 @@ export class KernelAccessForFeatures {
     return this.#kernel.router.locals.prefixesUsedByHost(pool)
   }
 
-  /**
-   * Has the agent keep an nftables table in the state that `resource` describes. The table must be one that the
-   * feature has declared.
-   */
+  /** Keeps an nftables table in the state that `resource` describes. The feature must have declared the table. */
   maintainTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }

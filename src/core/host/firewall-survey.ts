@@ -77,8 +77,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#buildSurveyRequest(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // Return `undecided` until the first firewall check is needed, so that the reconciler does nothing. Returning
-    // undefined would request a cleanup. None is needed, even after a restart, because checks only read the firewall.
+    // `undecided` tells the reconciler to do nothing. That is right until the first check is requested, because checks
+    // only read the firewall and leave nothing to clean up.
     return this.#wasDesired ? survey : 'undecided'
   }
 

@@ -37,9 +37,8 @@ export interface FirewallDeps {
 }
 
 /**
- * Creates the resource that masquerades traffic leaving the cluster. Only destinations that belong to a node are
- * exempt. The rest of the pool is masqueraded too, because it may overlap the LAN, whose hosts have no route back to
- * containers.
+ * Creates the rules that masquerade traffic leaving the cluster. That includes traffic to unclaimed addresses in the
+ * pool: those may belong to LAN hosts, which have no route back to containers.
  */
 export function createMasqueradeResource(
   context: AgentContext,
@@ -113,9 +112,8 @@ export function createTunnelGuardResource(
     const sources = subnets()
     const announced = extraPrefixes()
     const untracked = survey.untrackedFamilies(tunnel.port)
-    // The tunnel's source NAT uses these gateway addresses. If starling manages no bridge, disable the NAT by leaving
-    // the list empty. Without a bridge, the rules cannot tell a sender outside the cluster from a container that
-    // spoofs its address.
+    // The tunnel's source NAT uses the bridge's addresses. Without a bridge, disable the NAT, because it would also
+    // hide spoofed addresses from containers.
     const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
       const { allowedTunnelSenders } = paths

@@ -79,7 +79,7 @@ export class HostKernelResources {
     }
     this.activity = new PathActivityMonitor(context, shared)
     // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
-    // behind. An enabled feature overrides this default by calling `keepTable`.
+    // behind. An enabled feature overrides this default by calling `maintainTable`.
     const featureTables = (context.config.featureTables ?? []).map((table) => [
       table.name,
       nftTableResource(context, table, () => undefined),
@@ -148,8 +148,8 @@ export class HostKernelResources {
   }
 
   /**
-   * Keeps the bridge working as the gateway for `subnets`. This node has lost those subnets to another node, but local
-   * containers still use them. `proxyConfig` configures proxy ARP and proxy NDP on the bridge.
+   * Keeps the bridge working as a gateway for containers in this node's former subnets. `proxyConfig` configures proxy
+   * ARP and proxy NDP on the bridge.
    */
   keepGatewaysFor(subnets: readonly Prefix[], proxyConfig: NeighbourProxyConfig): void {
     this.#lostSubnetsInUse = subnets

@@ -37,7 +37,7 @@ export class HostKernel {
   readonly #eventHandler: KernelEventHandler
   readonly #resyncTimer: Timer
   /**
-   * The revision of `router.reachable` (the other nodes' prefixes that this host may route to) at the last firewall
+   * The revision of `router.reachablePrefixes` (the other nodes' prefixes that this host may route to) at the last firewall
    * update.
    */
   #reachableRevision = 0
@@ -125,9 +125,8 @@ export class HostKernel {
   }
 
   /**
-   * Allows stale routes to be removed. Called once this node is in sync with the cluster, because only then can it
-   * tell which routes are stale. Stale routes from an earlier run are removed as soon as the kernel's routing table
-   * has been read.
+   * Allows stale routes to be removed, including those from an earlier run. Called once this node is in sync with the
+   * cluster, because only then can it tell which routes are stale.
    */
   allowRemovals(): void {
     this.router.mode = 'active'

@@ -73,8 +73,8 @@ export function createKillSwitchResource(
     deliveries = [...sources, ...announced].flatMap((prefix) => {
       const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
       const holders = router.locals.linksAttachedTo(prefix)
-      // The prefix is not on any interface right now, for example because a LAN interface has lost its address. Keep
-      // its previous firewall rule, so that packets to the prefix do not leak via the default route.
+      // The prefix is temporarily on no interface, for example after a link lost its address. Keep restricting its
+      // packets to the previous interface, or they would leak via the default route.
       if (!isOnBridge && holders.length === 0)
         return deliveries.filter((one) => one.prefix.text === prefix.text)
       if (isOnBridge && !sources.includes(prefix)) return []
@@ -85,8 +85,8 @@ export function createKillSwitchResource(
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.advertised
-    // Behind NAT, keep connection tracking on for the WireGuard port (0 exempts no port). The firewall of a host
-    // behind NAT usually accepts only replies on tracked connections, so it would drop untracked WireGuard packets.
+    // Decide whether WireGuard's port can bypass connection tracking; 0 means that it cannot. A host behind NAT needs
+    // tracking, because its firewall usually accepts only replies to tracked connections.
     const untrackedPort =
       !ownUnderlay?.nat && survey.untrackedFamilies(port).length === 2 ? port : 0
     const compute = (): DesiredKillSwitchState => {

@@ -42,8 +42,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the kernel lookups needed to check the routes to this host's own prefixes. Skips prefixes that are not
-   * directly connected, because only the operator knows how those should be routed.
+   * Returns the route lookups that check this host's own prefixes. Skips a prefix that lies behind a router, because
+   * only the operator knows the correct route for it.
    */
   takeDueLookups(): EffectiveRouteQuery[] {
     if (!this.isStale) return []
@@ -76,8 +76,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the problem that a route lookup reveals, if any. A missing route is not a problem if its interface has no
-   * carrier, as with an empty bridge. The kernel may ignore routes on those interfaces.
+   * Returns the problem that a route lookup reveals, if any. A failed lookup is normal if the interface has no
+   * carrier, as with an empty bridge.
    */
   #problemOf({ question, use }: EffectiveRouteResult): Problem | undefined {
     const { prefix } = question.key

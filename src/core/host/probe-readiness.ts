@@ -27,8 +27,8 @@ export function checkPathCanBeProbed(
   const wouldLoopIntoTunnel =
     candidate.kind === 'vxlan' &&
     rib.covering(candidate.far).some((prefix) => paths.routeTargetFor(prefix))
-  // Probes are sent to the peer's gateway address. If this host has the same address, they would be delivered locally.
-  // That happens when this host has lost the subnet to the peer, but still has containers in it.
+  // Probes are sent to the peer's bridge address. After a subnet conflict, our own bridge may have that address too,
+  // and the probes would never leave this host.
   const isLocal = host.hasAddress(gatewayOf(subnet)) && !path.sharesGateway
   if (wouldLoopIntoTunnel || isLocal || checks.usage.whyUnused(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)
@@ -52,8 +52,8 @@ function canProbesPass(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // `peers` is undefined just after the agent restarts, until the WireGuard device has been read. Assume that the
-    // device still has this peer from before the restart, unless the probe is trying a new endpoint.
+    // Just after a restart, we have not read WireGuard's `peers` yet. Assume that the peer is still configured. That
+    // cannot be so if we are trying a new endpoint.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

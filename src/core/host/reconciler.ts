@@ -165,8 +165,8 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // The other program may have damaged our firewall rules, so recheck all our nftables tables, unless we use no
-    // rules at all. Recheck even the disabled tables: restoring a saved ruleset may have brought them back.
+    // Another program has changed the firewall, so recheck our nftables tables if we have any. Include the disabled
+    // tables, because restoring a saved ruleset may have brought them back.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }

@@ -42,11 +42,8 @@ export class Rib {
   readonly #claimsAndAnnouncersOf: (prefix: Prefix) => PrefixClaimsAndAnnouncers
   readonly #policy: RoutePolicy
   /**
-   * The maximum number of routes, counted separately for two kinds:
-   * - `extra`: prefixes that nodes announce besides their subnets.
-   * - `kept`: single addresses that containers still use after their node lost the subnet.
-   *
-   * Routes to claimed subnets are not limited.
+   * The maximum number of announced routes (`extra`) and, separately, of routes to single containers (`kept`). Routes
+   * to nodes' subnets are not limited.
    */
   readonly #routeLimit: number
   readonly #selected = new Map<string, SelectedRoute>()
@@ -168,9 +165,9 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route can become outdated without any change to a node record or an interface. There are two cases:
- * - We refused to install the route. That decision depends on other routes.
- * - The route crosses NAT. Its path depends on which peers are connected.
+ * True if the route depends on more than node records and interfaces, and so must be recomputed more often:
+ * - A rejected route also depends on the host's other routes.
+ * - A route across NAT also depends on which peers are connected.
  */
 export const isRouteVolatile = (
   { outcome }: SelectedRoute,
@@ -188,8 +185,10 @@ interface NextHopOutcome {
 export interface SelectedRoute {
   readonly prefix: Prefix
   /**
-   * Why the prefix is routed to the node. `claim`: it is the node's subnet. `extra`: the node announces it as an
-   * additional prefix. `kept`: it is an address that a container still uses, although its node lost the subnet.
+   * Why the prefix is routed to the node:
+   * - `claim`: it is the node's subnet.
+   * - `extra`: the node announces a route to it.
+   * - `kept`: it is the address of a container that remains in one of the node's former subnets.
    */
   readonly kind: 'claim' | 'extra' | 'kept'
   readonly origin: NodeId
@@ -256,11 +255,12 @@ interface DestinationNode {
 }
 
 /**
- * Returns the node to route the prefix to, in this order of priority:
+ * Returns the node to route the prefix to. In order of priority, that is:
  * 1. the node with a confirmed claim on the prefix;
- * 2. a node whose container still uses the address, although the node lost the subnet;
- * 3. a node that announces a route to the prefix. This node comes first, then live nodes, then the rest. The lowest id
- *    breaks ties.
+ * 2. a previous owner whose container still uses the address;
+ * 3. a node that announces a route to the prefix.
+ *
+ * If several nodes announce the route, we prefer the local node, then live nodes, then the lowest id.
  */
 function chooseDestinationNode(
   announced: PrefixClaimsAndAnnouncers,
@@ -305,9 +305,9 @@ function evaluateRoute(
   if (!hop) return { refusal: 'no-next-hop' }
   const isHostDown = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // Refuse a next hop that is this host's own address, with two exceptions. A node behind NAT may have the same private
-  // address at another site. A node that is down is probably this host under an earlier identity, and gets an
-  // `unreachable` route like any other dead node.
+  // Refuse a next hop that is this host's own address. There are two exceptions:
+  // - The node is down, so it gets an `unreachable` route anyway. This happens after this host is reinstalled.
+  // - The node is behind another NAT, where it may have the same private address.
   if (!isHostDown && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isHostDown, record }
@@ -410,10 +410,8 @@ export class WantedFib {
   }
 
   /**
-   * True if the route is wanted for one of these reasons:
-   * - A node announces its prefix.
-   * - It carries the probes of a path test.
-   * - It is the catch-all route for an address pool, or for a reserved part of a pool.
+   * True if the route should exist. That holds for routes to other nodes' prefixes, temporary routes for testing a
+   * path, and catch-all routes for the cluster's address ranges.
    */
   isWanted(key: RouteKey): boolean {
     if (this.isCatchAll(key)) return true

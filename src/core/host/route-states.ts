@@ -137,8 +137,8 @@ export class RouteStateTracker {
     }
     if (this.#blockingAlienRoute(key)) return 'alien'
     const failure = kernel.writeFailureOf(key)
-    // An `alien` failure means that another program's route blocked ours. Report our route as `missing` until a kernel
-    // dump shows which route is in the way.
+    // `alien` means that another program's route blocked ours. We cannot name that route until the next kernel dump,
+    // so just report ours as missing.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
 
@@ -150,9 +150,8 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // Do not report problems with `kept` routes, because there may be thousands of them. Each leads to one container
-    // that kept its address after its node lost the subnet. A faulty next hop is still reported, for the route to that
-    // node's current subnet.
+    // Do not report problems with routes to single containers, because there may be thousands. The route to the same
+    // node's subnet will show the same problem.
     const isKeptRoute = selected.kind === 'kept'
     switch (this.stateOf(selected)) {
       case 'refused': {

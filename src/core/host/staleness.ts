@@ -12,15 +12,9 @@ export type KernelCacheName =
   | 'fib'
   /** The interface that leads to each next hop. Refreshed by a route lookup for every next hop. */
   | 'next-hops'
-  /**
-   * Records whether the kernel actually sends traffic along our routes. Refreshed by a route lookup for one address in
-   * each routed prefix.
-   */
+  /** The results of route lookups, which show whether the kernel really uses our routes. */
   | 'usage'
-  /**
-   * Whether the kernel uses our routes, like `usage`. Rechecks only the prefixes that a newly added route may have
-   * affected.
-   */
+  /** The results of route lookups for only those prefixes that a new route may have affected. */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'
@@ -98,8 +92,8 @@ export const cachesInvalidatedBy: Readonly<
 /** Kernel changes that arrive within this interval trigger only one refresh of the cached kernel state. */
 const coalesceMs = 50
 /**
- * Minimum interval between two refreshes of the same cached kernel state. It is normally `calm`, and rises to `churn`
- * if the kernel has changed more than `calmChangesMax` times since the last refresh.
+ * The minimum interval between two refreshes of cached kernel state. The longer interval applies after more than
+ * `calmChangesMax` changes.
  */
 const refreshIntervalMsMin = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16

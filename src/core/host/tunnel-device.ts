@@ -55,8 +55,8 @@ export function createTunnelResource(
       recheck.dueBy(unusedSince + unusedDeviceLingerMs)
       return 'undecided'
     },
-    // Define `isInKernel` only if tunnels are enabled, because the check needs the tunnel device's name from the
-    // settings. With tunnels disabled, the kernel adapter itself looks for a leftover device.
+    // We can compare the tunnel device with its settings only if tunnels are enabled. If they are disabled, the kernel
+    // adapter removes any leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired

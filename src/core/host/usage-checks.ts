@@ -115,8 +115,8 @@ export class EffectiveRouteChecker {
       if (this.#localRouteChecker.handleLookupResult(given)) continue
       const answer = this.#acceptExpectedFailure(given)
       const key = routeKeyString(answer.question.key)
-      // If the lookup does not find our route, the kernel may have removed it without a notification. The first time
-      // that happens, request a route dump, after which the lookup is repeated.
+      // If the lookup misses our route, the kernel may have removed it silently. Reread the routing table once, and
+      // then look again.
       if (!isRouteMissing(answer)) this.#missingRouteKeys.delete(key)
       else if (!alreadyMissing.has(key)) {
         this.#missingRouteKeys.add(key)

@@ -153,8 +153,8 @@ export class EffectiveRouteCache {
       if (innerPrefixes.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && hasHostRoute(sample)) continue
       found.push(sample)
-      // Inside an address pool, looking up the route to one address is enough, because the agent knows all competing
-      // routes there. Outside the pools, look up several addresses to detect routes that it does not know.
+      // Other programs' routes may divert part of the prefix. Inside our pools we track all such routes, so one sample
+      // address is enough. Elsewhere, sample several.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstUsableAddress(prefix))

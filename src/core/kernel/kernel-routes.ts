@@ -313,9 +313,8 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !oldTarget) return changes
   const targets = [oldTarget, add.target]
-  // Guess whether the old route still carries traffic. If it does, we add a temporary backup route while replacing it.
-  // Assume that it does if the old or new route uses a tunnel or sets an MTU. If both are plain `via` routes, the next
-  // hop must have moved, so the old route is already dead.
+  // If the old route still carries traffic, we add a temporary backup route while replacing it. That is likely when a
+  // tunnel or an MTU is involved. A plain route changes only when its next hop has moved, and is then already dead.
   const carriesTraffic =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

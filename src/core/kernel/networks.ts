@@ -205,8 +205,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if another program has a route inside one of our address pools, and `inner` is a smaller part of that route's
-   * prefix. Installing our own route to `inner` would steal some of that program's traffic.
+   * True if a route to `inner` would steal traffic from another program's less specific route. Only routes within our
+   * address pools are considered.
    */
   isInsideAlienRoute(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {
@@ -241,8 +241,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `candidate` is the subnet of an address that this agent added to the bridge. Such a subnet does not block
-   * a route to another node: the agent removes the address once that node takes the subnet over.
+   * True if `candidate` is a subnet that this agent itself configured on the bridge. Unlike the host's other networks,
+   * the agent can remove it when another node takes the subnet over.
    */
   isOwnedBridgeSubnet(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
@@ -271,7 +271,7 @@ export class LocalNetworks {
     return false
   }
 
-  /** Returns the interfaces that are attached to a network that contains all of `inner`. */
+  /** Returns the interfaces whose directly connected network contains the prefix `inner`. */
   linksAttachedTo(inner: Prefix): Link[] {
     return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
       const mayHold = address.family === inner.family && length <= inner.length

@@ -83,8 +83,8 @@ export interface DesiredBridgeState {
   readonly former: readonly IpAddressOnInterface[]
   readonly answers: NeighbourProxyConfig
   /**
-   * The interface indexes of container ports that we saw being detached from the bridge. Applying this state
-   * reattaches all detached ports, not just those listed here.
+   * The container ports that were seen leaving the bridge. A change to this list triggers a repair, which reattaches
+   * all detached ports.
    */
   readonly strays?: readonly number[]
   /**
@@ -131,9 +131,8 @@ export interface DesiredTunnelState {
   readonly port: number
   readonly mtu: number
   /**
-   * This host's addresses on the container bridge. They are also assigned to the tunnel device, so that masquerading
-   * picks them as source addresses. Otherwise other hosts would drop the tunnelled packets, because their source would
-   * be outside this node's subnets.
+   * The container bridge's addresses. The tunnel device gets them too, so that masquerading uses a source address that
+   * other hosts accept.
    */
   readonly gateways: readonly Address[]
   /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */
@@ -196,9 +195,7 @@ export interface FirewallSurveyFindings {
  */
 export interface BlockingFirewallRule {
   readonly family: 4 | 6
-  /**
-   * The incoming interface of the packets that this rule drops. Absent if they come from the agent's container bridge.
-   */
+  /** The interface from which the dropped packets come. Defaults to starling's own bridge. */
   readonly bridge?: string
   readonly link: string
   readonly rule: string
@@ -218,8 +215,8 @@ export interface RulesToAcceptForwardedTraffic {
   readonly relay?: string
   readonly bridge: string
   /**
-   * The cluster's address pools. Set only if the operator supplied the bridge. If it is set and the host runs Docker,
-   * the firewall rules accept only these pools' traffic.
+   * Limits the accept rules to traffic of these address pools, on hosts that run Docker. Set only for a bridge that
+   * the operator created, which may also carry other traffic.
    */
   readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]

@@ -26,10 +26,7 @@ export interface ContainerListDefinition extends LegacyRecordField {
 
 export interface ListAsSingleString {
   readonly text: string
-  /**
-   * The number of list items that did not fit into `text`. The list's `toLegacyString` decides what counts as one item, for
-   * example a line.
-   */
+  /** How many items were left out to keep the string within its size limit. */
   readonly omittedCount: number
 }
 

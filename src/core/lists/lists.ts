@@ -1,10 +1,12 @@
 /**
- * Replicates the lists in which nodes describe their containers: names, project members, Pods and services.
+ * Replicates each node's container lists, such as its DNS names and services, to all other nodes.
  *
- * A feature sets the lines of this node's list, and is notified when other nodes' lists change. A node's signed record
- * carries each list's root hash and latest changes. A node that has missed a change fetches the differing pages from
- * any peer, and uses them only once they match the root. Peers therefore cannot forge or mix lists. Every node stores
- * and serves all lists, even for features that it has disabled. Routes never wait for a list.
+ * A list consists of text lines, grouped into pages. A node's signed record carries the hash of each list, and the
+ * latest changes. A node that has missed a change fetches the pages from any peer. It verifies them against the signed
+ * hash, so peers cannot forge a list.
+ *
+ * Every node stores and serves all lists, even for features that it has disabled. Routing does not depend on the
+ * lists.
  */
 
 import type { StoredContainerLists, StoredState } from '../effect.ts'
@@ -121,8 +123,8 @@ export class ContainerListReplicator {
       onReplicaChanged,
     })
     const others = stored.filter(({ node }) => node !== self)
-    // Ignore the container lists cached on disk if the last run used an older agent, because older agents do not keep
-    // them up to date. We can tell from our stored record: an older agent writes no `lists` field.
+    // If our stored record has no `lists` field, an old version of starling ran last. It did not update the cached
+    // container lists, so ignore them.
     const former = recordUnlessTombstone(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
@@ -155,8 +157,8 @@ export class ContainerListReplicator {
   }
 
   /**
-   * Returns this node's list of the given kind. Each feature must first call this method during the agent's
-   * construction.
+   * Returns this node's list of the given kind. The first call for each kind must happen while the agent is being
+   * constructed.
    */
   openOwnList(kind: ContainerListDefinition): PublishedContainerList {
     this.#kinds.set(kind.name, kind)
@@ -180,8 +182,8 @@ export class ContainerListReplicator {
   }
 
   /**
-   * True if the features have been given the current version of a node's container list. False if the node does not
-   * publish `list`, or if we have yet to fetch it or pass it on.
+   * True if all subscribers have received the current version of a node's container list. False if the node publishes
+   * no such list.
    */
   hasDeliveredList(record: NodeRecord, list: LegacyRecordField): boolean {
     const isShown = this.#subscribers.every(
@@ -235,8 +237,8 @@ export class ContainerListReplicator {
     if (after && haveOnlyContainerListsChanged(change))
       this.#rateLimiter.recordReceivedChange(node, rateLimitCostOf(after.envelope), now)
     if (!recordUnlessTombstone(after)) this.#rateLimiter.forget(node)
-    // Fetch the node's container lists from the peer that sent its record (`currentSender`). While this node is joining, one
-    // peer sends all the records, so pass undefined to spread the fetches over all peers.
+    // Normally, fetch a node's container lists from the peer that told us about them. But while joining, spread the
+    // fetches over all peers, because a single peer has sent us everything.
     this.#replicas.syncWithRecord(node, this.#context.isInSync ? currentSender : undefined)
     const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
@@ -273,8 +275,8 @@ export class ContainerListReplicator {
   }
 
   /**
-   * Reports container lists that could not be fetched for too long. Lists of dead nodes are skipped, because their last
-   * change may have been lost with the node.
+   * Reports the container lists whose download is overdue. Dead nodes are skipped, because their latest list may have
+   * been lost with them.
    */
   problems(): Problem[] {
     const { records, isAlive } = this.#deps
@@ -346,8 +348,8 @@ export class ContainerListReplicator {
       progressAt: now,
       awaited: [...this.#replicas.unfetchedLists],
     }
-    // Postpone fetching container lists while routes are being installed. Always postpone on the first call: the
-    // nodes' records have only just arrived, so `isRouting()` does not reflect their routes yet.
+    // Routes have priority, so postpone fetching container lists while routes are pending. On the first call, the
+    // routes have not been computed yet, so assume that some are pending.
     const isRouting = isFirst || this.#deps.hasPendingRoutes()
     if (
       this.#replicas.unfetchedLists.size > 0 &&

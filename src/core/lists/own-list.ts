@@ -29,8 +29,8 @@ import {
 } from './pages.ts'
 
 /**
- * For this long after a list changes, this node repeats the change in the records that it publishes. A peer that
- * missed one record can then catch up from the next, without fetching the list's pages.
+ * Each gossiped update repeats the changes made within this period, so that a peer can miss an update and still catch
+ * up.
  */
 const repeatChangesForMs = 2_000
 const repeatedBytesMax = 1_024
@@ -98,19 +98,19 @@ export class PublishedContainerList {
   }
 
   /**
-   * How many items are left out of the published list because of size limits. The list has two formats, pages and a
-   * single string for older agents, so this is the larger of the two counts.
+   * How many items did not fit into the published list. If the current format and the legacy format omit different
+   * numbers, this is the larger one.
    */
   get omittedCount(): number {
     return Math.max(this.#droppedLineCount, this.legacyOmittedCount)
   }
 
   /**
-   * Replaces all lines of this node's list, and returns the added and removed lines. The caller must then call
+   * Replaces the lines that describe this node's containers, and returns the difference. The caller must then call
    * `publish`.
    *
-   * Each line's key (its first word) must be unique. Put the most important lines first, because the last lines are
-   * dropped if the list is too large. The comparison is fastest if unchanged lines keep their order.
+   * Each line's first word must be unique. Put the most important lines first, in case the list is truncated. Keep
+   * unchanged lines in the same order, which makes the diff faster.
    */
   set(lines: readonly string[]): LineDiff {
     const before = this.#current

@@ -95,10 +95,8 @@ export class ContainerListPublisher {
   }
 
   /**
-   * Adds the container lists to the record and signs it. Other nodes reject oversized records, so data is dropped in
-   * this order until the record fits:
-   * 1. The lists' recent changes.
-   * 2. The copies of the lists that are embedded for older agents, least important first.
+   * Adds the container lists to the record and signs it. If the record is too large, optional data is dropped until it
+   * fits: first the lists' diffs, and then their legacy encodings.
    */
   signWithLists(record: NodeRecord): SignedEntry {
     const { config, now } = this.#context
@@ -157,8 +155,8 @@ export class ContainerListPublisher {
   }
 
   /**
-   * Restores one of this node's container lists as the agent's previous run left it. The list and the node's record
-   * are saved separately. If the record is newer, it is used to bring the list up to date.
+   * Restores one of this node's container lists from disk. The node's record is saved separately and includes the
+   * latest changes, so apply those if the record is newer.
    */
   #restoreList(kind: ContainerListDefinition): PagedList {
     const { hash } = this.#context.config

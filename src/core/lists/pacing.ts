@@ -1,9 +1,10 @@
 /**
  * Rate-limits how often this node publishes changes to its container lists.
  *
- * Every node receives every change, so each can measure the cluster-wide rate of changes (the load). At low load, a
- * node may publish five times a second. As the load nears its limit, each node slows down to an equal share of that
- * limit. A token bucket allows short bursts, and reserves its last tokens for announcing stopped containers.
+ * In a quiet cluster, a node may publish five times a second. Every node receives every change, so it can tell when
+ * the cluster gets busy. It then slows down to its fair share of a cluster-wide limit.
+ *
+ * A token bucket allows short bursts. Its last tokens are reserved for announcing that a container has stopped.
  */
 
 import type { NodeId } from '../records/record.ts'
@@ -26,16 +27,13 @@ const burstSizeByUrgency: Readonly<Record<ContainerChangeKind, number>> = {
 }
 const publishIntervalMsMin = 200
 /**
- * Thresholds for the cluster-wide rate of changes to container lists, in records per second. Above `low`, nodes
- * publish their changes less often, and they are slowest at `max`. The gossip rate limit is somewhat higher.
+ * The cluster-wide rate of container updates, per second. Nodes begin to throttle at `low`, and throttle fully at
+ * `max`, which is just under the gossip rate limit.
  */
 const loadThresholds = { low: 25, max: 50 }
 /** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */
 const loadTimeConstantMs = 2_000
-/**
- * A gossiped node record of up to this many bytes costs one token in the rate limits on list changes. Larger records
- * cost proportionally more.
- */
+/** Publishing up to this many bytes costs one token of the rate limiter. Larger updates cost proportionally more. */
 const bytesPerToken = 6_000
 /**
  * Rate limit on the container list changes received from any one node. Excess changes are not forwarded, and do not
@@ -67,9 +65,8 @@ export class PublishRateLimiter {
     spacingMs: publishIntervalMsMin,
   }
   /**
-   * The longest delay before this node tells other hosts that a container has stopped. The delay must be bounded,
-   * because a new container may reuse the address. Network policy blocks a reused address only for a fixed time, and
-   * other hosts must know by then that the old container is gone.
+   * The longest that this node may take to announce that a container has stopped. Network policy relies on this bound
+   * to know when the container's address is safe to reuse.
    */
   #stopAnnouncementDelayMsMax: Millis = publishIntervalMsMin
 
@@ -91,7 +88,7 @@ export class PublishRateLimiter {
     if (!origin.isExcessive) this.#addLoad(cost, now)
   }
 
-  /** True if the node's last list change exceeded the per-node rate limit. */
+  /** True if the node's last update exceeded the per-node rate limit. */
   isOverRateLimit(node: NodeId): boolean {
     return this.#origins.get(node)?.isExcessive ?? false
   }
@@ -103,8 +100,8 @@ export class PublishRateLimiter {
   earliestPublishAt(urgency: ContainerChangeKind): Millis {
     const { at, tokens, spacingMs } = this.#bucketAtLastPublish
     const lacking = burstSizeByUrgency.stop - burstSizeByUrgency[urgency] + 1 - tokens
-    // Delay publishing by no more than the time needed to refill two tokens. Updates about stopped containers have
-    // priority and can keep the token bucket empty. Without this cap, they would delay all other updates indefinitely.
+    // Wait for at most two tokens. Otherwise urgent updates, which can keep the token bucket empty, would starve all
+    // others.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopAnnouncementDelayMsMax) : waitMs)
   }
@@ -121,8 +118,8 @@ export class PublishRateLimiter {
     const shareMs = longestPublishIntervalMs(nodes) * cost
     // Add jitter, so that nodes that were throttled at the same time do not all publish again at once.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Clamp the token count at zero. Stopped containers may be announced even when no tokens are left, and a negative
-    // count would delay later announcements.
+    // Urgent updates are sent even without a token. Do not let them drive the count negative, which would delay later
+    // updates.
     const left = Math.max(0, available - 1)
     this.#bucketAtLastPublish = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopAnnouncementDelayMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))

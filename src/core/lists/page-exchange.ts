@@ -1,9 +1,9 @@
 /**
- * Fetches the missing pages (chunks) of other nodes' container lists from peers, and answers peers' requests for pages.
+ * Fetches other nodes' container lists from peers, page by page, and serves the peers' requests.
  *
- * A request carries the hashes of the pages that the sender already has, and is answered by a single message. The
- * exchange is therefore stateless: a lost message does no harm, and any peer can answer the next request. Node records
- * that share the connection wait behind at most one such message.
+ * A request carries the hashes of the pages that the sender already has, and gets a single reply. The exchange is
+ * therefore stateless: a lost message does no harm, and any peer can answer the next request. Nor can a large list hog
+ * the connection.
  */
 
 import type { ConnectedPeers } from '../records/peers.ts'
@@ -28,8 +28,8 @@ type PageReply = Extract<ListSyncMessage, { type: 'pages' }>
 
 const concurrentRequestsMax = 8
 /**
- * The range of the timeout for requesting list pages from a peer. The timeout grows while the peer does not answer, so
- * that even an overloaded peer can reply in time.
+ * The range of the request timeout. The timeout grows while a peer does not answer, so that even an overloaded peer
+ * can reply in time.
  */
 const requestTimeoutRange = { minMs: 1_000, maxMs: 8_000 }
 /**
@@ -38,8 +38,8 @@ const requestTimeoutRange = { minMs: 1_000, maxMs: 8_000 }
  */
 const retryBackoff = { minMs: 25, maxMs: 30_000 }
 /**
- * Per-peer rate limits, in bytes, on fetching and serving list pages. Both are below the connection's read limit, so
- * that page transfers never delay heartbeats.
+ * Per-peer rate limits on transferring container lists, in bytes. Both are below the connection's own limit, so that
+ * transfers never delay heartbeats.
  */
 const perPeerRateLimits = {
   fetching: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },

@@ -40,13 +40,13 @@ const exemptListSizeMax = 36_864
  */
 const fetchRateLimit = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
- * Limits how many characters of container list changes we process for any one node. A change counts as the full size
- * of the page (chunk of the list) that contains it, because features reread the whole page.
+ * Limits how much changed text we process per node, in characters. Each change counts as a whole page, because
+ * features reread the page that contains it.
  */
 const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * Each change to a container list is charged to the rate limit for at least this fraction of the list's size. Even a
- * change with no effect has a cost, because it may require reading the whole list.
+ * For rate limiting, even the smallest change counts as this fraction of the whole list, because applying it may mean
+ * reading the whole list.
  */
 const chargedFractionMin = 1 / 16
 const draftsMax = 32
@@ -132,8 +132,8 @@ export class ContainerListCache {
   }
 
   /**
-   * True if we are using a fallback copy of the node's container list while we fetch the real list. The copy comes
-   * from the node's record, which embeds the list as a string for older agents.
+   * True if we are making do with the list's legacy encoding, which may be truncated, until the complete list has been
+   * fetched.
    */
   isUsingFallbackCopy({ node, name }: PendingListFetch): boolean {
     return (
@@ -146,7 +146,9 @@ export class ContainerListCache {
     this.#replace(node, name, { list })
   }
 
-  /** Updates our copies of `node`'s lists to match its current record. Removes the copies if `node` has no record. */
+  /**
+   * Updates our copies of a node's container lists to match its current record, or removes them if it has no record.
+   */
   syncWithRecord(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
@@ -191,8 +193,8 @@ export class ContainerListCache {
   }
 
   /**
-   * Replaces our copy of a node's container list with the plain-text version that the node embeds in its record for
-   * older agents. The embedded version is newer than our copy, but may be truncated.
+   * Falls back to the legacy encoding of a node's container list, which is embedded in the node's record. It may be
+   * truncated, but it is newer than our cached copy.
    */
   useLegacyText({ node, name }: Pick<PendingListFetch, 'node' | 'name'>): void {
     const legacyString = this.#legacyStringOf(node, name)
@@ -241,9 +243,8 @@ export class ContainerListCache {
   }
 
   /**
-   * Brings a copy of a container list up to the version that `head` describes. The copy may come from a peer that is
-   * slightly behind, so the recent changes in `head` are applied if needed. Returns undefined if the result does not
-   * match the hash `head.root`.
+   * Brings a slightly outdated list up to date. The header `head` carries a diff of recent changes, and the expected
+   * hash. Returns undefined if the hash does not match.
    */
   #catchUpToHeader(list: PagedList, head: ContainerListHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList

@@ -8,8 +8,8 @@ import { fnv1a } from '../text/fnv1a.ts'
 import { changedPageIndexes, emptyList, type PagedList, replicatedListLimits } from './pages.ts'
 
 /**
- * Identifies one page (chunk) of a node's list. The node's number in this index and the page number are packed into
- * one integer, which V8 stores without allocating.
+ * Identifies one page of indexed text. It packs a node number and a page number into one integer, which V8 stores
+ * without allocating.
  */
 export type PageId = number
 

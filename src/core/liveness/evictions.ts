@@ -1,13 +1,12 @@
 /**
  * Evicts other nodes, either at the operator's request or because they are gone for good.
  *
- * A node is evicted automatically once its host has been down, or another node has had its address, for long enough.
- * The next live node on the ring of node ids issues the eviction, provided that most nodes are alive. No majority is
- * needed if the orchestrator has deleted the host.
+ * A node counts as gone when its host has been down for a long time, or when another node has taken over its IP
+ * address. The next live node in id order then evicts it. This requires a majority of nodes to be alive, unless the
+ * orchestrator has deleted the host.
  *
- * The eviction is published immediately but takes effect later. A node that is merely restarting, or connected only to
- * other nodes, thus has time to cancel it by showing that it is alive. An eviction is never applied to a responsive
- * peer.
+ * An eviction is published at once, but takes effect later. A node that is still alive therefore has time to cancel
+ * it. A peer that responds is never evicted.
  */
 
 import type { TrustStore } from '../admission/trust.ts'
@@ -43,8 +42,8 @@ const postponeEvictionMs = 5_000
  */
 const reinstalledHostWaitMs = 5_000
 /**
- * A node can cancel its eviction by showing that it is alive. This is the minimum time that it gets to do so, as a
- * fraction of `config.timing.tenureMs`.
+ * The least time that an evicted node gets to prove that it is alive, as a fraction of `tenureMs` (a minute by
+ * default).
  */
 const refutationFractionMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
@@ -87,9 +86,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns how much time `node` has left to cancel its eviction by showing that it is alive. The deadline is normally
-   * `tenureMs` after contact was lost. Returns 0 while the local agent is joining, so that it accepts the cluster's
-   * evictions immediately.
+   * Returns how much time an evicted node has left to prove that it is alive. By default, it gets a minute from when
+   * contact was lost. Returns 0 while this agent is joining, so that it accepts the cluster's evictions immediately.
    */
   timeLeftToRefuteMs(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
@@ -97,8 +95,7 @@ export class EvictionTracker {
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * refutationFractionMin
-    // If the host was reinstalled with a new node identity, delay the old node's eviction only by the minimum. The old
-    // node cannot return to contest it.
+    // Use the shortest delay if the host was reinstalled, because its old identity cannot come back.
     if (this.#wasReinstalled(node)) return answerMs
     const missedAt = isNodeDown(liveness.stateOf(node))
       ? liveness.outages.get(node)?.since
@@ -110,7 +107,8 @@ export class EvictionTracker {
   }
 
   /**
-   * True if the entry is an eviction that must be held back, because the evicted node may still return and refute it.
+   * True if the entry is a tombstone that must not take effect yet. The delay gives an evicted node time to prove that
+   * it is alive.
    */
   mustDelayEviction({ body }: SignedEntry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
@@ -218,8 +216,7 @@ export class EvictionTracker {
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.ownFailureReports.length >= recordLimits.observed
-    // Evict other nodes only while this node is in the `in-sync` phase. That rules out evictions after `starling
-    // purge`, when this node is itself about to be removed from the cluster.
+    // Only a node that is in sync may evict others. In particular, a node that has been purged may not.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdueRecords() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
@@ -269,8 +266,8 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // The live nodes take turns to evict the deleted host, `blockedEvictionRetryMs` apart and in ring order. If the first node has
-      // not heard of the deletion, the next one steps in.
+      // The orchestrator has deleted the host. The live nodes take turns to evict it, so that if one has not heard of
+      // the deletion, the next steps in.
       return Math.max(since, deletedAt) + this.#turnsBeforeOurs(node) * blockedEvictionRetryMs - now
     }
     if (state === 'displaced') {
@@ -316,8 +313,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.stateOf(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
-    // We cannot connect to nodes behind another NAT, so we rely on public nodes (those not behind NAT) to report their
-    // failures. If no public node is alive, count only the nodes that we can connect to.
+    // Decide which nodes count as alive for the majority. Nodes behind another NAT count only while some public node
+    // is alive, because nobody else could tell us that they have failed.
     const hasLivePublicNode = standing.some((node) => !sites.isBehindNat(node))
     const living = standing.filter((node) => hasLivePublicNode || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length

@@ -1,10 +1,12 @@
 /**
- * Derives each node's liveness from the failure reports in all records.
+ * Derives each node's liveness from the failure reports that other nodes publish about it.
  *
- * A report counts only if it names the current incarnations of both its subject and its author, and the author is not
- * reported as down itself. One report normally makes a node suspect, and two mark it as failed. The majority of the
- * reporters that can dial the node decides the kind of failure. Nodes with the same records reach the same result,
- * except that a node without connections trusts its own reports.
+ * One report normally makes a node suspect, and two mark it as failed. The reporters that can dial the node then
+ * decide by majority what has failed, such as the host or only its agent.
+ *
+ * A report is ignored if its author is itself reported down, or if either node has a newer incarnation.
+ *
+ * Nodes with the same records reach the same result. The exception is an isolated node, which trusts its own reports.
  */
 
 import type { FailureReport, NodeFailureState, NodeId } from '../records/record.ts'
@@ -104,8 +106,8 @@ export class FailureReportStore {
   }
 
   /**
-   * Returns the liveness of `node`. If the local node has no connections, pass its id as `isolatedSelf`. The local node's
-   * failure report then decides the result, without a quorum.
+   * Returns the liveness of `node`. If we have no connections, pass our own id as `isolatedSelf`. Our own failure
+   * report then decides, without a quorum.
    */
   livenessOf(node: NodeId, isolatedSelf?: NodeId): Liveness {
     const own =

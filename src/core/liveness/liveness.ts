@@ -324,8 +324,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because the rule
-   * changes when we have no connections at all: our own report is then enough to mark a node as down.
+   * Re-evaluates the nodes that we cannot reach, after a connection has opened or closed. If we have no peers left, we
+   * mark those nodes as down without a second opinion.
    */
   #handleConnectionChange(): void {
     this.#evaluateAll(this.#failureDetector.ownFailureReports.map(({ node }) => node))
@@ -333,9 +333,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if we probed a node behind NAT and an unrelated node answered. This happens when two LANs share a public
-   * address and use the same private addresses. False if both nodes have the same name, because we then assume that
-   * one has replaced the other.
+   * True if our probe of a node behind NAT reached an unrelated node, which has the same private address on another
+   * LAN. A node with the same name is not unrelated: it is taken to be a replacement.
    */
   #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
     const { records } = this.#deps

@@ -1,6 +1,6 @@
 /**
- * Tracks failure reports that may be outdated. After a shared outage, this node can receive an old report about a host
- * that has already recovered. Such a host keeps its routes until this node has dialled it and failed.
+ * Tracks failure reports that may be outdated. After a network outage, this node can receive an old report about a
+ * host that has already recovered. So we keep routing to that host until we have tried to reach it ourselves.
  */
 
 import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
@@ -24,10 +24,7 @@ export class PossiblyStaleFailureReports {
    * down may date from the outage, so it is not trusted yet. A node leaves the set once we have dialled it and failed.
    */
   #nodesKnownAtReconnect = new Set<NodeId>()
-  /**
-   * The failure reports that may be outdated. Maps each reported node to its highest incarnation number in those
-   * reports.
-   */
+  /** The nodes whose failure reports we do not trust yet, each with the latest incarnation that was reported down. */
   readonly #reportedIncarnations = new Map<NodeId, number>()
 
   constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {
@@ -56,8 +53,8 @@ export class PossiblyStaleFailureReports {
     const old = recordUnlessTombstone(before)
     const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // Mark the record's failure reports as possibly outdated, unless the record is fresh. A record is fresh if it came
-    // by gossip, and is exactly one version ahead of our copy.
+    // A record that was just gossiped, and directly follows our copy, must be recent. Any other record may be old, so
+    // distrust the failures that it reports.
     if (!record || (this.#context.isFromGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)

@@ -1,11 +1,14 @@
 /**
  * Detects failures of this node's neighbours on the ring of node ids.
  *
- * This node watches the nearest live nodes on each side, and all failed nodes in between. It dials a watched node that
- * is not responsive, and the result shows whether the agent is down, the host is down, or another node has the address.
- * Two matching results produce a failure report; a connection that fell silent counts as one result for a dead host. A
- * report is withdrawn when the node returns or refutes it. After a start or a suspension, nothing is reported until
- * this node has received something, so it does not blame others for its own outage.
+ * This node watches the nearest live nodes on each side, and all failed nodes in between. When one stops responding,
+ * we dial it. The result shows whether its agent is down, its host is down, or another node has its address.
+ *
+ * We report a failure after two matching observations, such as lost heartbeats followed by a dial that times out. We
+ * withdraw the report when the node returns or refutes it.
+ *
+ * After a start or a suspension, we report nothing until we have heard from some peer. This keeps a disconnected node
+ * from blaming everyone else.
  */
 
 import {
@@ -86,9 +89,8 @@ const matchingProbesMin = 2
 /** How long to wait for a monitored node to connect. After that, this node dials it to check whether it is alive. */
 const connectGraceMs = 5_000
 /**
- * How long to wait before probing a node whose neighbour on the ring of node ids has just failed. This is shorter than
- * the usual `connectGraceMs`, because the two nodes may have failed together. `earlyProbeRate` limits these probes, so that
- * fake nodes cannot trigger a burst of dials.
+ * When a node fails, its neighbour may have failed with it, so probe the neighbour after only this delay. These probes
+ * are rate-limited, so that an attacker cannot trigger a burst of dials.
  */
 const earlyProbeDelayMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
@@ -122,9 +124,8 @@ const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
  */
 const sufficientReports = 3
 /**
- * Slows down failure reports while the cluster is overloaded, because overload causes false reports, which add more
- * load. Overload is assumed if two reports prove false within about `windowMs`. An agent that accepts connections but
- * does not answer is then reported only after `hungTimeoutMs`.
+ * Overloaded agents look hung, and reporting them adds more load. So after two false reports within about `windowMs`,
+ * we wait for `hungTimeoutMs` before reporting a hung agent.
  */
 const reportDamping = { windowMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -337,8 +338,7 @@ export class RingFailureDetector {
       if (target.isProbing || target.dueAt > now) continue
       target.isProbing = true
       if (target.canDial) due.push(node)
-      // We cannot dial this node, so we cannot tell whether its host is up. Record the probe result `hung`, which
-      // marks only the node's agent as down.
+      // We cannot dial this node, so its host may well be up. Assume that only its agent has hung.
       else this.handleProbeResult(node, { type: 'hung' }, now)
     }
     return due
@@ -352,8 +352,8 @@ export class RingFailureDetector {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#hasReceivedNothing = false
-    // A node that has lost its uplink has no address to dial, so the probe returns `unknown`. Treat that result as
-    // `silent` (no answer), because a healthy node would have connected to us by itself.
+    // We cannot dial a node that advertises no address. Count that as no answer, because a healthy node would have
+    // connected to us by itself.
     const { isDialable, hasLostContact, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (hasLostContact(node) || !hasNextHop(node)) ? 'silent' : answer.type
@@ -455,10 +455,10 @@ export class RingFailureDetector {
   }
 
   /**
-   * True if it is too soon to withdraw our failure report about `node`. The wait lasts `delayMs` from the first call.
+   * True if we should keep reporting a recovered node as down. The wait lasts `delayMs` from the first call.
    *
-   * While `node` was cut off, it may have wrongly reported others as down. Waiting helps to suppress those false
-   * reports, because the cluster ignores them as long as `node` is itself reported as down.
+   * A node that was cut off believes that the others have failed. The cluster ignores it while it counts as down,
+   * which gives it time to correct itself.
    */
   #isTooSoonToWithdraw(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#withdrawReportAt.get(node) ?? now + delayMs

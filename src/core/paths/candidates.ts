@@ -113,8 +113,8 @@ export interface WireguardPathContext {
 /**
  * Returns the encrypted paths between two hosts, best first.
  *
- * Hosts behind different NATs communicate through one relay node, which is chosen from their records. A relay sees the
- * plaintext, so none is offered if both hosts are public and share an address family.
+ * Hosts behind different NATs communicate through a relay node. A relay sees the plaintext, so hosts that are both
+ * public and share an address family never use one.
  */
 export function encryptedPathCandidates(
   family: Family,
@@ -192,9 +192,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // On a tie, prefer the relay with the higher node id, because the lower one is suspect. Both hosts normally list
-  // relays in ascending id order. They tie only if one host has found the lower-id relay faulty and moved it down its
-  // list.
+  // Sort the relays by both hosts' preference. On a tie, the higher node id wins: hosts normally prefer low ids, so a
+  // tie means that one of them has had trouble with the lower one.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))
@@ -224,8 +223,8 @@ export function tunnelEndpointsOf({
 }
 
 /**
- * True if the prefix contains the address at which other nodes reach `host`. Blocking traffic to that prefix would
- * also block traffic to the host's agent.
+ * True if the prefix contains the address at which other nodes reach `host`, so that the agents' own connections
+ * depend on the prefix.
  */
 export const prefixContainsHostAddress = (prefix: Prefix, host: UnderlayInfo): boolean =>
   (host.nat ? [host.nat.outside] : tunnelEndpointsOf(host).slice(0, 1)).some((one) =>

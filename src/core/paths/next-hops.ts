@@ -42,8 +42,8 @@ export class NextHopCache {
    */
   readonly #pendingLookups = new Set<string>()
   /**
-   * Maps a node's IPv4 next hop to the same node's link-local next hops. Their interface is taken from the IPv4 next
-   * hop, so they are looked up again when its interface changes.
+   * Maps a node's IPv4 address to its IPv6 link-local addresses. We assume that they are all on the same interface, so
+   * a change to the IPv4 entry invalidates the others.
    */
   readonly #linkLocalHopsByIpv4 = new Map<string, Set<string>>()
   /**
@@ -54,8 +54,8 @@ export class NextHopCache {
   #uplink = 0
 
   /**
-   * Sets the uplink, the interface that leads to other hosts. A node's link-local next hop is assumed to be on the
-   * uplink, unless the node also announces an IPv4 next hop.
+   * Sets the interface that leads to other hosts. It is the default interface for IPv6 link-local next hops, which do
+   * not identify an interface themselves.
    */
   set uplink(ifindex: number) {
     if (ifindex === this.#uplink) return

@@ -24,11 +24,11 @@ export interface PathTestSenderDeps {
   readonly sites: NatSites
 }
 
-/** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
+/** Limits how often a periodic path test opens a connection, because a handshake costs as much as a hundred probes. */
 const routineDialIntervalMs = 120_000
 /**
- * How long a path test waits before it dials the peer. It waits only if the dial may prove unnecessary: either a
- * connection is already being opened, or the reply may arrive through a relay.
+ * How long a path test postpones dialling the peer, if a connection is already being opened or the peer may be
+ * reachable through a relay.
  */
 const waitBeforeDialMs = 3_000
 
@@ -61,16 +61,13 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && reason === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // The path test request may go through a relay node only in these cases:
-    // - The current path or the path under test uses a relay.
-    // - We cannot dial the remote agent.
-    //
-    // A relay is the last resort, because the remote agent may not be connected to it.
+    // Avoid sending the request through a relay node, because the remote agent may not be connected to it. Allow that
+    // only if the path involves a relay anyway, or if we cannot dial the agent.
     const mayRelay = isOfRelay || test.dialState === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
-    // Do not dial an agent that is already connected, unless traffic on the path gets no replies. In that case the
-    // connection may be dead, which would take 25 s to detect without a dial.
+    // Use the existing connection if there is one. But if traffic is going unanswered, dial again, because a dead
+    // connection takes 25 s to time out.
     if (peers.has(path.node) && reason !== 'unanswered') return 'requested'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : reason !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt

@@ -37,8 +37,10 @@ export interface PathTestDeps {
 }
 
 /**
- * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
- * `declined`: the test does not justify opening a connection.
+ * The outcome of asking the other agent to take part in a test:
+ * - `requested`: the request was sent.
+ * - `unconnected`: it will be sent once we are connected.
+ * - `declined`: we are not connected, and chose not to dial just for this test.
  */
 export type TestRequestOutcome = 'requested' | 'unconnected' | 'declined'
 
@@ -49,13 +51,13 @@ const askAgainMs = 2 * roundMs
  * because each request adds to its load.
  */
 const requestPauseMsMax = 1_600
-/** The longest that a healthy agent takes to update its tunnel firewall for a new candidate path. */
+/** The longest that a healthy agent takes to open its firewall for a new tunnel path. */
 const firewallUpdateMsMax = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000
 /**
- * Limits on unanswered rounds of probes. After `alone` rounds, the other agent is asked to take part. After another
- * `together` rounds, the path has failed.
+ * How many rounds of probes may go unanswered. We first probe alone, and then ask the remote agent to probe at the
+ * same time. If that fails too, the path is down.
  */
 const unansweredRoundsMax = { alone: 3, together: 10 }
 /** How many probes must be answered on a candidate path before traffic moves to it. */
@@ -125,8 +127,8 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#requestPauseMs
-      // If the path is losing traffic, shorten the pause before we ask again whether the remote host is ready. The
-      // host only has to install its firewall rules for the tunnel, which should not take long.
+      // While the path is losing traffic, repeat our test request sooner. The remote host should be ready shortly,
+      // because it only has to update its firewall.
       if (path.isSilent && this.#waitedMs < firewallUpdateMsMax)
         this.#requestPauseMs = Math.min(this.#requestPauseMs, askAgainMs)
       if (!isLate) return
@@ -171,8 +173,8 @@ export class PathTest {
       now + Math.max(askAgainMs, this.#requestPauseMs),
       this.#progressAt + progressTimeoutMs,
     )
-    // We cannot ask the peer to join the test until we are connected to it. Keep probing in the meantime, because an
-    // answered probe makes the peer's help unnecessary.
+    // Keep probing while we wait for a connection to the remote agent. If a probe is answered, the test passes without
+    // that connection.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
       this.#deps.sendProbes(this, this.mtuSearch.nextProbeSizes())
     return undefined

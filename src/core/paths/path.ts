@@ -65,8 +65,8 @@ export class PathToPeer {
    */
   isProbingLargerMtu = false
   /**
-   * True if both hosts' container bridges have the same address, which happens when one host loses its subnet to the
-   * other. Probes then cannot travel between the bridge addresses, and use the subnets' network addresses instead.
+   * True if both hosts' bridges have the same IP address, as can happen during a subnet conflict. Probes must then use
+   * other addresses.
    */
   sharesGateway = false
   /** The MTU measured by probes. Set only if it is lower than the expected MTU, `current.mtu`. */
@@ -99,8 +99,8 @@ export class PathToPeer {
   }
 
   /**
-   * The relay that this path fell back to after probing. Undefined if the path uses no relay. Also undefined if the
-   * relay is the path's first choice, which can be recomputed from the nodes' records.
+   * The relay that this path uses because its first choice has failed. Undefined in all other cases, even if the first
+   * choice is itself a relay.
    */
   get fallbackRelay(): NodeId | undefined {
     const { current, candidates } = this
@@ -175,7 +175,7 @@ export class PathToPeer {
   }
 }
 
-/** A relay that was chosen by probing. It is stored so that a restarted agent keeps the path on that relay. */
+/** The relay through which we reach a node, saved so that a restarted agent need not probe for it again. */
 export interface StoredRelayChoice {
   readonly node: NodeId
   readonly family: Family

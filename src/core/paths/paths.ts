@@ -1,10 +1,12 @@
 /**
  * Holds the path to each remote host, one per address family.
  *
- * A path has a ranked list of candidates (direct, VXLAN, WireGuard or relayed). One candidate carries the traffic for
- * all of the host's prefixes, while another may be probed over a separate host route. Route targets and the tunnel
- * firewall's senders are derived from the paths, and `change` keeps them consistent. A tunnel endpoint is never routed
- * into its own tunnel. If encryption is needed but unavailable, the route becomes unreachable rather than plaintext.
+ * A path has a ranked list of candidates: direct, VXLAN, WireGuard or relayed. One candidate carries all traffic to
+ * the host, and another may be under test. Routes and firewall rules are derived from the paths, so all updates must
+ * go through `change()`.
+ *
+ * A tunnel endpoint is never routed into its own tunnel. If encryption is needed but unavailable, the host becomes
+ * unreachable, so that nothing is sent in plaintext.
  */
 
 import type { Address, Family } from '../ip/address.ts'
@@ -117,8 +119,8 @@ export class PathTable {
   }
 
   /**
-   * Returns the prefixes whose traffic may pass through the node `relay`. A prefix is included if either end of its
-   * path accepts that node as a relay.
+   * Returns the prefixes whose traffic may pass through `relay`, because either this host or the prefix's owner uses
+   * that relay.
    */
   prefixesThrough(relay: NodeId): Prefix[] {
     const lists = (host: UnderlayInfo | undefined) => host?.wireguard?.relays.includes(relay)
@@ -146,11 +148,11 @@ export class PathTable {
   }
 
   /**
-   * Chooses the source and destination addresses for the path's next test. Probes normally use each host's gateway
-   * address (its address on its container bridge).
+   * Chooses the source and destination addresses for probes. These are normally the addresses of the two hosts'
+   * bridges.
    *
-   * Both hosts can have the same gateway address, for example if one still runs containers in a subnet that it lost to
-   * the other. Probes then use the subnets' network addresses instead, which requires a tunnel or WireGuard device.
+   * During a subnet conflict, both bridges may have the same address. Probes then use each subnet's first address
+   * instead. That fallback works only through a tunnel or WireGuard.
    */
   chooseProbeAddresses(path: PathToPeer): void {
     const { host, underlayOf } = this.#deps
@@ -241,8 +243,8 @@ export class PathTable {
       new PathToPeer(record, prefix.family, this.#context.config.mtu)
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
-    // Shortcut: when a host that we reach directly gains a prefix other than its subnet, just add the prefix to the
-    // path. The path need not be recomputed, because only that prefix's route is affected.
+    // Fast path: a directly reachable host has announced an additional prefix. The way to the host is unchanged, so
+    // only the new prefix needs a route.
     const isAdded =
       before !== path && !isSubnet && path.current && hasSameUnderlay(path.record, record)
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
@@ -453,8 +455,8 @@ const acceptedTunnelEndpoints = ({ current, trial, previousCandidate }: PathToPe
   [current, trial, previousCandidate].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the address of the tunnel's remote end, or undefined if none of the remote host's prefixes is routed through
- * a tunnel. A prefix that contains the remote end's own address does not count, because it is never tunnelled.
+ * Returns the address of the tunnel's remote end, or undefined if nothing is routed through the tunnel. (The route to
+ * the remote end itself never is.)
  */
 function remoteEndpointOf({ current, prefixes }: PathToPeer): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

@@ -65,8 +65,8 @@ export interface PathTestMessage {
    */
   readonly seenAt?: Address | undefined
   /**
-   * True if both hosts have the same gateway address. Probes normally run from gateway to gateway, so in this case
-   * they use the network address of each host's subnet instead.
+   * True if both hosts' bridges have the same IP address, as can happen during a subnet conflict. Probes then use each
+   * subnet's first address instead.
    */
   readonly sharesGateway?: boolean
   /** The original sender and the final receiver, if a relay forwards the message. */

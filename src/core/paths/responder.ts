@@ -30,10 +30,7 @@ export class PathTestResponder {
   readonly #schedule: PathTestSchedule
   readonly #sender: PathTestSender
   readonly #overload: HostOverloadTracker
-  /**
-   * For each path, the latest test that this host answered with `unready`. `test` is the test's id, and `since` is
-   * when this host first gave that answer.
-   */
+  /** For each path, the latest test request to which this host replied "not ready", and when it first did so. */
   readonly #lastUnreadyReplies = new WeakMap<
     PathToPeer,
     { readonly test: number; readonly since: Millis }
@@ -80,20 +77,19 @@ export class PathTestResponder {
     const last = this.#lastUnreadyReplies.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#lastUnreadyReplies.set(path, { test: message.test, since })
-    // This host may be unready only because it is busy with setup, or has no address to probe from. If that lasts
-    // longer than `kernelSetupMsMax`, decline the test. If we kept replying `unready`, the peer would conclude that we have no
-    // route back to it.
+    // If we keep replying "not ready", the peer will conclude that we have no route to it. That would be wrong if we
+    // are merely busy or unable to probe. In those cases, cancel the test after `kernelSetupMsMax`.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + kernelSetupMsMax ? this.#declineAndReschedule(path) : reply
   }
 
   /**
-   * Declines a peer's request to test the path, and schedules our own test for later. Used when lost probes would
-   * prove nothing, for example while this agent is overloaded.
+   * Declines a peer's request to test the path, and schedules our own test for later. Used when a test would be
+   * unreliable, for example while this agent is overloaded.
    */
   #declineAndReschedule(path: PathToPeer): 'unable' | undefined {
-    // If the path is known to be broken, do not reply. Replying `unable` (cannot test now) would make the peer mark
-    // the path as untested, which would hide the failure.
+    // If we know that the path is broken, ignore the peer's test request. Declining it would make the peer show the
+    // path as untested rather than broken.
     if (path.isSilent) return undefined
     this.#tester.pathsOwedSuccessMessage.add(path)
     this.#schedule.queueTest(path, 'retry')
@@ -101,11 +97,10 @@ export class PathTestResponder {
   }
 
   /**
-   * Answers a peer's request for a path test when this host has not yet chosen a path to that peer.
+   * Answers a peer's test request before this host has chosen a path to that peer.
    *
-   * The answer is normally `unready`. But repeated `unready` answers make the peer conclude that we have no route to
-   * it, although the route may work. So once the agent has run for `kernelSetupMsMax`, answer `unable` if the path is still
-   * undecided or the kernel's state is still unknown.
+   * `unready` asks the peer to retry, and eventually makes it report a missing route. `unable` cancels the test
+   * without a verdict. We send `unable` if, after `kernelSetupMsMax`, we still cannot tell whether we have a route.
    */
   #replyWithoutChosenPath(path: PathToPeer | undefined): ReadinessToProbePath {
     const { now, startedAt } = this.#context
@@ -122,22 +117,22 @@ export class PathTestResponder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const isLeadingTrial = this.#tester.runningTests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !isLeadingTrial) {
-      // The remote agent has finished testing an alternative path (`path.trial`), but we missed the result. `id` names
-      // the path that the agent uses now. Switch to the alternative if the agent did, and otherwise discard it.
+      // We missed the result of the peer's trial of an alternative path. If the peer now uses that alternative, follow
+      // it. Otherwise, end the trial.
       if (id === path.trial.id) this.#tester.switchToCandidate(path, path.trial)
       else this.#tester.updatePath(path, { trial: undefined })
     }
     const candidate = (step === 'try' ? path.candidates : [path.current]).find(
       (one) => one?.id === id,
     )
-    // If we do not know the requested encrypted path, reply `unready` so that the other agent retries. Both hosts
-    // derive these paths from node records alone, so they will agree once the records converge.
+    // The peer wants to test an encrypted path that we do not know yet. Ask it to retry. We will derive the same path
+    // once our node records have caught up.
     if (isEncrypted(path.current) && !path.candidates.some((one) => one.id === id)) return 'unready'
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (isLeadingTrial && this.#context.config.self < path.node) return undefined
-      // The peer wants to try an alternative path, which cancels any test that we are running on this one. Reschedule
-      // our test, because it may have been measuring the MTU.
+      // The peer's trial of an alternative path interrupts our own test. Queue ours again, so that an unfinished MTU
+      // measurement is not lost.
       if (this.#tester.runningTests.has(path) && !path.isSilent)
         this.#schedule.queueTest(path, 'news')
       this.#tester.endTest(path)
@@ -168,9 +163,8 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.queueTest(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // This host and the peer have chosen different paths to each other. Keep testing until they agree. Otherwise
-        // they would soon drop each other's traffic, because each host's tunnel firewall accepts only the path that
-        // the host chose.
+        // The two hosts disagree on which path to use, so their firewalls will soon drop each other's traffic.
+        // Schedule another test, and tell the peer when it succeeds.
         this.#tester.pathsOwedSuccessMessage.add(path)
         return this.#tester.scheduleExpiry(path, 'doubted', kernelSetupMsMax)
       case 'dropped':
@@ -183,8 +177,8 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.updatePath(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // When both hosts have the same bridge address, probes must use alternative addresses. A reply without
-        // `sharesGateway` comes from an older agent that cannot do that, so treat the reply as `unable`.
+        // If both hosts have the same gateway address, the test needs a workaround. Older agents lack it and omit
+        // `sharesGateway`, so treat them as unable to test.
         test.handlePeerReadiness(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

@@ -32,15 +32,15 @@ const activePathTestIntervalMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 const watchAfterUnansweredMs = 12_000
 const routineTestIntervalMs = 4_000
 /**
- * When the path to one host changes, similar paths to other hosts are retested. This is the minimum interval between
- * those retests for each connected peer. It limits the work during a burst of changes.
+ * A change on one path triggers retests of others. Each path is retested at most this often, which limits the work
+ * during a burst of changes.
  */
 const retestIntervalMsMin = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const failedPathBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
 /**
- * A change in one network path triggers tests of similar paths. This limits how many of those tests may open a new
- * connection.
+ * When the path to one host changes, the agent also retests its paths to other hosts that may be affected. At most
+ * this many of those tests may open a new connection.
  */
 const similarPathDialsMax = 4
 /**
@@ -55,10 +55,7 @@ export class PathTestSchedule {
   readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
   readonly #testedAt = new Map<PathToPeer, Millis>()
-  /**
-   * The degraded paths, in the order in which they will be retested. A path is degraded if it fails its probes, uses a
-   * fallback candidate, or has a reduced MTU.
-   */
+  /** The paths that are broken, take a detour or have a reduced MTU, in the order in which they will be retested. */
   readonly #degradedPaths = new Set<PathToPeer>()
   /**
    * The nodes whose path was degraded (failing, on a fallback, or with a reduced MTU) when it was removed. If one of
@@ -125,8 +122,8 @@ export class PathTestSchedule {
   /**
    * Called when a path has carried traffic. Schedules a test of the path if one is due.
    *
-   * A test scheduled as `traffic` never dials the remote agent, so that hosts do not all dial a restarting agent at
-   * once. A test scheduled as `unanswered` may dial it, and is used only after an earlier test has failed.
+   * The test dials the remote agent only if an earlier test has failed. Otherwise, all hosts would dial a restarting
+   * agent at once.
    */
   handleTraffic(path: PathToPeer, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)
@@ -139,10 +136,10 @@ export class PathTestSchedule {
   }
 
   /**
-   * Returns other paths to test, because they probably have the same problem as the path `to`. Only paths that pass
-   * `isAlike` and have no test due are considered. The result has two parts:
-   * - The paths to connected peers, unless they were just tested.
-   * - A few other paths, to hosts with nearby addresses.
+   * Given a path with a problem, picks others to test for the same problem. Among the paths that pass `isAlike` and
+   * have no test due, it picks:
+   * - all paths whose remote agent we are connected to, unless they were just tested;
+   * - a few paths to hosts with nearby IP addresses.
    */
   pickSimilarPaths(to: PathToPeer, isAlike: (path: PathToPeer) => boolean): PathToPeer[] {
     const { now } = this.#context
@@ -175,8 +172,8 @@ export class PathTestSchedule {
     // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
     // eighth retry, so that the other paths get a turn.
     const isCheap = ({ node }: PathToPeer) => this.#retries % 8 === 7 || this.#peers.has(node)
-    // Retry one failed path and one path that is degraded but still works. The two kinds are queued separately, so
-    // that failed paths never wait behind working ones.
+    // Broken paths and merely degraded paths have separate queues, so that the broken ones never wait behind the
+    // others. Retest one path from each queue.
     const queues = Map.groupBy(this.#degradedPaths, ({ isSilent }) => isSilent)
     for (const path of [...queues.values()].flatMap(
       (queue) => queue.find(isCheap) ?? queue[0] ?? [],
@@ -205,8 +202,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Picks the least recently tested path for a routine check. Every second pick is restricted to connected peers,
-   * because their failures can be confirmed without dialling. Paths that are already queued are skipped.
+   * Picks the least recently tested path that is not already queued. Every second pick is limited to paths to
+   * connected peers, which are cheaper to test.
    */
   #pickForRoutineTest(): PathToPeer | undefined {
     const oldest = this.#oldestUnqueuedPath()

@@ -1,15 +1,17 @@
 /**
- * Runs the path tests that this agent initiates, and acts on their results.
+ * Tests the network paths to other hosts, and switches to a working path when one fails.
  *
- * A path has several candidates: possible ways to reach its host. There are three kinds of test:
- * - `check` probes the candidate in use and measures its MTU.
- * - `try` probes another candidate over a separate host route. After a failed check, the candidates are tried in
- *   order, and both hosts switch to the first that answers.
- * - `widen` looks for a larger MTU. A degraded path is retested first for a better candidate, then for a larger MTU.
+ * There may be several ways to reach a host, such as directly or through a tunnel. These are called candidates. There
+ * are three kinds of test:
+ * - `check` probes the candidate in use, and measures its MTU.
+ * - `try` probes another candidate, without moving any traffic.
+ * - `widen` looks for a larger MTU.
  *
- * When a test finds a change, similar paths are tested too. An inconclusive test never moves traffic. Traffic moves
- * only to a candidate that has answered, with one exception: if a fallback relay fails, traffic returns to the
- * preferred candidate without a test.
+ * If a check fails, the candidates are tried in order, and both hosts switch to the first that works. Later tests look
+ * for a better candidate, and then for a larger MTU. A change on one path also triggers tests of similar paths.
+ *
+ * Traffic moves only to a candidate that has passed a test. The one exception is a failing fallback relay: its traffic
+ * returns to the preferred candidate at once.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -48,14 +50,12 @@ const inconclusiveRetryBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 const inconclusiveRetriesMax = 8
 
 /**
- * How long each temporary state of a path lasts:
- * - `trial`: the other agent is testing an alternative path. This must outlast its test.
- * - `former`: packets are still accepted over the previously used path.
+ * How long a path stays in each temporary state. 0 means that the caller chooses the duration.
+ * - `trial`: the other agent is testing an alternative path, and needs time to finish.
+ * - `former`: packets are still accepted over the previous path.
  * - `searching`: probes fail, and alternatives are being tried.
  * - `doubted`: the path is waiting for another test.
- * - `split`: the path is waiting for a test, because its hosts appear to be behind different NATs.
- *
- * The last two are 0 here, because the code that sets those states chooses the delay.
+ * - `split`: the path is waiting for a test, because the two hosts seem to be behind different NATs.
  */
 const temporaryStateDurationMs = {
   trial: 15_000,
@@ -193,8 +193,7 @@ export class PathTester {
   markPathFailing(path: PathToPeer, silence: ProbeFailureReason): void {
     if (path.isSilent) return this.updatePath(path, { silence })
     this.updatePath(path, { state: 'searching', silence })
-    // Let an encrypted path stay in the `searching` state longer, because WireGuard waits 5 s to retry a lost
-    // handshake.
+    // Allow extra time to find a working encrypted path, because WireGuard waits 5 s to retry a lost handshake.
     this.scheduleExpiry(
       path,
       'searching',
@@ -225,8 +224,8 @@ export class PathTester {
         if (condition === 'doubted' || (condition === 'split' && path.crossesSites))
           this.#schedule.queueTest(path, 'news')
         if (condition !== 'trial' || !path.trial || this.runningTests.has(path)) continue
-        // The other agent was testing an alternative path, but never sent the result. It may have switched to that
-        // path, so test again.
+        // The remote agent tried an alternative path, but never told us the result. Run our own test to find out which
+        // path works.
         this.updatePath(path, { trial: undefined })
         this.#schedule.queueTest(path, 'news')
       }
@@ -253,8 +252,8 @@ export class PathTester {
   }
 
   /**
-   * Schedules an inconclusive test to run again after a backoff, because the next routine test may be minutes away.
-   * Applies only to retries, and to tests that were prompted by a change.
+   * Repeats an inconclusive test after a backoff, if the path is degraded or has just changed. The next routine test
+   * may be minutes away.
    */
   #repeatIfInconclusive(path: PathToPeer, result: PathTestResult, reason: PathTestReason): void {
     const count = 1 + (this.#inconclusiveTestCounts.get(path) ?? 0)
@@ -357,8 +356,8 @@ export class PathTester {
   }
 
   /**
-   * Gives up on the current way of reaching the peer. If that was a fallback relay, switches back to the top-ranked
-   * candidate path, which the peer may already be using. Otherwise marks the path as failed.
+   * Called when the path in use has failed. If it was a detour through a relay, goes back to the preferred path, as
+   * the peer may already have done. Otherwise marks the path as failed.
    */
   #abandonCurrentCandidate(path: PathToPeer): void {
     if (path.fallbackRelay)

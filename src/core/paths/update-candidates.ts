@@ -155,14 +155,14 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one of the two hosts is known to be behind NAT. The other may be on the same LAN, and simply not have
-  // detected the NAT yet. So do not conclude that NAT separates them until the peer has connected.
+  // Only one of the two hosts reports being behind NAT. The other may be on the same LAN without knowing it yet. Wait
+  // until the two are connected, which lets it find out.
   return peers.has(record.origin) || noTunnelReason === 'behind-nat'
 }
 
 /**
- * True if traffic to the remote host may stay on a fallback path. That is allowed only if the host supports probes.
- * Without a successful probe, the traffic would never move back to the preferred path.
+ * True if we can probe the remote host, which requires it to have a subnet. Only then may traffic stay on a fallback
+ * path, because it takes a probe to switch back.
  */
 const mayStayOnFallback = ({ record, family }: PathToPeer, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

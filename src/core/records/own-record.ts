@@ -74,9 +74,8 @@ export class OwnRecord {
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * When someone else publishes an entry under this node's id, such as an eviction, this node overrides it by raising
-   * its incarnation number. This field holds the number last used for that. A record with our id and an even higher
-   * number means that another agent is using our identity.
+   * The incarnation that this node last used to refute a false entry about itself, such as an eviction. If we then see
+   * our id with a higher incarnation, another agent must be using our identity.
    */
   #lastRefutationIncarnation = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0

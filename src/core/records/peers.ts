@@ -21,8 +21,8 @@ interface Peer {
   readonly ip: Address | undefined
   root: string | undefined
   /**
-   * When two nodes' record digests differ, the node with the lower id starts the sync. The node with the higher id
-   * waits one anti-entropy round before it steps in. True once we have given this peer that round.
+   * True once we have waited one anti-entropy round for this peer to start a sync. The node with the lower id is
+   * supposed to go first.
    */
   hasWaitedOneRound: boolean
   /** The peer missed a heartbeat. */
@@ -98,8 +98,8 @@ export class ConnectedPeers {
   }
 
   /**
-   * Gives the peer one anti-entropy round to start comparing digests before we start ourselves. Returns false (keep
-   * waiting) on the first call after the peer's digest arrives, and true on later calls.
+   * Lets the peer go first in comparing digests. Returns true once we have waited for one anti-entropy round, that is,
+   * from the second call on.
    */
   waitOneRound(id: NodeId): boolean {
     const peer = this.#peers.get(id)

@@ -82,8 +82,8 @@ export class RecordCache {
   }
 
   /**
-   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. This node's
-   * old tombstones are included, because they prove that its former prefixes were freed.
+   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. If this node
+   * was once evicted, that tombstone is included, because it released the node's earlier prefixes.
    */
   #store(): void {
     const { config, now } = this.#context

@@ -1,8 +1,9 @@
 /**
- * The replicated state: each node's latest entry (its record or tombstone). Merging entries gives the same result in
- * any order (a join-semilattice).
+ * The replicated state: each node's latest record, or its tombstone if it has gone. Merging entries gives the same
+ * result in any order (a join-semilattice).
  *
- * Also holds a counter for each prefix, called its fence, which increases whenever a tombstone frees the prefix.
+ * Each prefix also has a fencing token, called its fence. It increases when the prefix's owner leaves, which makes
+ * older claims recognizable as stale.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -38,8 +39,8 @@ export interface RecordChange {
   readonly node: NodeId
   readonly before: SignedEntry | undefined
   /**
-   * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if the change
-   * only marked prefixes as freed.
+   * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if only
+   * `fences` changed.
    */
   readonly after: SignedEntry | undefined
   readonly fences: readonly Prefix[]
@@ -112,9 +113,8 @@ export class RecordMap {
   }
 
   /**
-   * Decides whether to request an item that a peer offers during anti-entropy. A node id as `id` stands for that
-   * node's record, and a prefix stands for the tombstone that freed the prefix. Returns false only if the node is
-   * unknown and there is no room for more records.
+   * Decides whether to fetch an entry that a peer offers. `id` is a node id or a prefix. We fetch everything, except
+   * the records of new nodes while our map is full.
    */
   shouldRequest(id: string): boolean {
     const isFence = id.includes('/')
@@ -196,15 +196,18 @@ export class RecordMap {
     return this.#fences.get(prefix.text)?.fence ?? 0
   }
 
-  /** True if the node has left or been evicted since it made the claim. */
+  /**
+   * True if the node has left or been evicted since it made the claim. Leaving raises the prefix's fencing token above
+   * the one in the claim.
+   */
   hasLeftSinceClaim(origin: NodeId, { prefix, fence }: SubnetClaim): boolean {
     const raised = this.#fences.get(prefix.text)
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
   }
 
   /**
-   * True if any node other than `self` is or was in the cluster. A node that left long ago is no longer in `#entries`,
-   * so `#fences` is searched too: for each freed prefix, it keeps the tombstone of the node that held the prefix.
+   * True if any node other than `self` is or was in the cluster. For a node that left long ago, the only trace is its
+   * tombstone in `#fences`.
    */
   knowsOtherThan(self: NodeId): boolean {
     for (const node of this.#entries.keys()) if (node !== self) return true
@@ -222,7 +225,8 @@ export class RecordMap {
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raiseFences(entry, entry.body) : []
     const hasFreedPrefixes = fences.length > 0
-    // An expired or superseded tombstone is not stored, but its prefixes still count as freed.
+    // Do not store an expired or superseded tombstone. But if it has released the departed node's prefixes, report
+    // that change.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
       if (hasFreedPrefixes) this.#onChange({ node, before, after: before, fences })
       return { isNew: false, hasFreedPrefixes, isFromClone: areFromClones(before, entry) }
@@ -269,8 +273,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id or a prefix. For a
-   * prefix, the entry is the tombstone that last freed the prefix.
+   * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id, or a prefix to get the
+   * tombstone of that prefix's last owner.
    */
   entryWithTtl(id: string, now: Millis): SignedEntryWithTtl | undefined {
     const fence = this.#fences.get(id)
@@ -388,10 +392,7 @@ export function supersedes(a: SignedEntry, b: SignedEntry): boolean {
   return a.hash < b.hash
 }
 
-/**
- * True if the record lists addresses that other nodes take into account when choosing a subnet. These are excluded
- * ranges (`exclusions`), and addresses that the node still uses in a subnet that it has lost (`kept`).
- */
+/** True if the record lists ranges that other nodes should avoid when they choose a subnet. */
 export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 

@@ -80,8 +80,7 @@ export interface AdvertisedTunnelSettings {
   /** True if the tunnel is used even between hosts on the same LAN. */
   readonly isUsedOnLan: boolean
   /**
-   * True if the advertising host has its containers' gateway address on an interface, and so answers packets sent to
-   * that address.
+   * True if the host has its containers' gateway address on an interface, and so answers packets sent to that address.
    */
   readonly hasGateway: boolean
 }
@@ -116,9 +115,8 @@ export interface LocationBehindNat {
    */
   readonly isSeen?: true
   /**
-   * The previous values of `site`, the number shared by hosts behind NAT that reach each other directly. A neighbour
-   * that is down when the number changes keeps the old one in its record. This list lets other nodes see that the
-   * neighbour and this host still belong together.
+   * The previous values of `site`. A host that was down when the value changed still shows an old one, and must still
+   * count as part of this site.
    */
   readonly former?: readonly number[]
 }
@@ -202,9 +200,8 @@ export interface NodeRecord {
    */
   readonly kept: readonly PackedAddressList[]
   /**
-   * Containers on other nodes may still use addresses in a subnet that this node now owns. This node decides which
-   * node gets each of those addresses, and lists the decisions here. There is at most one list per prefix and node,
-   * and usually none.
+   * The addresses in this node's subnets that it lets other nodes go on using. Usually empty. It is needed when a
+   * subnet's previous owner still has containers there.
    */
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean
@@ -245,9 +242,8 @@ export interface NodeRecord {
    */
   readonly lists?: readonly ContainerListHeader[]
   /**
-   * The full text of the lists that the node publishes about its containers, such as their DNS names. Older agents
-   * read the lists from here, because they cannot fetch them separately in pages. Absent if the cluster has no older
-   * agents.
+   * The node's container data, such as DNS names, in the legacy format. Present only while the cluster has older
+   * agents that need it.
    */
   readonly extensions?: readonly RecordExtension[]
   /** The node's certificate as the operator signed it. */
@@ -268,8 +264,8 @@ export interface Tombstone {
    */
   readonly fences: readonly PrefixFencingToken[]
   /**
-   * The record that this tombstone replaces, exactly as its node signed it. The tombstone's `origin`, `version` and
-   * `fences` are derived from this record.
+   * The record that this tombstone replaces, exactly as its node signed it. The tombstone's node id, version and
+   * released prefixes are derived from it.
    */
   readonly ended: SignedEntry<NodeRecord>
   readonly certificate?: Uint8Array
@@ -355,7 +351,7 @@ export function haveOnlyContainerListsChanged({
 /** True for starling 0.1 and 0.2, which can neither report their health nor rotate the cluster key. */
 export const isLegacyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
-/** True if two hosts are behind the same NAT. All hosts without NAT count as one site. */
+/** True if two hosts are behind the same NAT, or if neither is behind NAT. */
 export const isSameNatSite = (
   { nat: a }: Pick<NodeRecord, 'nat'>,
   { nat: b }: Pick<NodeRecord, 'nat'>,
@@ -424,10 +420,7 @@ export const recordLimits = {
   exclusions: 128,
   witnessed: 64,
   observed: 128,
-  /**
-   * A record's `kept` field holds lists of addresses that are still in use in subnets that the node has lost. `kept`
-   * limits the number of these lists, and `keptBytes` their total size.
-   */
+  /** A node may publish addresses from this many former subnets, using at most `keptBytes` in total. */
   kept: 4,
   keptBytes: 4_096,
   copies: 8,
@@ -439,8 +432,8 @@ export const recordLimits = {
 } as const
 
 /**
- * Limits on version numbers. A node overrides a record by publishing a higher version. The limits are far below the
- * largest encodable number, so that a higher version always exists.
+ * Limits on version numbers. They leave ample room below the largest encodable number, so that incrementing a version
+ * cannot overflow.
  */
 export const versionNumberLimits = {
   /** The maximum for each part of a record's version, `incarnation` and `seqno`. */

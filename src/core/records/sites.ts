@@ -38,9 +38,8 @@ export function inferExternalAddress(
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const publicNodeAddresses = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // The cluster spans the internet if some host is behind NAT at another location. `publicNodeAddresses` holds the addresses of
-  // the public nodes. A host whose NAT uses one of those addresses is assumed to be local. But if a peer has confirmed
-  // the NAT (`isSeen`), the host counts as remote, because it may be on a separate guest network.
+  // Decide whether a host behind NAT is across the internet from our public nodes. It is if its external address is
+  // public, and differs from theirs. It also is if a peer has observed the NAT (`isSeen`), as with a guest network.
   const isRemote = ({ nat }: NetworkLocation) =>
     nat &&
     !isPrivate(nat.outside) &&
@@ -86,8 +85,8 @@ export class NatSites {
   }
 
   /**
-   * The rings (sorted lists of node ids) on which this node monitors its neighbours. A node behind NAT has two: one of
-   * the public nodes, and one of the nodes behind its own NAT.
+   * The sorted rings of node ids in which this node monitors its neighbours. A public node has a single ring. A node
+   * behind NAT has two: a ring of public nodes, and a ring of the nodes that share its NAT.
    */
   get rings(): readonly (readonly NodeId[])[] {
     const { members } = this.#records
@@ -143,9 +142,8 @@ export class NatSites {
   /**
    * Returns the addresses and NAT state of both nodes.
    *
-   * Hosts behind the same NAT share a site number. When that number changes, `node` may still advertise a number that
-   * `from` has already replaced. The result then uses the new number for both nodes, so that they still count as one
-   * site.
+   * Hosts behind the same NAT share a site number, which can change. If `node` still shows an old number of `from`'s
+   * site, the result has the current number instead.
    */
   #locationsOf(
     ...nodes: readonly [node: NodeId, from: NodeId]

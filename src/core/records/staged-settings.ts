@@ -1,10 +1,11 @@
 /**
- * Rolls out a setting in two stages, holding back its full effect until every node is ready for it.
+ * Rolls out a setting in two stages, so that it is not enforced until every node is ready.
  *
- * In the first stage, a node offers encryption without requiring it, or publishes its containers without isolating
- * them. Each node decides for itself, from the nodes' records, when to enter the second stage. It writes that decision
- * to disk before acting on it. The setting then stays in effect even after a restart, or if a node without the setting
- * joins.
+ * For example, with `encrypt=required`, a node first offers encryption. Only when all nodes offer it does it refuse
+ * plaintext.
+ *
+ * Each node decides for itself when to enter the second stage, and saves the decision before acting on it. The setting
+ * then stays enforced, even after a restart or if a node without the setting joins.
  */
 
 import type { Problem } from '../note.ts'
@@ -20,7 +21,7 @@ import type { RecordMap } from './record-map.ts'
 export interface StagedSettingRules {
   readonly setting: string
   readonly value: string
-  /** True if this host is ready for the setting named by `setting` to take full effect. */
+  /** True if this host is ready to enforce the setting. */
   isReadyHere(): boolean
   /** True if the node that published `record` would keep working after the setting takes full effect on this host. */
   isCompatibleWith(record: NodeRecord): boolean
@@ -45,10 +46,7 @@ export class StagedSettings {
   readonly #context: AgentContext
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
-  /**
-   * The names of the settings that no longer have to wait for other nodes to be ready. A setting takes full effect
-   * only once its entry here has been saved to disk.
-   */
+  /** The settings that all nodes are ready for. Each is enforced once this set has been saved to disk. */
   readonly #readySettings: Set<string>
   #pendingSettings: StagedSettingRules[] = []
 
@@ -63,8 +61,8 @@ export class StagedSettings {
   }
 
   /**
-   * Registers a setting that takes full effect only when all nodes are ready for it. Call this method before the agent
-   * starts. It does nothing if the setting is not in `config.staged`, or is already in full effect.
+   * Registers a setting that is not enforced until all nodes are ready for it. Call this before the agent starts. Does
+   * nothing if the setting is already enforced, or is not listed in `config.staged`.
    */
   add(stage: StagedSettingRules): void {
     const { staged = [] } = this.#context.config
@@ -81,14 +79,14 @@ export class StagedSettings {
     return this.#pendingSettings.some((stage) => stage.setting === setting)
   }
 
-  /** The state to save across restarts: the settings that are in effect, or will take effect once saved. */
+  /** The settings whose rollout is complete. They are saved so that they stay enforced after a restart. */
   get stateToStore(): Pick<OwnStateStore['stored'], 'inEffect'> {
     return this.#readySettings.size > 0 ? { inEffect: [...this.#readySettings] } : {}
   }
 
   /**
-   * Called once this node's state is on disk. Applies the pending settings that the saved state lists in `inEffect`. A
-   * setting is never applied before it has been saved.
+   * Starts to enforce the settings whose completed rollout has been saved to disk. Saving comes first, so that a
+   * restart cannot undo a rollout.
    */
   applySavedSettings(): void {
     const { inEffect = [] } = this.#deps.store.stored

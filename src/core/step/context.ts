@@ -41,7 +41,7 @@ export type AgentPrecondition =
   /** The agent has looked up the addresses of the uplink, the interface that leads to other hosts. */
   | 'uplink'
   | 'admission'
-  /** This precondition holds unless another host is known to be using this node's identity. */
+  /** No other host is known to be using this node's identity. */
   | 'identity'
   /** This node has not left the cluster. */
   | 'membership'
@@ -96,8 +96,6 @@ export class AgentContext {
     return this.config.admission?.mode === 'signed'
   }
 
-  // Effects
-
   emit(effect: Effect): void {
     this.#effects.push(effect)
   }
@@ -126,7 +124,7 @@ export class AgentContext {
     return effects
   }
 
-  // Scheduling of components
+  // Schedules the given components to run after the current event.
 
   wake(...woken: readonly AgentComponentName[]): void {
     for (const part of woken) this.#scheduledParts.add(part)

@@ -18,7 +18,7 @@ export class HostOverloadTracker {
     return this.#lastOverloadAt + Math.min(Math.max(lastedMs, pauseRange.minMs), pauseRange.maxMs)
   }
 
-  /** True if the latest overload was a long one: it lasted at least `rest.maxMs`. */
+  /** True if the latest overload lasted at least `pauseRange.maxMs`. */
   get isProlonged(): boolean {
     return this.#lastOverloadAt - this.#overloadStartedAt >= pauseRange.maxMs
   }

@@ -1,6 +1,6 @@
 /** Describes the path to another host. */
 
-/** Formats a path, such as `wrapped to 10.2.0.72 (behind a router)`. */
+/** Describes the path to a host for the operator. The text says "wrapped" for a tunnelled path. */
 export function describePath({
   endpoint,
   wrapped,

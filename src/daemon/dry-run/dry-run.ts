@@ -111,8 +111,8 @@ interface DryRunPlan {
   /** Name of the node. */
   readonly name: string
   /**
-   * Whether other nodes sent the cluster's state: `peers` if any did, `nobody` if none did, or `not-asked` if the
-   * cluster requires a certificate.
+   * Whether other nodes sent the cluster's state: `peers` if any did, or `nobody`. It is `not-asked` if the cluster
+   * requires a certificate, because a dry run has none.
    */
   readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */
@@ -121,7 +121,7 @@ interface DryRunPlan {
   readonly subnets: readonly {
     /** The subnet. */
     readonly prefix: string
-    /** Its gateway. */
+    /** The subnet's gateway address. */
     readonly gateway: string
     /** Whether this node already has the subnet. If not, the subnet is only an example. */
     readonly held: boolean

@@ -259,8 +259,8 @@ export class CniCallHandler {
         return true
       return this.#releaseLeasesForDel(request)
     })
-    // If the release failed, send no response. The plugin then queues the DEL, so a full disk does not block the
-    // container's removal.
+    // Respond only on success. An error, such as a full disk, would block the container's removal. Without a response,
+    // the plugin queues the DEL for later instead.
     if (isReleased) await caller.sendResponse(emptySuccessResponse)
   }
 
@@ -291,8 +291,8 @@ export class CniCallHandler {
   }
 
   /**
-   * Cancels the ADDs that started at or before `uptimeMs`. A cancelled ADD stops waiting for the CNI plugin to
-   * acknowledge its response.
+   * Cancels the ADD calls that started at or before `uptimeMs`, including those that are only waiting for the plugin's
+   * acknowledgement.
    */
   #cancelAddsUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#pendingAdds.get(key) ?? []) {

@@ -231,8 +231,8 @@ export async function inspectCniInstallation({
 }
 
 /**
- * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. Edits are
- * detected by regenerating the file, with the `dns` option off, and comparing the two.
+ * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. The file
+ * counts as edited if it differs from what we would generate without DNS settings.
  */
 export async function readGeneratedNetworkName(
   path: string,

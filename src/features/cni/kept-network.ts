@@ -40,8 +40,8 @@ export function maintainCniNetworkFile(options: {
   const check = async (): Promise<void> => {
     const view = agentControl.view()
     if (view.phase === 'left') return
-    // Do not reinstall files that the operator has removed with `cni uninstall` after purging starling from the host.
-    // On Kubernetes the agent is still running at that point.
+    // On Kubernetes, the agent keeps running after `starling purge`. If the operator then runs `cni uninstall`, do not
+    // put the files back.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !isFullyReady(view)) return
     try {

@@ -56,9 +56,8 @@ export async function listenForCni(
   })
   await maintenanceLoop.firstRun
 
-  // Close the server both before and after the loop above has stopped. The loop may be inside `handler.runPendingCleanups()`,
-  // waiting for plugin calls, and the first close ends those calls. The loop may then reopen the socket, hence the
-  // second close.
+  // Close twice. The first close interrupts any calls that the maintenance loop is waiting for. The second is needed
+  // in case the loop reopened the socket before it stopped.
   return { close: () => Promise.all([close(), maintenanceLoop.stop()]).then(close) }
 }
 

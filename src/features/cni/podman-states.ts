@@ -50,8 +50,8 @@ export function pollPodmanStates({
   let shouldKeepPolling = false
 
   /**
-   * True until the labels of existing containers have been read from podman. Project isolation needs these labels, and
-   * the leases may lack them: no labels or project are stored for a container that starts while isolation is off.
+   * True until we have read the labels of existing containers from podman. Isolation needs them, and they were not
+   * saved for containers that started while isolation was off.
    */
   let lacksLabels = agentControl.view().isolate === 'projects'
   const backfillLabels = async (): Promise<void> => {

@@ -1,8 +1,8 @@
 /**
  * Copies missing standard CNI plugins from starling's container image to a node.
  *
- * These Debian builds need a recent glibc, which the node may lack. So they are installed in a folder with their own
- * libraries, and each is started by a copy of our static plugin (native/launcher.c).
+ * The plugins need a recent glibc, which the node may lack. So they are installed with their own libraries, and run
+ * through a small static launcher (native/launcher.c).
  */
 
 import { existsSync, lstatSync } from 'node:fs'

@@ -18,9 +18,8 @@ export interface MulticastLink {
 }
 
 /**
- * Chooses how to send multicast DNS on an interface: over IPv4 if it has an IPv4 address, or else over IPv6. One IP
- * family is enough, because hosts that can route to each other have a family in common. Returns undefined if the
- * interface is missing or has no address.
+ * Chooses how to send multicast DNS on an interface: over IPv4 if it has an IPv4 address, or else over IPv6. Returns
+ * undefined if the interface is missing or has no address.
  */
 export function findMulticastLink(
   link: string,

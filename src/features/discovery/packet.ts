@@ -13,7 +13,7 @@ import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {
-  /** True if the packet is an mDNS query for every service name that this node uses, rather than just some of them. */
+  /** A node may advertise itself under several mDNS service names. True if the packet queries all of them. */
   readonly queriesAllNames: boolean
   /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:
@@ -52,8 +52,8 @@ export function decodePacket(
   names: readonly string[],
 ): DiscoveryPacket | undefined {
   const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength)
-  // Most mDNS packets on a LAN concern other services, so reject them without decoding. A byte search for the first
-  // label of our names is enough, because DNS name compression never removes that label.
+  // Most mDNS packets concern other services. Skip them cheaply, by searching the raw bytes for the first label of our
+  // names. Even a compressed packet spells out each label once.
   if (!names.some((name) => bytes.includes(name.slice(0, name.indexOf('.'))))) return undefined
   if (bytes.length < headerBytes) return undefined
   const records = [4, 6, 8, 10].reduce((sum, offset) => sum + bytes.readUInt16BE(offset), 0)

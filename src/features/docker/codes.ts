@@ -53,7 +53,9 @@ export const dockerMessages = {
     check: '`docker network ls`',
     fix: 'Run `starling docker network NAME`. If the network has an old subnet, first remove it and its containers. If Docker needs no network any more, remove the setting `dockerPlugin`.',
   }),
-  /** `subject` is the path of daemon.json. `reason` lists the DNS keys in it. */
+  /**
+   * In this problem, `subject` is the path of Docker's daemon.json, and `reason` names the DNS options in that file.
+   */
   'docker-dns-global': defineProblem<ReportedProblemFields>({
     meaning:
       "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",

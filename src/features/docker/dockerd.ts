@@ -43,11 +43,9 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether Docker's daemon.json makes the agent the DNS server of all containers, and returns the offending JSON
- * keys.
- *
- * Looks in `dns` for the cluster's nameserver addresses and this host's bridge addresses (`gateways`). The file may
- * name an outdated bridge address, so the cluster's domain in `dns-search` also counts as a match.
+ * Returns the keys in Docker's daemon.json that make all containers use the agent for DNS:
+ * - `dns`, if it has a cluster nameserver or one of this host's `gateways`;
+ * - `dns-search`, if it has the cluster's domain. This catches a `dns` entry with an outdated gateway.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -149,9 +149,8 @@ class Driver {
       ? await this.#deps.startGate?.([lease])
       : wrongSubnetMessage(prefix.text, [lease.subnet])
     if (!refusal) return addressResponse(lease.address, prefix)
-    // Release the lease, because we are refusing the request. But keep it if it existed before this request and is in
-    // the requested subnet. A running container may be using that lease, since Docker replays old requests at
-    // start-up.
+    // We are refusing the request, so undo the allocation. The exception is a valid lease that already existed: Docker
+    // replays old requests at startup, and the container may still be running.
     if (!isInRequestedSubnet || !isRepeated)
       await this.#agentControl.command({ type: 'release', attachment, address: lease.address })
     throw new IpamDriverError(refusal)

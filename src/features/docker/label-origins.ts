@@ -49,8 +49,8 @@ function read(file: string): Map<string, WorkloadLabels> {
     const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
   } catch {
-    // The file is missing or unreadable, so start empty. At worst, a container whose image was deleted has its labels
-    // ignored, which `starling status` reports.
+    // The file is missing or unreadable, so start empty. The labels can be recovered from Docker, unless the
+    // container's image has been deleted. `starling status` reports that case.
     return new Map()
   }
 }

@@ -123,9 +123,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const address = parseAddress(text)
     if (address && agentControl.view().ipam.at(address))
       return now < (this.#awaitingMetadata.get(text) ?? 0)
-    // The address has no lease, but it may belong to a container that is starting on another Docker network. While we
-    // await Docker's details of any container, treat every unknown address as pending, so that its DNS queries are
-    // held back.
+    // An unknown address may belong to a container that is just starting. So treat it as pending for as long as we are
+    // waiting for Docker to describe any container.
     const deadlines = [
       ...this.#awaitingMetadata.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),

@@ -58,8 +58,8 @@ type Step =
   /** List all objects from the API server's cache. The list must be at least as new as our resource version. */
   | 'list'
   /**
-   * List all objects to check our local copy. If an object is gone although we saw no deletion event, it was lost when
-   * etcd was restored from a backup.
+   * A full listing that is compared with our cache. It finds objects that vanished without a deletion event, as
+   * happens when etcd is restored from a backup.
    */
   | 'audit'
   /**
@@ -173,8 +173,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // An interrupted watch may mean that etcd was restored from a backup. The `verify` and `audit` steps detect a
-    // restore, so schedule both in advance. They are cancelled below if the watch ends normally.
+    // If this watch is interrupted, we must check whether etcd was restored from a backup in the meantime. Schedule
+    // those checks now, and cancel them if the watch ends normally.
     this.#nextStep = 'verify'
     this.#auditAt ??= clock.now() + minAuditDelayMs * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)
@@ -193,8 +193,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < minWatchDurationMs) throw new Error('the server ends each watch at once')
-    // Return early if the watch ended well before its timeout, even without an error. The server may have shut down
-    // while etcd was restored from a backup. The lines below would cancel the checks that detect such a restore.
+    // If the watch ended early, the server may have been restored from a backup. Return now, so that the checks for
+    // that stay scheduled.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#nextStep = 'audit'
@@ -260,8 +260,8 @@ const reuseIfEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
   known !== undefined && isEqual(known, fresh) ? known : fresh
 
 /**
- * Decides how to recover when the API server rejects our resource version: list again or start over. Returns undefined
- * for any other error.
+ * Returns the recovery step to take if the API server has rejected our resource version, or undefined for any other
+ * error.
  */
 function recoveryStepFor(step: Step, thrown: unknown): Step | undefined {
   if (!(thrown instanceof KubernetesStatusError)) return undefined

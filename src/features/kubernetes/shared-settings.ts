@@ -162,8 +162,8 @@ async function readOrInitializeSecret(
 }
 
 /**
- * Proposes the settings that all nodes will share. Generates a cluster key only for a new installation. Local state
- * may be stale, so an existing installation is detected by looking for running agents on the other nodes.
+ * Proposes the settings that all nodes will share. Generates a cluster key only for a new installation, meaning that
+ * no other node runs an agent.
  */
 async function proposeSettings(
   server: KubernetesClient,
@@ -178,10 +178,8 @@ async function proposeSettings(
   if (previousSettings && (isConfigured || hasOwnPool)) return previousSettings
   const nodes = await listWithoutWatching(server, nodeResourceKind)
   if (await isAnyAgentListening(nodes, port)) {
-    // Other agents are running, so the cluster already has an address pool. Do not choose a new one:
-    // - A node that has run before proposes its earlier settings (`previousSettings`).
-    // - A new node does not know which pool is in use. It proposes nothing if `isConfigured` is true, and fails
-    //   otherwise.
+    // Other agents are running, so we must not choose a new address pool. Use this node's earlier settings, or those
+    // that the operator has configured. Without either, fail.
     if (previousSettings || isConfigured) return previousSettings ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',

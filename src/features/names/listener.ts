@@ -34,7 +34,10 @@ const maxQueuedResponses = 1_024
 const maxPipelinedQueries = 16
 
 export interface DnsListener {
-  /** Sends the heartbeat: a datagram to the listener itself, which tells the nftables rules that the agent is alive. */
+  /**
+   * Sends a datagram to the listener itself. An nftables rule watches for these datagrams, to detect whether the agent
+   * is alive.
+   */
   sendHeartbeat(): void
   close(): void
 }

@@ -42,9 +42,8 @@ export const soaRecord: PtrOrSoaRecordData = {
 }
 
 /**
- * Addresses that accept no connections. The agent answers with them instead of NXDOMAIN to keep a DNS client from
- * trying further names. After NXDOMAIN, the client would retry without the search domain, and Docker might answer with
- * another project's container.
+ * Addresses that accept no connections, returned in place of NXDOMAIN. After NXDOMAIN for `db.<search domain>`, a
+ * client would try plain `db`, which Docker might resolve to another project's container.
  */
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
@@ -110,8 +109,8 @@ function stripClusterDomain(name: string): string | undefined {
 const tasksPrefix = /^tasks\./
 
 /**
- * True for an address query without a domain, such as `db` or `tasks.db`. The agent must answer these itself, because
- * clients that use musl do not retry with a search domain.
+ * True for an address query for a bare name such as `db`, with or without the prefix `tasks.`. The agent resolves
+ * these itself, because musl's resolver may not add the search domain.
  */
 const isUnqualifiedAddressQuery = (name: string, type: string): boolean =>
   (type === 'A' || type === 'AAAA') &&
@@ -140,13 +139,13 @@ function resolveForClient(
   const { project, services } = client
   const projectService =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, client.queryCounter)
-  // If the client's project has a running service with this name, answer with the service's addresses. Prefer the
-  // service to containers of the same name on the project's Docker network, which has only this host's containers.
+  // A running service in the client's own project comes first. It spans all hosts, whereas the lookup below finds only
+  // containers on this host.
   if (projectService?.takesPrecedence) return projectService.addresses
   const onOtherNetworks = client.resolveOnOtherNetworks(name)
-  // `onOtherNetworks` holds the addresses of containers with this name on the client's non-starling networks. Answer with them,
-  // unless the project has a service of that name and all those containers also have starling addresses. In that case
-  // the containers are probably about to join the service.
+  // Prefer containers with this name on the client's other Docker networks. The exception is when they are also on
+  // starling's network, and a service has the same name. They are then probably that service's new backends, so the
+  // service should answer.
   if (
     onOtherNetworks.length > 0 &&
     !(projectService && onOtherNetworks.every(client.hasStarlingAddress))

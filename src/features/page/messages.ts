@@ -11,10 +11,7 @@ export interface WebPageStatus extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly problemsTotal: number
   /** The cluster's DNS domain, or an empty string if DNS is off. */
   readonly domain: string
-  /**
-   * True if the snapshot's list of container names is truncated. `totals` has no count for that list, because counting
-   * would mean reading every name.
-   */
+  /** True if the list of container names is truncated. There is no total, because counting all names would be slow. */
   readonly hasMoreNames: boolean
 }
 
@@ -23,7 +20,7 @@ export type ClaimOnPoolMap = api.ClaimInfo & MapCellRange
 /** A part of a pool that is excluded because hosts use it for other networks. */
 export interface ExcludedPrefixInfo extends MapCellRange {
   readonly prefix: string
-  /** The names of the first few nodes that use the prefix for other networks. */
+  /** The names of the first few nodes that have a conflicting local network in this prefix. */
   readonly by: readonly string[]
   readonly nodes: number
 }

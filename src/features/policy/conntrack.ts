@@ -67,11 +67,9 @@ export class ConntrackCleaner {
   }
 
   /**
-   * Removes the conntrack entries of connections that originate from an address.
-   * - Use `all` when the address is leased to a new container. Old entries would let the previous container's peers
-   *   reach it.
-   * - Use `unanswered` when an SNAT rule is added for a container's address on another network. Connection attempts
-   *   made before that rule would otherwise keep the wrong source address.
+   * Removes the conntrack entries of connections from an address.
+   * - Use `all` when a new container gets the address, so that it inherits no connections.
+   * - Use `unanswered` after adding an SNAT rule, so that the rule applies to pending connection attempts.
    */
   removeEntries(from: Address, which: Removal['which']): void {
     this.#pendingRemovals.set(`${from.text} ${which}`, { from, which })

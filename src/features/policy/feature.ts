@@ -1,4 +1,6 @@
-/** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
+/**
+ * Network policy: restricts traffic between containers, by Compose project, by label or by Kubernetes NetworkPolicy.
+ */
 
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'

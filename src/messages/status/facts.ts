@@ -2,10 +2,7 @@
 
 import type { ClaimInfo, LeaseInfo } from '../../wire/proto/starling.ts'
 
-/**
- * Describes a node's claim to a subnet. Example: `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier,
- * reclaimed once before`.
- */
+/** Describes a node's claim to a subnet: its state, when it was confirmed, and why it lost, if it did. */
 export function describeClaim(claim: ClaimInfo, formatTime: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
   const facts = [

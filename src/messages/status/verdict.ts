@@ -66,8 +66,8 @@ function describeWhatIsMissing(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(describeDifferingPeers(state))
   if (!convergence.kernelEqual) {
     const missingRoutes = routes.wanted - routes.installed
-    // If path probes go unanswered, say that the routes are "not working". Saying "not in the kernel" could be wrong,
-    // because they may well be installed.
+    // If probes go unanswered, the routes may be installed but broken. So say "not working" rather than "not in the
+    // kernel".
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
       missingRoutes > 0

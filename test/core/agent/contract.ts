@@ -84,8 +84,8 @@ export class AgentInvariantChecker {
   #hasStoredClaim(gateway: Address, length: number): boolean {
     const body = this.#storedState.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
-    // Always accept a /32 or /128. A node that loses a subnet may keep the old gateway address on the bridge in that
-    // form, and it had saved its claim to that subnet earlier.
+    // A /32 or /128 needs no current claim. It is the gateway of a former subnet, kept for the containers that remain
+    // there.
     if (length === addressBits(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>

@@ -13,10 +13,7 @@ import { createStateMachine as createProjects } from '../../../src/features/poli
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
 import { fakeBridgeLinksEvent } from '../policy/links.ts'
 
-/**
- * Creates the component that isolates projects, and sends it a fake `links-read` event. On a real host, an adapter
- * sends this event after reading the bridge's ports. Simulated hosts lack that adapter.
- */
+/** Creates the policy feature, and gives it fake bridge ports. Simulated hosts have no adapter to read real ones. */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
   const part = createProjects(context, base)
   context.createTimer('links', () => part.handle(fakeBridgeLinksEvent())).dueIn(1)

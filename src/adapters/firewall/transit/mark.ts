@@ -9,7 +9,7 @@ import type { Family } from '../../../core/ip/address.ts'
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
   'none',
-  /** starling has switched forwarding on, and has not detected Docker since. */
+  /** starling has switched forwarding on. If Docker starts later, starling must still restrict forwarding for it. */
   'switched-on',
   /** starling has switched forwarding on, and has set the FORWARD policy to DROP. */
   'limited',
@@ -20,9 +20,9 @@ const forwardingChanges = [
 export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
 
 /**
- * The sysctl in which starling records its changes to IP forwarding. This is safe because the kernel ignores the
- * value. The value is 83 (starling's route protocol number), followed by one digit for IPv4 and one for IPv6. Each
- * digit is an index into `forwardingChanges`.
+ * A sysctl that the kernel does not use. starling stores a marker in it, to remember how it has changed IP forwarding.
+ *
+ * The marker has the form `83XY`. X (for IPv4) and Y (for IPv6) are indexes into `forwardingChanges`.
  */
 const markerSysctlPath = '/proc/sys/net/ipv4/conf/lo/tag'
 
@@ -32,8 +32,8 @@ export function readForwardingMarker(family: Family): ForwardingChangeByAgent {
 }
 
 /**
- * Records how the agent changed IP forwarding for one address family. The marks for IPv4 and IPv6 are stored together
- * in one sysctl. The function is therefore synchronous, so that concurrent updates cannot overwrite each other.
+ * Records how the agent changed IP forwarding for one address family. IPv4 and IPv6 share one stored value, so this
+ * function is synchronous to prevent lost updates.
  */
 export function recordForwardingChange(family: Family, change: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>

@@ -37,8 +37,8 @@ interface PassChainContext {
 export interface ForwardingExemptionRules {
   readonly pass: readonly string[]
   /**
-   * The rules of two helper chains. `from` accepts packets that come from the cluster, and `to` accepts packets that
-   * go to it. The main chain jumps to them for each prefix in this host's `announce` setting.
+   * The rules that connect the cluster with the networks that this host announces. `from` accepts packets from the
+   * cluster, and `to` accepts packets to it.
    */
   readonly from: readonly string[]
   readonly to: readonly string[]

@@ -1,10 +1,9 @@
 /**
- * Sets the FORWARD policy that Docker would have set if starling were not installed.
+ * Sets the FORWARD policy to DROP on Docker's behalf.
  *
- * Docker sets the policy to DROP only if it enables forwarding itself, so it skips that step if starling got there
- * first. starling therefore records in a sysctl that it enabled forwarding, and sets DROP as soon as Docker is running
- * or about to start. Like Docker, starling sets the policy once per boot, so the operator can still change it.
- * Together with the policy, starling atomically adds a chain that accepts the cluster's traffic.
+ * Docker sets that policy only when it enables IP forwarding itself. If starling enables forwarding first, Docker
+ * would leave the host open. So starling sets the policy as soon as Docker starts, together with a chain that accepts
+ * the cluster's traffic. Like Docker, it does so only once per boot, so the operator can still change the policy.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -146,10 +145,8 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the agent cannot write sysctls, as in a container.
-   *
-   * `reconcile()` writes a marker sysctl to record our change to IP forwarding. This method takes a missing marker to mean
-   * that the write failed, so call it only after `reconcile()` has attempted the write.
+   * True if the agent cannot write sysctls, as in a container. Call this only after `reconcile()`, because it checks
+   * whether that method's write took effect.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readForwardingMarker(family) === 'none'
@@ -253,18 +250,14 @@ function isPolicyUndecided(
   )
 }
 
-/**
- * True if the `openForward` setting is on and this host announces extra networks to the cluster. Those networks then
- * need accept rules, no matter whether starling or Docker set the DROP policy.
- */
+/** True if we must add accept rules for the networks that this host announces, because `openForward` is on. */
 const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * True if starling should take charge of the FORWARD policy and set it to DROP. The answer depends on the current
- * policy:
- * - ACCEPT: true if Docker would have set DROP, and the host is not configured as a router.
- * - DROP: true if our chain of accept rules exists, which shows that we set the policy.
+ * True if starling is responsible for the FORWARD chain's DROP policy. That is so in two cases:
+ * - The policy is still ACCEPT, only because starling enabled forwarding before Docker could. Routers are exempt.
+ * - The policy is DROP, and starling set it earlier.
  */
 const shouldSetDropPolicy = (filter: FilterTable): boolean =>
   hasAcceptPolicy(filter)
@@ -275,8 +268,8 @@ const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
- * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. They accept bridged frames, and the traffic of
- * Docker networks that have no ip6tables rules.
+ * Returns rules that keep our IPv6 DROP policy from breaking other programs. The rules accept bridged frames, and the
+ * traffic of Docker networks that have no ip6tables rules of their own.
  */
 function rulesForUnrelatedTraffic(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []

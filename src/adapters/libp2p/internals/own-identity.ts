@@ -18,9 +18,11 @@ export type EncrypterFactory = (
 export const selfConnectionErrorMessage = 'this process has reached itself'
 
 /**
- * Creates a Noise encrypter that detects when this process has connected to itself. Each handshake carries a nonce, in
- * a WebTransport extension that TCP peers ignore. Receiving one of our own nonces reveals a self-connection. Each nonce
- * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
+ * Creates a Noise encrypter that detects when this process has connected to itself.
+ *
+ * Each handshake carries a random nonce. If we receive one of our own nonces, we are talking to ourselves. The nonce
+ * is new for every handshake, so that a cloned virtual machine does not share it. It travels in Noise's WebTransport
+ * field, which TCP peers ignore.
  */
 export function noiseWithSelfDialDetection(
   onCloneDetected: (address: Address) => void,

@@ -34,8 +34,8 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
 }
 
 function buildGuardTable(wanted: TunnelGuardConfig): NftTableContents {
-  // Omit the SNAT rules if the bridge's name has characters that nft cannot express. Clearing `gateways` omits them.
-  // This is safe: no other rule uses the name, and the tunnel works without SNAT.
+  // The SNAT rules need the bridge's name. If nft cannot express that name, pass no gateways, which disables SNAT. The
+  // tunnel still works without it.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => senderChainName(address))
@@ -83,8 +83,8 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
       rules: rulesForTunnelPort([
-        // Drop tunnel packets forged by a container, which after masquerading would appear to come from this host. The
-        // rule checks `@hosts` before `@sources`, because a hash set is faster to search than an interval set.
+        // Drop tunnel packets that a container (`@sources`) sends to a cluster host (`@hosts`). After masquerading,
+        // they would appear to come from this host. `@hosts` is matched first because it is the faster set.
         ...families.map(
           (v) =>
             `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,

@@ -29,7 +29,7 @@ export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly aliens: readonly Prefix[]
   /** This host's own prefixes. When encryption is required, decrypted packets must be addressed to one of them. */
   readonly own: readonly Prefix[]
-  /** For each local prefix, the interfaces besides the bridge through which decrypted packets may be delivered. */
+  /** For each local prefix, the interfaces on which decrypted packets may leave. The bridge is not listed. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
   /** The UDP port whose WireGuard packets bypass connection tracking, or 0 to track all packets. */
   readonly untrackedPort: number
@@ -126,9 +126,8 @@ function wrongInterfaceDropRule({
 }
 
 /**
- * Drops decrypted packets for prefixes that this host does not own, which would otherwise be forwarded in plaintext.
- * Peers send such packets briefly whenever a prefix is added or withdrawn. NATed connections are exempt, because they
- * may have any destination.
+ * Returns rules that drop decrypted packets unless this host owns their destination. Otherwise the host would forward
+ * them in plaintext, as can happen briefly while routes change. NATed connections are exempt.
  */
 const unownedPrefixDropRules = (device: string): string[] => [
   'ct status snat,dnat return',

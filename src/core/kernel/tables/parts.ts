@@ -28,8 +28,8 @@ export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
 }
 
 /**
- * Prepares two versions of an nftables table for comparison. Drops the entries of `parts` that both versions share,
- * and merges the remaining entries into each version's sets and chains.
+ * Prepares two versions of an nftables table for comparison. Drops the parts that are identical in both, and flattens
+ * the rest into plain sets and chains.
  */
 export function prepareTablesForDiff(
   before: NftTableObjects,
@@ -52,10 +52,7 @@ export function memoizePerHashBucket<Item extends object, Inputs, Result>(
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {
   const blockOf = memoized((item: Item) => fnv1aWithFinalizer(keyOf(item)) % blockCount)
-  /**
-   * Caches the result of `derive` for each block. A block is a hash bucket of items, and its first item serves as the
-   * cache key.
-   */
+  /** The cached result for each hash bucket, keyed by the bucket's first item. */
   const cacheByFirstItem = new WeakMap<
     Item,
     { items: readonly Item[]; inputs: Inputs; result: Result }

@@ -12,10 +12,7 @@ export interface NftTableDefinition<State = unknown> {
   readonly suffix: string
   /** The table's name in log events about the firewall. */
   readonly part: string
-  /**
-   * The nftables family of this table's companion table, which handles layer 2 frames. Absent if there is no
-   * companion.
-   */
+  /** Set if we also need a second nftables table, for layer 2 frames. The value is that table's family. */
   readonly frames?: 'bridge' | 'arp'
   /**
    * Set if the table must see bridged traffic. Packets between the bridge's ports are then passed through the
@@ -57,8 +54,8 @@ export interface NftTableObjects {
   }[]
   readonly chains: readonly NftTableChain[]
   /**
-   * More sets and chains, grouped into parts so that an update needs to compare only the parts that changed. A part
-   * may define its own sets and chains, and add elements to `sets` above. No two parts share an element, set or chain.
+   * Splits a large table into independent parts, so that an update can skip the unchanged ones. Each part has its own
+   * sets and chains, and may add elements to the table's shared `sets`. Parts must not overlap.
    */
   readonly parts?: readonly NftTableObjects[]
 }

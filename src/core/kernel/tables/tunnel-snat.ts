@@ -22,8 +22,8 @@ export interface TunnelSnatConfig {
   /** The prefixes of all nodes, disjoint. Any other source address is outside the cluster. */
   readonly inside: readonly Prefix[]
   /**
-   * The SNAT addresses, at most one per family. A packet from outside the cluster gets one of them as its source when
-   * it enters `device`. Packets from `bridge` are never translated.
+   * The SNAT addresses, at most one per family. They apply to packets from outside the cluster that enter the tunnel,
+   * and never to packets from the bridge.
    */
   readonly gateways: readonly Address[]
   readonly device: string
@@ -81,8 +81,8 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
   })
   return {
     name: 'postrouting',
-    // Run after other programs' NAT rules, because only the first matching NAT rule applies. If ours ran first,
-    // kube-proxy's rule would be skipped and could not clear its packet mark.
+    // Only the first matching NAT rule applies. Run after other programs, so that we do not bypass their rules:
+    // kube-proxy, for example, relies on its rule to clear a packet mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...externalSourceRules],
   }

@@ -100,9 +100,8 @@ function planPeerUpdate(
   history: PeerHistory,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // If the WireGuard peer has gained an endpoint, try that endpoint first the next time we remove and re-add the peer.
-  // `history.renewals` counts those attempts and also selects the endpoint to try, so set it to the new endpoint's
-  // index.
+  // If the peer has a new endpoint, make the next reconnection attempt use it. `history.renewals` selects the endpoint
+  // to try.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {

@@ -46,7 +46,7 @@ export interface FirewallVerdict {
   readonly verdict: 'pass' | 'drop' | 'unknown'
   /** The firewall rule or policy that passes or drops the packet. If `verdict` is `unknown`, this says why. */
   readonly by: string
-  /** True if the firewall would let the packet pass if the agent ran with `--open-forward`. */
+  /** True if enabling `--open-forward` would let the packet through. */
   readonly isOpenable?: boolean
 }
 

@@ -23,17 +23,16 @@ export interface DialBackProberDeps {
 }
 
 /**
- * A dial-back tests whether a peer accepts inbound connections. If it fails, the first few retries use this short
- * delay. They must be quick: a new node has only 5 s to learn that it is behind NAT before other nodes start probing
- * it.
+ * A dial-back tests whether a peer accepts inbound connections. The first few retries use this short delay. A new node
+ * must learn within 5 s that it is behind NAT, or other nodes will fail to dial it and think that it is down.
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
 /** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
 const backoffAfterFailure: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * A peer may accept our test connections while its record still says that it is behind NAT. It may have missed the
- * test's result, so we repeat the test with this backoff. Other reachable peers are tested every `maxMs`.
+ * We dial peers back to tell them whether they are behind NAT. If a reachable peer still believes that it is, it may
+ * have missed our message, so we repeat the test with this backoff. Other reachable peers are retested every `maxMs`.
  */
 const backoffAfterSuccess: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /**

@@ -71,8 +71,8 @@ export class NatDetector {
   }
 
   /**
-   * Retests whether a node can be dialled if its addresses or its incarnation number have changed. A node raises its
-   * incarnation after being reported as down, so a new incarnation hints that others could not dial it.
+   * Repeats the reachability test when a node's addresses or incarnation change. A new incarnation often means that
+   * somebody has failed to reach the node.
    */
   handleRecordChange({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
@@ -132,8 +132,8 @@ export class NatDetector {
       this.#reachableSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#inferredExternalAddress())
     }
-    // Wait for `confirmReachableMs` before concluding that this host is not behind NAT. Restart the wait while any node that
-    // normally accepts inbound connections is down. When that node returns, it might report that it cannot dial us.
+    // Wait for `confirmReachableMs` before concluding that this host is not behind NAT. Keep waiting while any public
+    // node is down, because we need to know whether it can dial us too.
     if (this.#reachableSince === undefined || [...liveness.outages.keys()].some(isOpen))
       this.#reachableSince = now
     if (now >= this.#reachableSince + confirmReachableMs) return this.#inferredExternalAddress()

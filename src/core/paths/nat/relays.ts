@@ -1,10 +1,13 @@
 /**
- * Chooses the relays that this host accepts for encrypted traffic.
+ * Chooses the relays that this host accepts for encrypted traffic. A host needs relays if it is behind NAT, or shares
+ * no address family with some other host.
  *
- * A host needs relays if it is behind NAT, or shares no address family with some other host. It picks working public
- * nodes that offer to relay, lowest ids first so that all hosts' lists overlap, and includes a dual-stack relay if
- * there is one. Relays that remain chosen keep their order. A relay whose agent is down is kept while its kernel still
- * forwards. The list is published in the record, so both ends of a path derive the same relay.
+ * - Relays are working public nodes that offer to relay.
+ * - Low node ids are preferred, so that all hosts' lists overlap.
+ * - The list includes a dual-stack relay, if there is one.
+ * - Existing entries keep their order, and stay while they forward traffic, even if their agent is down.
+ *
+ * Each host publishes its list, so both ends of a path can pick the same relay.
  */
 
 import { isNodeDown } from '../../liveness/failure-reports.ts'

@@ -29,15 +29,12 @@ export interface NatDetectorDeps extends DialBackProberDeps {
 
 export type ExternalAddress = Omit<LocationBehindNat, 'site' | 'former'>
 
-/**
- * Hosts behind one NAT share a site number. When that number changes, the live hosts get this long to adopt the new
- * one.
- */
+/** Hosts behind the same NAT agree on an id for their site. When the id changes, they get this long to adopt it. */
 const adoptSiteNumberMs = 10_000
 const abandonedNumbersMax = 16
 /**
- * The range of site numbers. A site is a group of hosts behind NAT that can reach each other directly. A host that
- * splits off from its site takes a lower number, so a new site starts with a high number to leave room below.
+ * The range of the numbers that identify a site (the hosts behind one NAT). A site's number only ever decreases, so it
+ * starts high.
  */
 const siteNumberRange = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
@@ -46,13 +43,13 @@ export class NatSiteIdAllocator {
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /**
-   * The site numbers that this host has recently stopped using. A site number identifies a group of hosts behind NAT.
-   * `#updateFormerSiteIds` drains this list and decides which numbers to publish in `nat.former`.
+   * The ids that this host recently used for its site (the hosts behind its NAT). They wait here until
+   * `#updateFormerSiteIds` publishes them.
    */
   #abandonedNumbers: number[] = []
   /**
-   * Limits how often this host splits off from its site (its group of hosts behind one NAT). Two hosts that cannot
-   * reach each other, but both reach a third, would otherwise split and merge forever.
+   * Hosts behind the same NAT form a group, which a host leaves if it cannot reach a member. This limits how often it
+   * leaves, because with partial connectivity it would leave and rejoin forever.
    */
   readonly #splitRateLimit = new TokenBucket({ burst: 3, perMinute: 1 })
 
@@ -63,8 +60,8 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Sets this host's external address, and chooses its site number: the id shared by hosts behind NAT that reach each
-   * other directly. `isBehindNat(peer)` is true if that peer has failed to dial this host.
+   * Sets this host's external address and its site number. Hosts behind the same NAT share a site number.
+   * `isBehindNat(peer)` says whether we appear to be behind NAT from that peer's point of view.
    */
   updateNatLocation(
     view: ExternalAddress | undefined,
@@ -87,11 +84,10 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Picks a new site number for this host if the node `there` has the same number but is behind a different NAT. A
-   * site number identifies a group of hosts behind NAT that can reach each other directly.
+   * Picks a new site number if a node behind a different NAT happens to have ours. Only hosts behind the same NAT may
+   * share a number.
    *
-   * The clash is detected from the node's record. We cannot wait for a failed dial to reveal it, because hosts with
-   * the same private address never dial each other.
+   * A failed dial would not always reveal the clash: if the node also has our private address, we never dial it.
    */
   resolveSiteNumberClash(there: NodeRecord): void {
     const { own } = this.#deps
@@ -104,10 +100,10 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Called when this host cannot reach `node`. If both are in the same site, moves this host to a new one. A site is a
-   * numbered group of hosts behind NAT that reach each other directly.
+   * Hosts with the same site number should be able to reach each other directly. If we cannot reach `node` although it
+   * has our number, we pick a new one.
    *
-   * This host picks a lower site number. Neighbours that can reach this host then adopt that number.
+   * The lowest number wins within a site. So we pick a lower one, and the hosts that we can reach will follow us.
    */
   splitSiteFrom(node: NodeId): void {
     const { own, records } = this.#deps
@@ -131,10 +127,10 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Updates the list of ids that this host's site used in the past. A site is a group of hosts behind one NAT.
+   * Updates the list of ids that our site (the hosts behind our NAT) used in the past.
    *
-   * A host that is down cannot update its record, so the record may show an old site id. The list lets us recognize
-   * that host as part of our site. An id is dropped from the list if a live node uses it.
+   * A host that is down may still show an old id, and the list lets us recognize it as one of ours. If a live node
+   * shows an old id, the id now belongs to another site, so we forget it.
    */
   #updateFormerSiteIds(): void {
     const { own, records, liveness } = this.#deps
@@ -150,8 +146,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * True if the peer is connected without NAT in between. Unresponsive connections do not count, because the peer may
-   * have moved. For IPv6 any source address on our LAN counts, because the peer may use a temporary address.
+   * True if the peer's connection comes from the peer's own address, so there is no NAT in between. For IPv6, any
+   * address on our LAN will do, because the peer may use a temporary address. Returns false for an unresponsive peer,
+   * which may have moved.
    */
   #isConnectedWithoutNat(record: NodeRecord): boolean {
     const { peers, isOnConnectedNetwork } = this.#deps
@@ -162,9 +159,8 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Picks a random number to identify this host's site (its group of hosts behind one NAT). The hosts of a site all
-   * adopt the lowest number among them. The new number is therefore higher than all known ones, so that existing hosts
-   * need not change theirs.
+   * Picks an id for this host's site (the hosts behind its NAT): a random number above all known ids. A site's hosts
+   * converge on their lowest id, so a newcomer never forces the others to change.
    */
   #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)

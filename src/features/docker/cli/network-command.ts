@@ -54,10 +54,8 @@ async function createOrPrintNetwork(
 }
 
 /**
- * Returns Docker's version. Assumes 28 if dockerd is unreachable, for example from inside the agent's container.
- *
- * That guess adds the `gateway_mode` options to the network. Versions before 27 ignore them, but Docker 27 does not
- * accept their value, so a warning tells its users to leave them out.
+ * Returns Docker's version, or 28 if dockerd is unreachable. The network options for Docker 28 work with every version
+ * except 27, so we print a warning for users of 27.
  */
 async function dockerVersionOrDefault(engine: DockerEngine): Promise<string> {
   try {

@@ -128,8 +128,8 @@ async function listStarlingNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // Treat a Docker error as "no networks", unless the state directory says that a starling network exists. Ignoring
-    // the error then would leave that network behind, and Docker would recreate the bridge at its next start.
+    // Ignore a Docker error only if we never created a network. Otherwise fail, because a network that is left behind
+    // would make Docker recreate the bridge.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []

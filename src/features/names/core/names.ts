@@ -30,9 +30,8 @@ import { DnsRedirector } from './redirect.ts'
 /** The maximum number of containers that one DNS lookup examines. */
 const maxContainersPerLookup = 128
 /**
- * Used to vary where each DNS lookup starts. The published name lists are split into pages, and a name may be on
- * several of them. Lookup number `n` starts at page `(n * goldenRatio) % 1 * pageCount`, which spreads lookups evenly
- * for any number of pages.
+ * For round-robin DNS, successive lookups start at different places in the list of containers. Stepping by the golden
+ * ratio spreads them evenly over a list of any length.
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 

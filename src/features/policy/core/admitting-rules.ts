@@ -124,9 +124,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: NftSetWithHash
   /**
-   * A policy must treat a host's main address and its gateway address (on the container bridge) alike. This is true if
-   * the policy's IP blocks match only one of the two for some host. In that case, gateway addresses get a separate
-   * rule.
+   * True if the policy's IP blocks match some host's main address but not its bridge address, or the reverse. The two
+   * must be treated alike, so bridge addresses then need a rule of their own.
    */
   readonly hasMismatch: boolean
 }

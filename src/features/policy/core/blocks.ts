@@ -1,6 +1,6 @@
 /**
- * Matches policy peers that are given as IP blocks. When another host sends through a tunnel, the source is its gateway
- * address (its address on its container bridge). Such packets are matched as if they came from the host's main address.
+ * Matches addresses against a policy's IP blocks. A block that contains a host's main address also matches the host's
+ * bridge address, which is the source of its tunnelled packets.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -19,9 +19,10 @@ export interface Interval<T> {
 }
 
 /**
- * True if any IP block allows the address `peer`. If `peer` is another host's bridge address, pass that host's main
- * address as `node`. The blocks are then matched against `node`, except that a /32 or /128 block may match either
- * address.
+ * True if any IP block allows the address `peer`.
+ *
+ * If `peer` is a host's bridge address, pass the host's main address as `node`. A block then matches if it contains
+ * the main address, or if it is exactly the bridge address.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

@@ -94,9 +94,8 @@ export function buildPolicyTable(inputs: PolicyRuleInputs): NftTableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remoteSubnets: [] }
-  // When isolating projects, split the containers into groups by hash and cache each group's rules, so that unchanged
-  // groups are not rebuilt. In Kubernetes mode, skip the cache, because every change regenerates the rules of all Pods
-  // anyway.
+  // For Compose projects, build the rules in cached shards, so that a change rebuilds only one shard. For Kubernetes a
+  // cache would not help, because every change regenerates the rules of all Pods.
   const shards =
     layout.mode === 'projects'
       ? buildContainerShards(inputs.containers, common)

@@ -1,8 +1,8 @@
 /**
  * Generates the anti-spoofing rules that bind each address to its container's bridge port.
  *
- * The rules see the frames of all bridges on the host, and some kernels cannot test which bridge a frame is on. To
- * leave other bridges alone, every drop rule names a port or an address of our own containers.
+ * The rules must not affect the host's other bridges. Some kernels cannot match on the bridge itself, so every drop
+ * rule matches one of our ports or addresses instead.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -48,9 +48,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       makeNftSet('trusted', 'ifname', others),
       ...families.flatMap((v) => secondaryAddressSets(layout, v)),
-      // A container may have a second address on a non-starling network. Policy gives that address the same access as
-      // the container's starling address, so other containers must not spoof it. The anti-spoofing rule applies to
-      // packets whose destination is in the set `remote`.
+      // The destinations that trust a container's address on another Docker network. Packets to these destinations
+      // must be checked for spoofing of such addresses.
       ...buildNftPrefixSets({
         remote:
           serviceRanges.length > 0
@@ -272,8 +271,8 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // Catch frames that bypassed the IP-level rules (connection-rules.ts), which would have cleared this mark.
-        // VLAN-tagged frames bypass those rules, and so do all frames if br_netfilter is off.
+        // The IP-level policy rules clear this packet mark. If it is still set, the frame has bypassed them, because
+        // it has a VLAN tag or br_netfilter is off.
         `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

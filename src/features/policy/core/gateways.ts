@@ -17,8 +17,8 @@ export interface GatewayAndNodeAddress {
 }
 
 /**
- * Returns the gateway address of each other host's container subnet, paired with the host's main address and sorted by
- * the latter. Skips a subnet if its host has no routable address of the same IP family.
+ * Pairs the bridge address of every remote host with that host's main address, in the same IP family. The result is
+ * sorted by main address.
  */
 export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): GatewayAndNodeAddress[] =>
   cluster.records

@@ -24,13 +24,13 @@ export interface PolicyRuleInputs {
   /** Ports of the bridge that lead to no container. */
   readonly trustedPorts: readonly string[]
   /**
-   * The subnets of other hosts. When a container sends to them from its address on another network, SNAT rewrites the
-   * source to its starling address. Empty if no container has an address on another network.
+   * The subnets of other hosts. Only the SNAT rules for containers on several networks need them, so this is otherwise
+   * empty.
    */
   readonly remoteSubnets: readonly Prefix[]
   /**
-   * The address ranges reserved for services. Filled in only if some container has an address outside starling's
-   * network.
+   * The address ranges reserved for services. Only the rules for containers on several networks need them, so this is
+   * otherwise empty.
    */
   readonly serviceRanges: readonly Prefix[]
   /** The addresses of the host itself that lie within the cluster's container address pools. */
@@ -65,11 +65,8 @@ export interface ContainerWithPolicy extends ContainerIsolation {
 }
 
 /**
- * Maps a container's addresses on other networks to its starling address. A container may connect to a service from
- * one of those addresses, and policy must still recognize it.
- *
- * The result reuses the `GatewayAndNodeAddress` type: `gateway` is the address on the other network, and `node` is the
- * starling address.
+ * Maps a container's addresses on other networks to its starling address, so that policy recognizes the container by
+ * either. In each pair, `gateway` holds the other address and `node` holds the starling address.
  */
 export const mapSecondaryAddressesToPrimary = ({
   containers,
@@ -96,8 +93,8 @@ export function buildLocalContainer(
 ): LocalContainer {
   const { port, siblings, isBlockedAfterReuse } = found
   const [{ mac, workload }] = leases
-  // `isHeld` means that the container's starling address was just reused, and is temporarily blocked. During that
-  // time, omit the container's addresses on other networks, because SNAT would rewrite them to the blocked address.
+  // While a container's starling address is temporarily blocked, ignore its other addresses too. SNAT would turn them
+  // into the blocked address.
   const otherAddressStrings =
     (port && !isBlockedAfterReuse ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)

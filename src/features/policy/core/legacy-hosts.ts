@@ -1,9 +1,8 @@
 /**
- * Keeps a project's containers connected when some hosts run one particular build of starling 0.2.0.
+ * Works around a bug in one build of starling 0.2.0, so that Compose projects stay connected in a mixed cluster.
  *
- * That build identifies a project by its DNS name. If the name is not valid in DNS, the build publishes the project's
- * containers as having no project. We cannot tell them from containers that really have none. The project's local
- * containers must therefore accept traffic from every container that those hosts publish without a project.
+ * That build omits a container's project if the project's name is not valid in DNS. So local containers of an affected
+ * project must accept traffic from all projectless containers on those old hosts.
  */
 
 import { singleAddressPrefix } from '../../../core/ip/prefix.ts'
@@ -23,8 +22,8 @@ export class HostsRunningLegacyAgent {
   #rules: readonly AllowRule[] | undefined
 
   /**
-   * Records whether a node runs an older agent that does not publish exact project names. Returns true if some
-   * container uses the allow rules for traffic from older agents, and those rules must now be rebuilt.
+   * Records whether a node runs an older agent that needs the workaround in this file. Returns true if the firewall
+   * rules must be rebuilt as a result.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = readLegacyContainerList(record, legacyMembersField)
@@ -37,9 +36,8 @@ export class HostsRunningLegacyAgent {
   }
 
   /**
-   * Rules for traffic from hosts that run an older agent. Older agents do not publish a container's project if its
-   * name is not valid in DNS. These rules therefore admit every container on those hosts that has no published
-   * project.
+   * Rules that admit all projectless containers on hosts with an older agent. Those agents omit a project whose name
+   * is not valid in DNS, so its members look projectless.
    */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules

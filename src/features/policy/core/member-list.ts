@@ -1,11 +1,11 @@
 /**
- * The format of a node's member list, which gives each container's project and names. Each container has one line, with
- * its addresses followed by words:
+ * The format in which a node publishes each container's project and names, with one line per container:
  *
  *     172.16.8.2,fd00::a =@Shop @shop db.shop
  *
- * A word that starts with `@` is the project, and any other word is a name. Both are spelled as in DNS. If the
- * runtime's exact spelling differs, it is added with a leading `=`, and takes precedence.
+ * - The line starts with the container's addresses.
+ * - `@shop` is its project and `db.shop` is its name, both spelled as in DNS.
+ * - `=@Shop` is the project's original spelling. It appears only if it differs, and then takes precedence.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -22,14 +22,16 @@ export const legacyNameMarker = '~'
 export interface ProjectMember {
   /** The container's IP addresses. They are kept as strings, and parsed only when needed. */
   readonly addresses: readonly string[]
-  /** False if the project is known only by its DNS name, which several projects may share. */
+  /**
+   * False if we know only the normalized spelling of the project's name, such as `shop` for both `Shop` and `shop`.
+   */
   readonly isExact: boolean
   /**
    * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
    * the exact one is unknown. In the published list an exact spelling starts with `=`, which is removed here.
    */
   readonly exactNames: readonly string[]
-  /** The container's project and names, in the form used in DNS: for example, `@shop` for the project `Shop`. */
+  /** The container's names, normalized for DNS. Its project is included with an `@` prefix, such as `@shop`. */
   readonly dnsNames: readonly string[]
 }
 
@@ -62,9 +64,8 @@ export function parseProjectMember(line: string): ProjectMember {
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
 /**
- * Returns the search index key for a project name. If `isExact` is false, the name comes from an older agent, which
- * publishes only DNS-normalized names. Such a name may stand for several projects, so its key is prefixed to keep it
- * apart from exact names.
+ * Returns the search key for a Compose project's name. Older agents publish only a normalized name, such as `shop` for
+ * `Shop` (`isExact` is false). Those names get a prefix, to keep them apart from exact ones.
  */
 export const searchKeyForProject = (
   encodedProject: string,
@@ -93,7 +94,7 @@ export function extractSearchKeys(page: string): string[] {
   return keys
 }
 
-/** Returns the container's project in its DNS spelling, such as `@shop`. Older agents know only this form. */
+/** Returns `@` followed by the DNS name of the container's project. Older agents know only this form. */
 export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
@@ -109,15 +110,14 @@ function encodeProjectSpellings(lease: Lease): string[] {
 }
 
 /**
- * Returns a container's names, encoded for the member list that this node publishes. A manually allocated lease has no
- * runtime metadata (`workload`), so only its DNS names are used.
+ * Returns a container's names, encoded for publishing. A manually allocated lease has no names from a container
+ * runtime, so its DNS names are used.
  */
 function encodeNameSpellings({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // The container's names differ from their DNS forms, so list both. The runtime's exact names come first, each
-  // prefixed with `=`. A node that reads a `=` entry ignores the DNS names. If there are no exact names, emit a bare
-  // `=` for the same effect.
+  // List the original spellings, marked with `=`, and then the DNS spellings. There must be at least one `=`, or
+  // readers would take the DNS spellings for the originals.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

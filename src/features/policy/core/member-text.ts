@@ -1,14 +1,16 @@
 /**
- * The legacy format of the member list, which agents before 0.3.0 carry in their records:
+ * The legacy encoding of which containers belong to which project, as used by agents before 0.3.0. For example:
  *
  *     workloads 172.16.8.2 fd00::a
  *     =@Shop 1 1
  *     @shop 0,1 0,1
  *     db.shop 0 0
  *
- * The first line has a base address for each subnet, the lowest in use. Every other line has a project or name, and
- * then one column per base address with its members' offsets in hex. One build of 0.2.0 publishes only DNS spellings,
- * and starts with `projects`.
+ * The header has one column for each subnet, with the lowest address in use. Each row has a name, and its containers'
+ * addresses as hex offsets from the header. Here, `db.shop` has 172.16.8.2 and fd00::a.
+ *
+ * `@` marks a project, and `=` marks a name in its original spelling rather than its DNS spelling. If the header says
+ * `projects` instead of `workloads`, the agent is too old to publish original spellings.
  */
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
@@ -19,9 +21,8 @@ import { legacyMembersField } from './fields.ts'
 import { legacyNameMarker } from './member-list.ts'
 
 /**
- * The legacy format of the project member list writes each container address as an offset from its subnet's base
- * address. This limits the number of base addresses. Six allows one subnet per address family, plus four subnets that
- * the node used to own.
+ * The maximum number of subnets in the legacy encoding, which has one base address for each. Six covers an IPv4
+ * subnet, an IPv6 subnet and four former subnets.
  */
 const maxBaseAddresses = 6
 /**
@@ -59,8 +60,8 @@ export const defineMemberList = (
 })
 
 /**
- * True if the member list gives the projects' exact names. A list that starts with `projects` gives only their DNS
- * names, which may be ambiguous.
+ * False for the oldest format, which starts with the word `projects`. That format loses the original spelling of
+ * project names.
  */
 export const usesCurrentMemberFormat = (text: string): boolean => !text.startsWith('projects')
 
@@ -120,8 +121,8 @@ function formatLegacyLines(
 }
 
 /**
- * Returns the sort rank of a project or container name. A name's exact spelling (prefixed with `=`) sorts before its
- * DNS-normalized form. Truncating the list then drops the DNS form first, which is the one that can be ambiguous.
+ * Returns the sort rank of a project or container name. Original spellings (marked with `=`) come before DNS
+ * spellings. They are more precise, so they should survive if the list is truncated.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

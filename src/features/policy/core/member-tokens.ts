@@ -34,8 +34,8 @@ export function encodeContainerNames(workload: Workload): string[] {
   const shortNames = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const qualifiedWith = (place: string) =>
     shortNames.map((each) => (place ? `${each}.${place}` : each))
-  // Spell a job's `JOB_ID/SUFFIX` as `JOB_ID-SUFFIX`, as its DNS name does. Otherwise the name would have to be
-  // published twice, once with slashes and once with hyphens.
+  // Nomad names a child job `JOB_ID/SUFFIX`. Use a hyphen instead, as DNS does, so that we need to publish only one
+  // spelling.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? qualifiedWith(own) : []), own, ...qualifiedWith(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
@@ -45,8 +45,8 @@ export function encodeContainerNames(workload: Workload): string[] {
 }
 
 /**
- * Decodes a container or project name from a node's published member list. Returns the name as it would be written in
- * a `starling.allow` label. Different inputs may give the same result.
+ * Converts an encoded container or project name to its spelling in a `starling.allow` label. This is lossy, because
+ * labels allow fewer characters.
  */
 export const toAllowlistName = (encodedName: string): string =>
   needsNoUnescaping(encodedName)

@@ -1,13 +1,11 @@
 /**
- * Maintains an address group for each project or name that local containers admit. The addresses come from the member
- * lists, in which nodes publish their containers.
+ * Resolves the project and container names in policies to groups of IP addresses, and keeps the groups up to date.
  *
- * Lists are split into pages. A page is read again when:
+ * The addresses come from the container lists that nodes publish. To keep updates cheap, the lists are processed page
+ * by page. A page is read again when:
  * - it changes;
- * - a group starts or stops using a project or name on it;
+ * - a policy starts or stops referring to a name on it;
  * - its addresses may have moved to another node.
- *
- * The addresses that each page adds to a group are recorded, so that they can be removed again.
  */
 
 import type { Base } from '../../../core/feature-state-machine.ts'
@@ -57,8 +55,8 @@ export class ProjectAddressGroups {
   readonly index = new InvertedIndex(extractSearchKeys)
   readonly #base: Base
   /**
-   * Records where the addresses in each group came from. The outer key is a page (one chunk of a node's container
-   * list), and the value holds the addresses that the page contributed to each group.
+   * The addresses that each page of the container lists has contributed to each address group. When the page changes,
+   * this tells us what to remove.
    */
   readonly #addressesByPage = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /**
@@ -68,8 +66,8 @@ export class ProjectAddressGroups {
   readonly #subnetsByNode = new Map<NodeId, readonly Prefix[]>()
   readonly #stalePages = new Set<PageId>()
   /**
-   * For each project or container name, the address groups that should contain the matching containers. The inner map
-   * holds a reference count per group. Names are spelled as in the search index.
+   * Maps the search key of a project or container name to the address groups that refer to it, with a reference count
+   * for each.
    */
   readonly #groupsByKey = new Map<string, Map<AddressGroup, number>>()
   readonly #exactMatches = new WeakMap<AddressGroup, ExactMatchState>()
@@ -81,9 +79,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires a reference to the group that holds a project's container addresses. Groups are reference-counted. `encodedProject`
-   * is the project's name as nodes publish it, such as `@Shop`. `dnsProject` is its DNS form, such as `@shop`, which is
-   * the only form that older agents publish.
+   * Acquires a reference to the group of a project's container addresses. It takes both spellings of the project's
+   * name (`@Shop` and `@shop`), because older agents know only the second.
    */
   acquireProjectGroup(
     encodedProject: string,
@@ -192,10 +189,7 @@ export class ProjectAddressGroups {
     for (const place of this.index.pagesContaining(key)) this.#stalePages.add(place)
   }
 
-  /**
-   * Nodes publish their projects' containers in lists, which are split into pages. Rereads the pages that are marked
-   * as stale, and returns the address groups that those pages affect.
-   */
+  /** Rereads the changed pages of the nodes' container lists, and returns the affected address groups. */
   #rereadStalePages(): Set<AddressGroup> {
     const affectedGroups = new Set<AddressGroup>()
     const additions: [AddressGroup, ReadonlySet<string>][] = []

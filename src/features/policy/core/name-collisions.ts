@@ -22,8 +22,8 @@ export class NameCollisionDetector {
   /** Counts this host's containers: DNS name → project that uses the name → number of containers. */
   readonly #localNameCounts = new Map<string, Map<string, number>>()
   /**
-   * The projects on other hosts that use the same DNS name as a local project. Each key is the page (one chunk of a
-   * host's container list) on which the projects were found.
+   * The projects on other hosts that use the same DNS name as a local project. They are grouped by the index page
+   * where they were found, so that pages can be rechecked one at a time.
    */
   readonly #collisionsByPage = new Map<PageId, readonly DnsNameUse[]>()
 
@@ -83,9 +83,8 @@ export class NameCollisionDetector {
 }
 
 /**
- * Takes one container's line from a member list, and returns the DNS names that its project occupies. That is normally
- * just the project's domain. If the project's name has no Latin letter or digit, there is no domain, and the names of
- * its services are returned instead.
+ * Parses a line that describes one container, and returns the DNS names that its project uses. That is normally just
+ * the project's domain. If the project's name cannot be written in DNS, it is the service's name instead.
  */
 function dnsNameUsesInLine(line: string): DnsNameUse[] {
   const { exactNames, dnsNames } = parseProjectMember(line)

@@ -1,9 +1,8 @@
 /**
  * Pairs each container's network policy with the container's bridge port.
  *
- * Most containers are "settled", and are re-evaluated only if their leases, policy or port change. A container is
- * unsettled if it has no port, has a problem to report, or is blocked because its address recently belonged to another
- * container.
+ * Most containers are re-evaluated only when their leases, policy or port change. Containers that are waiting for
+ * something, or have a problem, are re-evaluated on every update.
  */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
@@ -26,8 +25,8 @@ export class BridgePortMatcher {
   /** All containers on this host. The array is replaced only when a container changes. */
   containers: readonly LocalContainer[] = []
   /**
-   * The containers that need attention for any of three reasons: a missing bridge port, an address that is blocked
-   * after reuse, or a problem to report. They are in the same order as `containers`.
+   * The containers that have no bridge port, are temporarily blocked, or have a problem to report. They are in the
+   * same order as `containers`.
    */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** All bridge ports except the veths of containers that have a lease. */
@@ -85,8 +84,7 @@ export class BridgePortMatcher {
   }
 
   /**
-   * Finds the bridge port of each local container. The arguments are parallel arrays: `attached[i]` holds a
-   * container's leases, and `isolations[i]` holds its policy.
+   * Finds the bridge port of each local container. The arguments are parallel arrays, with one entry per container.
    */
   update(
     containerLeases: readonly ContainerLeases[],

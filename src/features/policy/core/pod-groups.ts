@@ -1,5 +1,6 @@
 /**
- * Maintains the address groups for Pod selectors and named ports. A change to a Pod updates only that Pod's elements.
+ * Maintains the set of addresses that matches each Pod selector and named port. The sets are updated incrementally as
+ * Pods change.
  */
 
 import { type AddressGroup, AddressGroups } from './groups.ts'

@@ -6,10 +6,7 @@
 import { isEqual } from '../../../core/step/equal.ts'
 import type { Pod } from './objects.ts'
 
-/**
- * Identifies a Pod that a node has published as one of its own. Besides the key, the node and creation time must
- * match, so that a recreated Pod is not mistaken for the old one.
- */
+/** Identifies a Pod. The node and the creation time distinguish it from a recreated Pod with the same name. */
 export interface PodReference extends Pick<Pod, 'node' | 'createdSeconds'> {
   readonly key: string
 }

@@ -34,7 +34,7 @@ const propagationMs = 100
 
 interface PodListEntry {
   readonly text: string
-  /** When the Kubernetes API server caught up with this line, by reporting the same Pod at the same address. */
+  /** When the Kubernetes API server first reported this Pod at this address. */
   readonly agreedAt?: Millis
   /** When this entry was first published to other nodes. */
   sentAt?: Millis | undefined
@@ -96,8 +96,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#ownEntries.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#ownEntries.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // Publish new entries urgently (`stop` is the highest priority). Until other nodes learn that an address has a new
-    // Pod, they may give it the permissions of the Pod that had the address before.
+    // New entries are urgent. Until other nodes hear of the new Pod, they may give it the permissions of its address's
+    // previous Pod.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
@@ -146,8 +146,8 @@ export class PodAddressPublisher {
   }
 
   /**
-   * Publishes this node's Pod list. The list may be truncated, so the most important addresses come first: those that
-   * other nodes cannot yet learn correctly from the API server.
+   * Publishes the addresses of this node's Pods. Addresses that the API server does not know yet come first, in case
+   * the list is truncated.
    */
   #publish(urgency: ContainerChangeKind): void {
     const needed: string[] = []
@@ -161,8 +161,7 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Our published Pod list keeps each address for `lingerMs` after the Kubernetes API server has confirmed it. Set
-    // the timer for the address that expires last, so that a single update removes them all.
+    // Wait until the last lingering address has expired, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

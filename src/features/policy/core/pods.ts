@@ -109,8 +109,8 @@ export class PodPolicySource implements PolicySource {
     let affectsLocalPods = !this.isKnown
     for (const change of event.changes) affectsLocalPods = this.#apply(change) || affectsLocalPods
     this.isKnown = true
-    // Count changes while any policy is too large to enforce, because it may fit again once Pods on other nodes are
-    // deleted. Measuring policy sizes is slow, so it is repeated only every `changesBeforeRecount` changes.
+    // An oversized policy may fit again after Pods are deleted. Measuring it is slow, so we do that only once per
+    // `changesBeforeRecount` changes.
     if (this.#oversizedPolicies.size > 0) this.#changesSinceRecount += event.changes.length
     const needsRecount =
       this.groups.size > policyLimits.members.max ||
@@ -166,10 +166,8 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * Returns the policy identity of a lease's container. Policies treat all containers with the same identity alike.
-   *
-   * For a Pod, the result is always `unknownContainerIdentity`, because its identity depends on labels that the lease
-   * does not store. For any other container, the result is undefined.
+   * A Pod's identity depends on its labels, which a lease does not store. So this returns "unknown" for Pods, and
+   * undefined for other containers.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

@@ -43,10 +43,10 @@ interface PolicyInUse {
 }
 
 /**
- * Finds the policies that must be left out because the node's rules would get too large. Smaller policies are kept
- * first. Returns a map from each omitted policy's key to the limit that it exceeds.
+ * Finds the policies that must be left out because the node's rules would get too large. Smaller policies have
+ * priority. Returns a map from each omitted policy's key to the limit that it exceeds.
  *
- * Each Pod selection or named port in a policy needs a set of addresses. `sizeOf` returns that set's key and size.
+ * `sizeOf` returns a unique key and the number of addresses for a Pod selector or a named port.
  */
 export function findOversizedPolicies(
   policies: ReadonlyMap<string, PolicyInUse>,

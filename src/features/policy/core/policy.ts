@@ -93,13 +93,13 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
    * result depends only on the lease, which may come from an earlier run of the agent.
    */
   identityOf(lease: Lease): ContainerIsolation['identity']
-  /** Updates the members of this policy source's address groups (`groups`). */
+  /** Brings the addresses in `groups` up to date. */
   updateGroups(): void
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
   /**
-   * Estimates when other hosts will have updated their rules to admit the new container at `address`. A policy source
-   * implements this only if it is worth delaying the container's start until that time.
+   * Estimates when other hosts will accept traffic from the new container at `address`. If this is implemented, the
+   * container's start is delayed until then.
    */
   admittedAt?(address: string): Millis
 }
@@ -302,8 +302,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     if (this.#isPurged || this.#isBridgeTheUplink || this.isStaged) return undefined
     if (this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
     this.#needsBridgeNetfilter = false
-    // Install no rules until bridged traffic passes through netfilter. Installed earlier, they would block even
-    // allowed traffic between isolated containers.
+    // Install no rules until br_netfilter is active on the bridge. Our rules drop frames that bypass it, so they would
+    // block even allowed traffic.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
     source.updateGroups()
@@ -382,8 +382,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       state && error === undefined ? this.#containersByTable.get(state) : undefined
     if (this.containersInKernel && this.containersInKernel !== before)
       this.#handleRulesWritten(this.containersInKernel)
-    // Re-evaluate the containers if the policy rules have just appeared in the kernel or disappeared from it. A
-    // container is reported as cut off only while the rules are installed.
+    // Re-evaluate the containers when our rules are installed or removed, because that changes which containers are
+    // blocked.
     if (!this.containersInKernel !== !before) this.#scheduleReevaluation()
     this.#reportObstacle()
     this.#recheckStarts()
@@ -417,9 +417,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   }
 
   /**
-   * True if this host is ready for isolation to be switched on across the cluster. The runtime must first have
-   * supplied every container's metadata. A container without metadata would be cut off by our rules, and rejected by
-   * other hosts.
+   * True if this host is ready to enforce network policy. We first need every container's metadata from the container
+   * runtime, because an unidentified container would be cut off.
    */
   get #isReadyToEnforce(): boolean {
     const isDescribed = this.containers.every(

@@ -96,8 +96,8 @@ class ProjectPolicySource implements PolicySource {
   }
 
   /**
-   * True once the other nodes' lists of project members have arrived, or a local lease has changed. Until then, a
-   * restarted agent leaves its previous run's policy rules in place.
+   * True once a restarted agent should replace its previous run's rules. It normally waits for the other nodes'
+   * container lists. But if a local container changes, the old rules are wrong, so it stops waiting.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
@@ -134,8 +134,7 @@ class ProjectPolicySource implements PolicySource {
     const isolations = containers.map(
       (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
     )
-    // Release the old address group references only after acquiring the new ones, so that a group that is still needed
-    // keeps its addresses.
+    // Release after acquiring, so that the reference count of a group that is still needed never drops to zero.
     for (const use of ended) this.#members.release(use)
     return isolations
   }
@@ -149,8 +148,8 @@ class ProjectPolicySource implements PolicySource {
   }
 
   problems(): Problem[] {
-    // Report the nodes that do not isolate projects. Skip the report while the `isolate` setting is postponed until
-    // all nodes are ready, because a separate problem already lists those nodes.
+    // Report the nodes that have isolation turned off. Skip this while isolation is being rolled out, because the
+    // rollout already reports those nodes.
     const nodes = this.#base.staged.isWaiting('isolate')
       ? []
       : [...this.#nodesWithoutIsolation.values()].sort()
@@ -191,8 +190,7 @@ class ProjectPolicySource implements PolicySource {
     )
       this.#initialLeaseFingerprint = undefined
     const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
-    // If a container was removed, publish with the highest priority (`stop`). Removals are urgent, because other hosts
-    // keep accepting traffic from the container's address until they receive the updated list.
+    // A stopped container is urgent news, because other hosts trust its address until they hear of it.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#updateMemberList(this.#context.config.self, this.#list.current)
     this.#collisions.applyLocalChanges(change)
@@ -235,8 +233,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
   }
-  // Honour the image's `starling.allow` label only if the container has no project. Image labels must never grant
-  // access. A container without a project is open by default, so the label can only restrict it.
+  // An image's labels must never widen access. A container outside any Compose project accepts everything by default,
+  // so `starling.allow` can only restrict it. That is the only case in which we honour the image's label.
   const restrictingImageLabels = project
     ? []
     : imageLabels.filter(([key]) => key === 'starling.allow')
@@ -263,8 +261,8 @@ function isolationOf(
 const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')
 
 /**
- * True if the runtime has supplied the container's metadata (`workload`), or if no metadata is expected. Knowing the
- * container's name does not count, because Docker may send the name before the labels.
+ * True once the container runtime has sent the container's labels, or if no labels are expected. Docker may send them
+ * later than the container's name.
  */
 function isMetadataComplete(lease: ContainerLeases[0]): boolean {
   const { door } = lease.attachment

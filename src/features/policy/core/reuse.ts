@@ -27,10 +27,7 @@ interface Holder {
 /** How long other hosts may need to learn that an address was released. */
 const propagationMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
-/**
- * Used when a container's identity is unknown. (An identity is a key shared by all containers that the policies treat
- * alike.) It never equals a real identity.
- */
+/** A sentinel for a container whose labels are unknown. It differs from every real policy identity. */
 export const unknownContainerIdentity = '?'
 
 export class AddressReuseGuard {
@@ -113,9 +110,10 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns when to recheck a blocked container, or undefined if it is not blocked. A container that reuses an address
-   * may be blocked until other hosts know that the previous container released it. Once the block ends, this method
-   * clears `former`, the lease's record of the previous container.
+   * Returns when to recheck a blocked container, or undefined if it is not blocked.
+   *
+   * A container with a recycled address is blocked while other hosts might mistake it for the address's previous user.
+   * Afterwards, this method removes that user from the lease.
    */
   blockedUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
@@ -144,8 +142,8 @@ export class AddressReuseGuard {
     }
     if (!known && releasedAtMs + this.#propagationMs < this.#lastActivityBeforeRestart())
       return undefined
-    // `lease` belongs to the address's last holder. Include the identity of the holder before that, too. If the
-    // address changed hands twice in quick succession, other hosts may still give it the earlier holder's permissions.
+    // If the address changed hands twice in quick succession, other hosts may still associate it with the first of
+    // those containers. So consider both previous containers.
     const earlier =
       lease.former && !this.#hasPropagated(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
@@ -160,9 +158,9 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns the time by which other hosts will have learned that an address was released. That is `#propagationMs` after
-   * the release, or after this node synced with its peers, whichever is later. The sync matters after a restart,
-   * because the previous run may not have published the release.
+   * Returns the time by which other hosts will know that an address was released. This takes `#propagationMs`. After a
+   * restart, the time counts only from our first sync with the cluster, because the release may not have been
+   * published before.
    */
   #propagatedAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context

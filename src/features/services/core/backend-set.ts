@@ -30,9 +30,9 @@ export interface BackendSet {
 }
 
 /**
- * The maximum number of nftables maps for backends. The n-th map holds every service's n-th backend, and a service
- * with more backends gets its own chain instead. The number is limited because the kernel searches its list of maps
- * linearly on each change to the table.
+ * Backends are stored in shared nftables maps: one for all services' first backends, one for their second backends,
+ * and so on. This limits the number of maps, because many maps slow down updates. A larger service gets its own chain
+ * instead.
  */
 const maxBackendMaps = 32
 
@@ -111,8 +111,8 @@ export const loadBalancingDnatRules = (targets: readonly Address[]): string[] =>
 
 /**
  * Builds nftables rules that run one of the statements at random, with equal probability. For three statements, the
- * rules match with probability 1/3, then 1/2, then always. The final catch-all rule runs `statements[0]`. That is safe
- * because it selects the first backend, which every non-empty service has.
+ * rules match with probability 1/3, then 1/2, then always. The last rule runs `statements[0]`, because a service
+ * always has a first backend.
  */
 const randomChoiceRules = (statements: readonly string[]): string[] =>
   statements

@@ -14,8 +14,8 @@ export interface ObservedBridgeState {
 
 export class ContainerObservations {
   /**
-   * Tells whether a container's TCP port is open, and whether the container has vanished from the bridge. This object
-   * is replaced after each port check or read of the bridge, which invalidates the cached results that depend on it.
+   * The latest health check results of the containers. Each update creates a new object, so callers can use it as a
+   * cache key.
    */
   checkResults = this.#createCheckResults()
   bridge: ObservedBridgeState

@@ -4,6 +4,7 @@
  *     web/shop @172.31.200.7,1798500000
  *     web/shop,172.16.8.2 #shop-web-1 +172.16.8.2
  *
+ * The first line gives the service's address, and when it was claimed. The second gives a container's name and address.
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
@@ -31,9 +32,7 @@ export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[
 
 interface ServiceLines {
   readonly line: string
-  /**
-   * The published line of each of the service's containers, without the leading key (such as `web/shop,172.16.8.2`).
-   */
+  /** The encoded fields of each of the service's containers, without the key that identifies the container. */
   readonly containers: readonly string[]
 }
 

@@ -24,8 +24,8 @@ export interface ServiceListing {
    */
   readonly expiresAt: number
   /**
-   * A cutoff time, set by `starling services --forget`. Nodes keep listing a service for a while after its containers
-   * are gone. If one of those leftover listings expires at or before the cutoff, all nodes ignore it.
+   * Set by `starling services --forget`, to release a stopped service's address early. It cancels every reservation of
+   * that service that would expire by this time.
    */
   readonly forgetCutoff: number
 }
@@ -54,7 +54,7 @@ export interface Backend {
  */
 export interface OfferToHoldLanAddress {
   readonly address: Address
-  /** Set only while the node that makes this offer actually holds `address`. */
+  /** Details of the node's ownership of `address`. Absent while the node is only a standby. */
   readonly tenure?: LanAddressOwnership | undefined
 }
 
@@ -66,41 +66,34 @@ export interface LanAddressRequest {
   readonly address: Address
   /** When the service first requested this LAN address, on any node. */
   readonly since: number
-  /**
-   * Several services may compete for one LAN address. This is the time at which the earliest of them requested it.
-   * Equal to `since` if no competitor came before this service.
-   */
+  /** The time of the earliest request for this address, whether by this service or by a competitor ahead of it. */
   readonly behind: number
   readonly ports: readonly PortRange[]
   /** The node's MAC address on the LAN that contains `address`, or an empty string. */
   readonly mac: string
   /** When the node last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
-  /**
-   * The MAC address of a machine outside the cluster that recently answered ARP or NDP for the service's LAN address.
-   * Empty if there is none.
-   */
+  /** The MAC address of a non-cluster machine that was recently seen using this IP address, or empty. */
   readonly stranger: string
 }
 
 export interface LanAddressOwnership {
-  /** The time at which a LAN client first reached this node at the service's address, or 0 if none has yet. */
+  /** When the first client used the floating IP address on this node, or 0 if none has yet. */
   readonly since: number
-  /** The node's own IP address on the LAN where it holds the service's address. */
+  /** The host's own, permanent IP address on that LAN. */
   readonly host: Address
   /**
-   * True if the node that holds the LAN address lost contact with most other nodes. In that case, LAN clients probably
-   * could not reach it either.
+   * True if the node has been cut off from most of the cluster while it held the address. Clients probably could not
+   * reach it then either.
    */
   readonly wasCutOff: boolean
 }
 
 /**
- * True if a node is the confirmed holder of a LAN address. A holder is confirmed once a machine on the LAN uses the
- * address.
+ * True if a node's ownership of a LAN address is confirmed, rather than provisional.
  *
- * Confirmation is needed because a host with a blocked switch port cannot see the real holder, and may take the
- * address by mistake. Until confirmed, a holder answers no ARP or NDP requests and yields to any other holder.
+ * A host that is cut off from the LAN may take the address by mistake. So a new owner only announces the address, and
+ * yields to any rival. It is confirmed, and starts to answer ARP and NDP, once a machine on the LAN uses the address.
  */
 export const isConfirmedOwnerOfLanAddress = ({ since }: LanAddressOwnership): boolean => since > 0
 

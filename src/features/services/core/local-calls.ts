@@ -1,8 +1,8 @@
 /**
  * Decides which connections to a service must be sent to a backend on this host.
  *
- * A container under network isolation accepts connections from itself and from its own host. The service's other
- * backends may reject those two callers, so their connections would fail at random if balanced over all backends.
+ * Network policy always lets a backend be reached by itself and by its own host. Other backends may reject the same
+ * clients. With ordinary load balancing, their connections would fail at random.
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'
@@ -18,10 +18,7 @@ export interface LocalLoadBalancingRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
-  /**
-   * The destination ports on which connections need not stay on this host. Every backend accepts `caller` on these
-   * ports, so the connections can go to any host.
-   */
+  /** The ports that are exempt from this rule, because all backends accept the client on them. */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]
 }
@@ -43,8 +40,8 @@ export class LocalLoadBalancingRules {
   }
 
   /**
-   * Recomputes which connections to services must go to a backend on this host, because network policy may reject them
-   * elsewhere. `changedServices` lists the services whose addresses, containers or access rules may have changed.
+   * Recomputes which connections must go to a local backend, because network policy would block them at a remote one.
+   * Only `changedServices` are recomputed.
    */
   update(
     containersByService: ReadonlyMap<string, readonly LocalServiceContainer[]>,

@@ -27,7 +27,7 @@ export class ServiceNameResolver {
    * 1. a service that has containers;
    * 2. containers with that name;
    * 3. a service without containers;
-   * 4. a service outside any project whose name merely looks like `service.project`.
+   * 4. a service that is literally called `db.shop`, say, rather than `db` in the project `shop`.
    */
   answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
     const services = this.#backends.findByDnsName(name)

@@ -46,9 +46,8 @@ export class NodesThatSupportServices {
   }
 
   /**
-   * Returns a problem that lists the running nodes without support for services. A node counts as lacking support if
-   * it publishes no service list within a grace period. `recheck` is scheduled for the end of any grace period that is
-   * still running.
+   * Reports the running nodes that do not support services. Each node first gets a grace period in which to publish
+   * its service list. Sets the `recheck` timer for the end of that period.
    */
   problem(recheck: Timer): Problem | undefined {
     const { cluster, liveness } = this.#base

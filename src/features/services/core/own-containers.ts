@@ -38,10 +38,8 @@ export interface TcpReadinessCheck {
 export interface PoolAndIsolationSettings {
   readonly pools: readonly Prefix[]
   /**
-   * True if network policy is enabled. This has two effects:
-   * - Unknown labels are reported by the policy feature instead of here.
-   * - Network policy temporarily blocks a container that reuses a recently released address. The container does not
-   *   count as ready until the block ends.
+   * True if network policy is enabled. The policy feature then reports misspelled labels for us. It may also block a
+   * new container briefly, which delays the container's readiness.
    */
   readonly isPolicyEnabled: boolean
 }

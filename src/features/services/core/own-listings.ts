@@ -27,10 +27,7 @@ import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
 
 const retentionSeconds = 24 * 3_600
-/**
- * A node keeps remembering a service after the service's last container is gone. This limits the number of such
- * services per node.
- */
+/** How many stopped services each node remembers, so that they can keep their addresses. */
 const maxEmptyServices = 100
 
 export interface LocalServicePublisherDeps {
@@ -63,8 +60,8 @@ export class LocalServicePublisher {
   #containers: readonly LocalServiceContainer[] = []
   #isChanged = false
   /**
-   * The recent peak in the number of services that have containers on this host. This node remembers at most
-   * `maxEmptyServices` services beyond that peak.
+   * The recent peak in the number of running services on this host. It determines how many stopped services we may
+   * remember.
    */
   #peak: { readonly services: number; readonly at: Millis }
 
@@ -198,11 +195,10 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Limits how many services this node remembers, by dropping the oldest ones that have no containers. `runningCount` is the
-   * number of services running now.
+   * Forgets the oldest stopped services, to bound memory.
    *
-   * The limit is `maxEmptyServices` plus the highest recent value of `runningCount`. Using the current value instead could drop
-   * services when all containers stop at once.
+   * The limit is `maxEmptyServices` plus the recent peak of `runningCount`. That leaves room for all running services
+   * to stop at once.
    */
   #forgetOldest(runningCount: number): void {
     const { now } = this.#context
@@ -226,9 +222,9 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgetCutoff > now && forgetCutoff < now + 2 * retentionSeconds ? old : undefined
     const { directory } = this.#deps
-    // Choose when this node's entry for the service expires. The expiry must be later than the cutoff set with
-    // `services --forget`, or other nodes would ignore the entry. If the old expiry is too far in the future, replace
-    // it: the clock may have been set back.
+    // Choose how long to reserve the stopped service's address. The reservation must end after any that `starling
+    // services --forget` has cancelled. An implausibly late expiry is replaced, because the clock may have been set
+    // back.
     const fresh = Math.max(now + retentionSeconds, directory.forgetCutoffOf(service) + 1)
     const expiresAt =
       hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + graceSecondsForEmptyService
@@ -237,10 +233,9 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isExpired = expiresAt <= now || expiresAt <= directory.forgetCutoffOf(service)
     const isInGrace = this.#isInGrace(expiresAt)
-    // The service has no containers left on this host. Stop publishing it in either of two cases:
-    // - Its listing has expired (`isExpired`).
-    // - Other nodes still run it (`isServed`), and the grace period for container restarts has ended. Those nodes keep
-    //   the service's address reserved.
+    // The service has no containers left on this host, and we publish it only to keep its address reserved. Stop when
+    // the reservation expires. If other nodes run the service, they reserve the address, so stop as soon as the grace
+    // period ends.
     if (isExpired || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], expiresAt }
   }
@@ -277,10 +272,10 @@ export class LocalServicePublisher {
   }
 
   /**
-   * True if `service` must wait because another service owns the requested address. If the owner has no containers,
-   * there are two cases:
-   * - A new service may take the address at once, because it is probably the owner under a new name.
-   * - A service that was refused the address earlier keeps waiting for as long as the owner may just be restarting.
+   * True if the address still belongs to another service.
+   *
+   * A service that has just stopped keeps its address for a while, in case it is restarting. Only a newly created
+   * service may take the address early, because that is probably the same service after a rename.
    */
   #mustWaitForOwner(service: string, address: Address): boolean {
     const { directory } = this.#deps

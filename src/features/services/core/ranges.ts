@@ -49,8 +49,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * True if the cached results of `isUsable` are out of date. For example, a node may have claimed or released a
-   * subnet that contains a service address.
+   * True if the cached results of `isUsable` are out of date. For example, a service address becomes unusable when a
+   * node claims the subnet around it.
    */
   haveChanged(): boolean {
     const evaluated = [...this.#usabilityCache.values()]
@@ -71,9 +71,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns address ranges that cover the given subnets. Subnets are reserved for service addresses in larger blocks,
-   * so the result has the whole block around each subnet where possible. A subnet is left out if it overlaps this
-   * host's other networks or routes.
+   * Returns the ranges to reserve for service addresses. Where possible, each of the given subnets is rounded up to a
+   * larger block. Subnets that overlap this host's other networks or routes are left out.
    */
   rangesCovering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config
@@ -117,8 +116,8 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < maxBlocksToSearch && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Avoid the ranges that nodes have asked others not to claim (`excluded`). A block that already holds service
-        // addresses is an exception: nodes exclude it only to keep host subnets out, so new services may use it.
+        // Avoid the ranges that nodes have excluded. But a block that is reserved for services is always usable,
+        // because that reservation is the reason for its exclusion.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??

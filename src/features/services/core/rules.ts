@@ -152,9 +152,9 @@ function buildFamilyRules(
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((destinationSet) => [
         `ct original ${to} ${destinationSet} ${from} . ${to} @hairpin${v} masquerade`,
-        // A container on two networks may send to a service through its non-starling network, if its default route is
-        // there. Rewrite the source to the container's starling address. Otherwise the reply could return directly
-        // over the non-starling network, and the DNAT would never be reversed.
+        // A container on two networks may call a service from its non-starling address. Rewrite that to its starling
+        // address, so that the reply comes back through this host's NAT. A backend on the same two networks could
+        // otherwise reply directly.
         `ct status dnat ct original ${to} ${destinationSet} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],
@@ -209,9 +209,8 @@ const hostToLocalBackendMap = (family: Family, calls: readonly LocalLoadBalancin
 })
 
 /**
- * Builds the rules that send a service's connections to a backend on this host. Usually the client is the host itself,
- * and there is only one local backend. That case uses an nftables map entry instead of a rule, because a map lookup
- * takes constant time.
+ * Builds the rules that pin certain clients to a service's local backends. The common case (the host itself calling a
+ * single backend) becomes a map entry rather than a rule, because a map lookup takes constant time.
  */
 const buildLocalRuleShards = memoizePerHashBucket(
   ({ address }: LocalLoadBalancingRule) => address.text,

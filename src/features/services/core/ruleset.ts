@@ -12,10 +12,7 @@ import { type ConntrackFlow, isFlowStale, type StaleFlowDetectionInputs } from '
 import { servicesTable, type TableContentsWithRevision } from './table.ts'
 
 interface InstalledRules {
-  /**
-   * A counter that increases when this host's own state changes, such as its containers. This is its value at the time
-   * when the rules were built.
-   */
+  /** The revision of this host's own state, such as its containers, from which the rules were built. */
   readonly ownRevision: number
   /**
    * A counter that increases when conntrack entries may have become stale, for example because a backend was removed.

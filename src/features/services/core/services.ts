@@ -77,8 +77,8 @@ export const servicesFeatureFactory =
  */
 const minReviewIntervalMs = 10
 /**
- * How often the service state is recomputed even without an event. No event signals a change to the host's other
- * routes, or the expiry of a service that has no containers.
+ * How often to recompute the service state. Polling catches the changes that raise no event, such as an expired
+ * service or a route that another program added.
  */
 const periodicReviewMs = 30_000
 
@@ -233,8 +233,8 @@ class Services implements FeatureStateMachine {
   }
 
   /**
-   * Takes over publishing a departed node's services, unless another node already publishes them. Only the live node
-   * with the lowest id does this.
+   * Publishes a departed node's services in its place, so that they keep their addresses. Only the live node with the
+   * lowest id does this, and only for services that nobody else publishes.
    */
   #inherit(listings: readonly ServiceListing[]): void {
     if (!this.#nodeSupport.hasLowestId) return
@@ -292,9 +292,8 @@ class Services implements FeatureStateMachine {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendAddressesOf(this.#containers)
-    // `reserve([])` removes the routes to the service address ranges, so pass an empty list only once all nodes'
-    // service lists have arrived. After a restart, a service that we have not heard of yet may still need those
-    // routes.
+    // Right after a restart, `ranges` may be empty just because we have not heard from other nodes yet. Leave the
+    // existing routes in place until we have.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({
@@ -339,8 +338,7 @@ class Services implements FeatureStateMachine {
     const { reviewed, refusals } = this.#publisher.update(containers, this.#lan.listingFieldsOf)
     this.#localBalancing.update(this.#publisher.containersByService, reviewed)
     this.#context.reportProblems('services/containers', ...problems, ...refusals)
-    // If a backend was removed, publish this node's service list at the highest priority (`stop`). Otherwise the
-    // removal would wait behind rate-limited updates about new containers.
+    // A stopped backend is urgent news, and must not wait behind the rate-limited updates about new ones.
     const isUrgent = this.#backends.removalCount > removalCount || this.#lan.hasLocalRequests
     this.#list.publish(isUrgent ? 'stop' : 'start')
   }

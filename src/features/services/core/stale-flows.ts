@@ -46,8 +46,7 @@ export function isFlowStale(
       )
     )
   const held = inputs.lan.find(({ address, isHeld }) => isHeld && isDestination(address))
-  // This flow was not translated by NAT. If its destination is a service's LAN address that this host holds, the flow
-  // must have begun before the host took the address. It is therefore stale.
+  // An untranslated flow to one of our floating IP addresses must be older than our DNAT rule, so it is stale.
   if (reply.from === original.to) return held !== undefined
   if (!held && !inputs.formerlyHeld.some(isDestination)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
@@ -68,19 +67,17 @@ function needsRetranslation(
   const [, own] =
     (hasSeenReply ? undefined : otherAddresses.find(([otherAddress]) => isSource(otherAddress))) ??
     []
-  // A container sent this flow from its address on a non-starling network. SNAT should have changed the source to its
-  // starling address (`own`), but the flow began before the SNAT rule existed. Report the flow as stale, so that its
-  // conntrack entry is deleted and the rule applies to the next packet.
+  // The flow is stale if it began before our SNAT rule existed, and so still has an untranslated source address.
+  // Deleting its conntrack entry makes the rule apply.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(matchesAddress(family, reply.from))
 }
 
 /**
- * Some clients must use a service's backends on this host. If the flow comes from such a client and has had no reply
- * yet, returns those backends. Otherwise returns undefined.
+ * Returns the local backends that an unanswered flow should be going to, or undefined if any backend will do.
  *
- * This helps to find stuck flows. A flow that began before the local backends existed may still go to a remote
- * backend, whose network policy rejects it.
+ * Network policy may admit a client only on its own host. An older flow from that client to a remote backend is then
+ * stuck.
  */
 function requiredLocalBackends(
   { family, original, hasSeenReply }: FamilyFlow,

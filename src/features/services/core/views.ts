@@ -109,8 +109,8 @@ export class ServiceViewBuilder {
   }
 
   /**
-   * Returns the nodes that most likely hold a LAN address. If several nodes claim to hold it, prefer live nodes that a
-   * LAN client has actually reached at the address. The other claims are probably outdated.
+   * Returns the nodes that most likely hold a floating IP address. If several claim to, prefer the live ones that have
+   * received client traffic on it.
    */
   #likelyHolders(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#deps

@@ -22,8 +22,8 @@ interface RunningElection {
   candidacy: CandidateForLanAddress | undefined
   observedAt: Millis
   /**
-   * True if the actions of the last election step failed. The failed action may have been a probe, so silence must not
-   * be taken to mean that the address is free.
+   * True if the last step's I/O failed. Our ARP or NDP probe may then not have been sent, so the lack of a reply
+   * proves nothing.
    */
   hasFailed: boolean
 }

@@ -1,15 +1,17 @@
 /**
- * Elects the host that holds one floating LAN address, using ARP or NDP probes on the LAN itself.
+ * Elects the host that holds a floating IP address, using ARP or NDP probes on the LAN itself.
  *
- * A standby host probes the address, and takes it after a period of silence and a final burst of unanswered probes.
- * Hosts derive their rank from the published node records. Those further back wait longer, so that they do not all act
+ * Each standby host keeps probing the address. If nobody answers for a while, it sends a final burst of probes, and
+ * then takes the address. The hosts are ranked, and each waits longer than the one before, so that they do not all act
  * at once.
  *
- * The holder renews the address, keeps probing, and announces it only after another unanswered burst. It releases the
- * address when a holder with higher priority or a machine outside the cluster answers. It also hands over to a node
- * that can serve more of the address's services.
+ * The holder keeps probing too, and checks for conflicts before each announcement. It gives the address up in three
+ * cases:
+ * - Another holder with higher priority answers.
+ * - A machine outside the cluster answers.
+ * - Another node runs more of the services that use the address.
  *
- * A host never takes an address for which it sees answers, and each part of a split LAN can have its own holder. If the
+ * A host never takes an address that it sees in use. If the LAN splits, each part can have its own holder. If the
  * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
  */
 
@@ -55,8 +57,8 @@ export interface RivalForLanAddress {
   /** The services for which the rival node has a ready container. */
   readonly served: readonly string[]
   /**
-   * True if the node's host is down, or its agent has been down for so long that the LAN address would have expired on
-   * that host.
+   * True if the node can no longer be holding the floating IP address: either its host is down, or its agent has
+   * stopped renewing the address.
    */
   readonly isAway: boolean
 }
@@ -117,8 +119,8 @@ const recentlyVacatedMs = 5_000
  */
 const conflictGraceMs = 2_000
 /**
- * How long the holder of a floating LAN address keeps acting as if it were cut off after it reconnects to the cluster.
- * The delay lets it learn whether another node has taken the address in the meantime.
+ * After reconnecting to the cluster, a host still counts as cut off for this long. That gives it time to learn whether
+ * another node has taken over its floating IP address.
  */
 const rejoinGraceMs = 10_000
 /**
@@ -156,8 +158,8 @@ export class LanAddressElection {
   #handovers = { count: 0, retryAt: never }
 
   /**
-   * Resumes the election from `previousOutcome`, its outcome before the agent restarted. `earlier.ownership` says that this host
-   * owns the LAN address. It is set only if the host still has the address.
+   * Resumes the election from its outcome before the agent restarted. Set `previousOutcome.ownership` only if the
+   * address is still assigned to this host's interface.
    */
   constructor(
     previousOutcome: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
@@ -231,19 +233,18 @@ export class LanAddressElection {
     const foreignMac = this.#foreignMachines.findForeignMac(claimingMacs, candidacy, now)
     if (foreignMac) this.#foreignMachines.recordSighting(foreignMac, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasForeignMachine(now)
-    // This host takes the LAN address once its probes have gone unanswered for long enough, counted from
-    // `#silentSince`. Keep restarting that countdown while the host is not allowed to take the address.
+    // `#silentSince` starts the countdown to taking the address. Hold the countdown at its start for as long as this
+    // host is barred.
     if (isBarred) this.#silentSince = now
     if (claimingMacs.length > 0) this.#silentSince = undefined
     if (claimingMacs.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#addressState(candidacy, now)
-    // Probe more often just after another host has released the address. We take the address only after a period
-    // without answers. A late answer from the previous holder cancels that period, and a new one starts only with our
-    // next probe.
+    // Probe more often just after another host has released the address, so that we notice sooner when it has stopped
+    // answering.
     const pauseMs =
       state === 'vacated' && !isBarred ? probeIntervalMs.vacated : probeIntervalMs.answered
-    // `rank` is this host's place in the queue to take over the address. Hosts later in the queue probe less often, to
-    // reduce LAN traffic.
+    // Standby hosts send ARP or NDP probes to see whether the floating address is still in use. Lower-ranked hosts
+    // probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
       return this.#probeIfDue(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
     const burstAt =

@@ -1,4 +1,7 @@
-/** Detects and remembers a machine outside the cluster that answers for a LAN address. */
+/**
+ * Detects when a machine outside the cluster uses the same IP address as one of our services, and remembers that
+ * machine.
+ */
 
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
@@ -6,8 +9,7 @@ import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listi
 export interface NonClusterMachine {
   readonly mac: string
   /**
-   * When the cluster may consider the service's LAN address free again. Undefined while the machine outside the
-   * cluster still answers for the address.
+   * When we may assume that this machine has stopped using our address. Undefined while it still answers ARP or NDP.
    */
   readonly freeAt: Millis | undefined
 }
@@ -61,9 +63,8 @@ export class AddressConflictTracker {
   }
 
   /**
-   * Returns the MAC address of a machine outside the cluster that uses the LAN address, if there is one. `claimingMacs`
-   * lists the MACs that answered for the address. While another node holds the address, unknown MACs are assumed to be
-   * that node's, since it may have several interfaces.
+   * Looks among the MACs that answered our ARP or NDP probe for one that is not a cluster node's. If another node
+   * holds the probed address, unknown MACs are assumed to be its other interfaces.
    */
   findForeignMac(
     claimingMacs: readonly string[],

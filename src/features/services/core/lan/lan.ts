@@ -42,7 +42,7 @@ export type LanEvent =
 export interface LanInterfaceInfo {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** The gateways in this host's routes that a service has also requested as its LAN address. */
+  /** Requested floating IP addresses that collide with one of this host's routers. */
   readonly gateways: readonly Address[]
 }
 
@@ -170,10 +170,11 @@ export class LanAddressPlanner {
   }
 
   /**
-   * Returns the services' LAN addresses for which the nodes must elect a holder. An address stays in the list for a
-   * while after its service has stopped, so that address conflicts are not forgotten.
+   * Returns the floating IP addresses that need an election. An election continues for a while after its service has
+   * stopped, so that its state survives a restart of the service.
    *
-   * `addressesWithRules` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
+   * `addressesWithRules` lists the addresses whose firewall rules are ready. It is undefined if no rules can be
+   * installed.
    */
   electionInputs(addressesWithRules: readonly Address[] | undefined): InputForLanAddressElection[] {
     const { liveness, cluster } = this.#base
@@ -219,8 +220,8 @@ export class LanAddressPlanner {
   })
 
   /**
-   * Recomputes how this host handles each LAN address that its containers ask for. Returns true if the service list
-   * that this node publishes needs updating.
+   * Recomputes the plan for each floating IP address that a local container's label requests. Returns true if this
+   * node must republish its services.
    */
   updatePlans(containers = this.#containers): boolean {
     const listed = () => this.#plans.map(({ requests, forwards }) => [[...requests], forwards])
@@ -316,7 +317,8 @@ function restoreElectionOutcomes(
   listings: readonly ServiceListing[],
 ): Map<string, LanAddressElectionOutcome> {
   const outcomes = new Map<string, LanAddressElectionOutcome>()
-  // If several services request the same address, take its state from the service that had containers most recently.
+  // Restore each address's election history. If several services share the address, use the most recently active one's
+  // copy.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(compareByLastUse)
     .flatMap(({ requests }) => requests)) {

@@ -1,6 +1,6 @@
 /**
- * Plans how this host handles one LAN address of a service: which requests for the address it publishes, which ports
- * it forwards, and which problems it reports. Also ranks this host in the election for the address's holder.
+ * Plans what this host does about one floating IP address: what it publishes, which ports it forwards, which problems
+ * it reports, and its rank in the election for the address.
  */
 
 import { formatPortWithProtocol, type PortRange } from '../../../../core/addresses/label-text.ts'
@@ -94,8 +94,8 @@ export function buildPlanForLanAddress(
   const contenders = contendersIn(publishedRequests, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = input.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // Find the services that are reachable at this address. They are the services of the node that holds the address or,
-  // if no node does, of the best candidate to hold it.
+  // Find the services that are reachable at this floating address: those on the node that holds it. If nobody holds
+  // it, use the node that is most likely to take it.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByOldestService(sharing, { a, b }))
@@ -152,8 +152,8 @@ function buildOwnRequests(
 ): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Start with the published requests for this LAN address. Mark this node's own requests as not running, because they
-  // may be out of date. The loop below adds a fresh request for each service that does run here.
+  // Start with all nodes' published requests for this address. Our own may be outdated, so assume that their services
+  // have stopped. The loop below adds the ones that are running.
   const requesters: LanAddressRequester[] = publishedRequests
     .filter(({ node }) => all.keepsPriority(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))

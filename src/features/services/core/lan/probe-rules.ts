@@ -1,7 +1,9 @@
 /**
- * Builds the nftables rules that let the agent send ARP and NDP packets without a raw socket. The agent makes the
- * kernel resolve a placeholder address, and a rule rewrites that request into a probe or an announcement. The host's
- * own neighbour entry for the LAN address is never touched. Other rules collect the MAC addresses that answer.
+ * Builds the nftables rules that let the agent send ARP and NDP packets without a raw socket.
+ *
+ * The agent asks the kernel to resolve a dummy address. A rule then replaces the dummy with the real address in the
+ * outgoing request. Other rules collect the MAC addresses that answer. The host's neighbour entry for the real address
+ * is never touched.
  */
 
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
@@ -35,11 +37,11 @@ export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: 
   `${kind}${family}_${value.toString(16)}`
 
 /**
- * Returns a placeholder for a LAN address. To send an ARP or NDP request, the agent asks the kernel to resolve the
- * placeholder. A firewall rule then replaces it with the real address in the outgoing packet.
+ * Returns a dummy address to use for sending an ARP or NDP request without a raw socket. The kernel tries to resolve
+ * the dummy, and a firewall rule swaps in the real address.
  *
- * Placeholders come from ranges that no neighbour uses. The rule does not update an IPv6 packet's multicast group or
- * checksum, so the placeholder is chosen to give the same values as the real address.
+ * The dummy comes from an unused range. For IPv6, it has the same multicast group and checksum as the real address,
+ * because the rule cannot update those.
  */
 export function placeholderAddressForProbe(
   { family, value }: Address,
@@ -93,9 +95,10 @@ function arpInput(probed: ProbedLanAddress): string[] {
 }
 
 /**
- * Returns rules that rewrite outgoing ARP requests into probes and announcements. A probe's sender is the host's
- * address rather than the usual 0.0.0.0. Otherwise, another machine probing the same address would take our probe for
- * a conflict (RFC 5227).
+ * Returns the nftables rules that turn the kernel's ARP requests into ARP probes and announcements.
+ *
+ * Our probes are sent from the host's address. With the usual 0.0.0.0, two hosts that probe at the same time would
+ * both see a conflict (RFC 5227).
  */
 function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
@@ -152,8 +155,8 @@ const macAddressSets = (
   }))
 
 /**
- * These priorities make all three chains run before NAT and the host's firewall. Outgoing probes are also rewritten
- * before conntrack runs, because conntrack must see the packets that are really sent.
+ * These priorities make all three chains run before NAT and the host's firewall. The output chain rewrites packets, so
+ * it must also run before conntrack.
  */
 const priorities = { prerouting: -190, input: -310, output: -310 }
 

@@ -1,6 +1,6 @@
 /**
- * Collects the requests for LAN addresses that nodes have published. If this host is behind NAT, it considers only
- * nodes behind the same NAT. Otherwise it considers all nodes that are not behind NAT.
+ * Collects the floating IP addresses that services have requested, from the nodes that could share our LAN. Those are
+ * the nodes behind our NAT or, if we have no NAT, all nodes without NAT.
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
@@ -42,8 +42,8 @@ export class RequestsForLanAddresses {
   }
 
   /**
-   * A service's LAN address expires some time after its holder's agent goes down. This is the earliest upcoming
-   * expiry.
+   * When an agent goes down, it stops renewing its floating IP addresses. This is the time at which the next of them
+   * expires.
    */
   get nextExpiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.outages.values()] : []
@@ -85,10 +85,7 @@ export class RequestsForLanAddresses {
     )
   }
 
-  /**
-   * True while the node's requests for LAN addresses keep their priority over newer requests. They lose it once the
-   * node has been down for too long.
-   */
+  /** True unless the node has been down for so long that other services may take its floating IP addresses. */
   keepsPriority(node: NodeId): boolean {
     return !this.#isDownFor(node, 1_000 * graceSecondsForEmptyService)
   }
@@ -114,9 +111,8 @@ export class RequestsForLanAddresses {
 }
 
 /**
- * Builds a LAN address request on behalf of a version 0.2.0 agent, because that version publishes no requests. Version
- * 0.2.0 never shares an address, so the request covers all ports. If the agent already holds the address, the request
- * gets top priority.
+ * Converts a floating IP address of a 0.2.0 agent to the current format. That version cannot share an address between
+ * services, so it needs all ports. If it already holds the address, it gets top priority.
  */
 const requestForLegacyAgent = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
   address,

@@ -7,10 +7,7 @@ import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
 import type { LanAddressRequest } from '../listing.ts'
 
-/**
- * A service's request to use a LAN address. The type describes either one node's request for the service, or all
- * nodes' requests for it combined.
- */
+/** A service that wants to use a floating IP address, as reported by one node or merged from several. */
 export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
@@ -30,9 +27,8 @@ export interface LanPortAllocation {
 /**
  * Decides which services may share a LAN address. If two services want the same port, the older request wins.
  *
- * A service that has just lost its containers is a special case:
- * - Its ports do not go to services that were already waiting for them, because it may only be restarting.
- * - Its ports may go to a service that appears later, because that is probably the same service under a new name.
+ * A service that has just stopped keeps its ports for a while, in case it is restarting. Only a newly created service
+ * may take them early, because that is probably the same service after a rename.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = mergeRequestsOldestFirst(requests)
@@ -54,8 +50,8 @@ export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanP
 }
 
 /**
- * Returns the timestamps used to rank a service's request for a LAN address. Older requests win. A new request always
- * gets a later `since` than all existing ones, so that a slow clock cannot put it first.
+ * Timestamps a service's request for a floating IP address. Older requests have priority. A new request is dated after
+ * all existing ones, even if our clock is slow.
  */
 export function computeSeniorityTimestamps(
   service: string,
@@ -70,9 +66,8 @@ export function computeSeniorityTimestamps(
 }
 
 /**
- * Decides which of two hosts should hold a floating LAN address. `a` and `b` list the services that each host runs.
- * Services that run on both hosts are ignored, and the host with the oldest remaining service wins. The result is
- * negative if `a` wins.
+ * Decides which of two hosts should hold a floating IP address. `a` and `b` list each host's services. We find the
+ * oldest service that runs on only one of the hosts, and that host wins. The result is negative if `a` wins.
  */
 export function compareHostsByOldestService(
   { admitted }: LanPortAllocation,
