@@ -11,7 +11,7 @@ import {
   type ListAsSingleString,
   withoutRecentChanges,
 } from './list-kind.ts'
-import type { ContainerChangeKind } from './pacing.ts'
+import type { PublishUrgency } from './pacing.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -44,7 +44,7 @@ interface RecentLineChange {
 export class PublishedContainerList {
   readonly kind: ContainerListDefinition
   readonly #hash: StringHasher
-  readonly #onChange: (urgency: ContainerChangeKind) => void
+  readonly #onChange: (urgency: PublishUrgency) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
@@ -68,10 +68,7 @@ export class PublishedContainerList {
   constructor(
     kind: ContainerListDefinition,
     stored: PagedList,
-    {
-      hash,
-      changed: onChange,
-    }: { hash: StringHasher; changed: (urgency: ContainerChangeKind) => void },
+    { hash, changed: onChange }: { hash: StringHasher; changed: (urgency: PublishUrgency) => void },
   ) {
     this.kind = kind
     this.#hash = hash
@@ -129,7 +126,7 @@ export class PublishedContainerList {
   }
 
   /** If the list has unpublished changes, schedules the publication of a new version of this node's record. */
-  publish(urgency: ContainerChangeKind): void {
+  publish(urgency: PublishUrgency): void {
     if (this.hasUnpublishedChanges) this.#onChange(urgency)
   }
 

@@ -14,7 +14,7 @@ import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ContainerListDefinition, withoutRecentChanges } from './list-kind.ts'
 import { PublishedContainerList } from './own-list.ts'
-import { type ContainerChangeKind, type PublishRateLimiter, rateLimitCostOf } from './pacing.ts'
+import { type PublishRateLimiter, type PublishUrgency, rateLimitCostOf } from './pacing.ts'
 import {
   applyLineDiff,
   emptyList,
@@ -139,7 +139,7 @@ export class ContainerListPublisher {
     }
   }
 
-  #schedulePublication(urgency: ContainerChangeKind): void {
+  #schedulePublication(urgency: PublishUrgency): void {
     const { now, isReady } = this.#context
     // Schedule publication of the changed list. A node that is not ready yet can skip this, because the first record
     // that it publishes will include the change.

@@ -13,17 +13,17 @@ import type { Millis, Rng } from '../step/rng.ts'
 
 /**
  * How urgent a change to a container list is.
- * - `stop`: a container has stopped, and connections from other hosts fail until they learn of it.
- * - `start`: other hosts are missing something new.
- * - `cleanup`: other hosts have stale data that does no harm.
+ * - `urgent`: other hosts send traffic to the wrong place, for example to a container that has stopped.
+ * - `normal`: other hosts are missing something new.
+ * - `low`: other hosts have stale data that does no harm.
  */
-export type ContainerChangeKind = 'stop' | 'start' | 'cleanup'
+export type PublishUrgency = 'urgent' | 'normal' | 'low'
 
 /** How many changes to its container lists a node may publish in a row without delay, for each level of urgency. */
-const burstSizeByUrgency: Readonly<Record<ContainerChangeKind, number>> = {
-  stop: 8,
-  start: 5,
-  cleanup: 2,
+const burstSizeByUrgency: Readonly<Record<PublishUrgency, number>> = {
+  urgent: 8,
+  normal: 5,
+  low: 2,
 }
 const publishIntervalMsMin = 200
 /**
@@ -61,7 +61,7 @@ export class PublishRateLimiter {
    */
   #bucketAtLastPublish = {
     at: Number.NEGATIVE_INFINITY,
-    tokens: burstSizeByUrgency.stop,
+    tokens: burstSizeByUrgency.urgent,
     spacingMs: publishIntervalMsMin,
   }
   /**
@@ -97,18 +97,18 @@ export class PublishRateLimiter {
     this.#origins.delete(node)
   }
 
-  earliestPublishAt(urgency: ContainerChangeKind): Millis {
+  earliestPublishAt(urgency: PublishUrgency): Millis {
     const { at, tokens, spacingMs } = this.#bucketAtLastPublish
-    const lacking = burstSizeByUrgency.stop - burstSizeByUrgency[urgency] + 1 - tokens
+    const lacking = burstSizeByUrgency.urgent - burstSizeByUrgency[urgency] + 1 - tokens
     // Wait for at most two tokens. Otherwise urgent updates, which can keep the token bucket empty, would starve all
     // others.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
-    return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopAnnouncementDelayMsMax) : waitMs)
+    return at + (urgency === 'urgent' ? Math.min(waitMs, this.#stopAnnouncementDelayMsMax) : waitMs)
   }
 
   recordPublication({ cost, nodes }: { cost: number; nodes: number }, now: Millis): void {
     const { at, tokens, spacingMs } = this.#bucketAtLastPublish
-    const available = Math.min(burstSizeByUrgency.stop, tokens + (now - at) / spacingMs)
+    const available = Math.min(burstSizeByUrgency.urgent, tokens + (now - at) / spacingMs)
     const perSecond = this.#addLoad(cost, now)
     const pressure = Math.min(
       1,

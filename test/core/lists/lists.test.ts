@@ -72,7 +72,7 @@ function set(cluster: TestCluster, host: TestHost, lines: readonly string[], wai
   cluster.settle()
   const list = featureOf(host).lists.openOwnList(kind)
   list.set(lines)
-  list.publish('stop')
+  list.publish('urgent')
   host.push({ type: 'deadline' })
   cluster.advance(waitMs)
 }

@@ -200,7 +200,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
       fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatDnsNameLines),
     )
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
-    this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
+    this.#list.publish(added.length > 0 ? 'normal' : 'low')
     this.#index.update(this.#context.config.self, this.#list.current)
     this.handleTopologyChange()
   }

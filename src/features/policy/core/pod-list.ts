@@ -12,7 +12,7 @@ import type { Base } from '../../../core/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
-import type { ContainerChangeKind } from '../../../core/lists/pacing.ts'
+import type { PublishUrgency } from '../../../core/lists/pacing.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -66,7 +66,7 @@ export class PodAddressPublisher {
       this.#staleNodes.add(node)
       context.wake('host')
     })
-    this.#expiry = context.createTimer('pods-expiry', () => this.#publish('cleanup'))
+    this.#expiry = context.createTimer('pods-expiry', () => this.#publish('low'))
   }
 
   /**
@@ -98,7 +98,7 @@ export class PodAddressPublisher {
     }
     // New entries are urgent. Until other nodes hear of the new Pod, they may give it the permissions of its address's
     // previous Pod.
-    this.#publish(isUrgent ? 'stop' : 'cleanup')
+    this.#publish(isUrgent ? 'urgent' : 'low')
   }
 
   handleRecordChange({ node }: RecordChange): void {
@@ -149,7 +149,7 @@ export class PodAddressPublisher {
    * Publishes the addresses of this node's Pods. Addresses that the API server does not know yet come first, in case
    * the list is truncated.
    */
-  #publish(urgency: ContainerChangeKind): void {
+  #publish(urgency: PublishUrgency): void {
     const needed: string[] = []
     const lingering: string[] = []
     let endsAt: Millis | undefined

@@ -191,7 +191,7 @@ class ProjectPolicySource implements PolicySource {
       this.#initialLeaseFingerprint = undefined
     const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
     // A stopped container is urgent news, because other hosts trust its address until they hear of it.
-    this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
+    this.#list.publish(change.removed.length > 0 ? 'urgent' : 'normal')
     this.#updateMemberList(this.#context.config.self, this.#list.current)
     this.#collisions.applyLocalChanges(change)
   }

@@ -340,7 +340,7 @@ class Services implements FeatureStateMachine {
     this.#context.reportProblems('services/containers', ...problems, ...refusals)
     // A stopped backend is urgent news, and must not wait behind the rate-limited updates about new ones.
     const isUrgent = this.#backends.removalCount > removalCount || this.#lan.hasLocalRequests
-    this.#list.publish(isUrgent ? 'stop' : 'start')
+    this.#list.publish(isUrgent ? 'urgent' : 'normal')
   }
 
   #reportProblems(uncovered: readonly Prefix[]): void {
