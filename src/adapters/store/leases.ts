@@ -100,6 +100,8 @@ class LeaseThread {
         }
       })
       worker.on('error', (error) => {
+        // The thread has died. The next write starts a new one.
+        this.#worker = undefined
         resolve(`the thread that reads them failed: ${error.message}`)
         this.#settlePendingWrite(error.message)
       })

@@ -1,6 +1,7 @@
 /** Tests the file of leases: what it keeps, which node it belongs to, and what happens when it cannot be written. */
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, readdir, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -57,6 +58,22 @@ describe('the file of the leases', () => {
         { lease: c, releasedAtMs: 20 },
       ],
     })
+  })
+
+  it('writes again after its worker thread has crashed', async () => {
+    const started = once(process, 'worker')
+    const { store } = await opened()
+    const first = leaseOf('172.16.8.2')
+    const second = leaseOf('172.16.8.3')
+    await store.commit([{ type: 'grant', lease: first }])
+
+    const [worker] = await started
+    // A malformed request makes the worker throw.
+    worker.postMessage(null)
+    await new Promise((resolve) => worker.once('exit', resolve))
+
+    await store.commit([{ type: 'grant', lease: second }])
+    assert.deepEqual(await readBack(), { leases: [first, second], resting: [] })
   })
 
   it('grants rested addresses again, and forgets', async () => {
