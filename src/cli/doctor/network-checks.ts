@@ -207,7 +207,8 @@ function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): OneO
   const overlappingRoutes = direct.filter(
     ({ link, prefix }) => link !== uplink && lans.some((lan) => overlaps(lan.prefix, prefix)),
   )
-  const elsewhere = (agent?.routes ?? []).flatMap(({ wanted }) =>
+  const ipv4Routes = (agent?.routes ?? []).filter(({ prefix }) => !prefix.includes(':'))
+  const elsewhere = ipv4Routes.flatMap(({ wanted }) =>
     wanted?.type === 'via' && wanted.interface !== uplink ? [wanted.interface] : [],
   )
   const others = [...new Set([...overlappingRoutes.map(({ link }) => link), ...elsewhere])]

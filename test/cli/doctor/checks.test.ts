@@ -38,6 +38,13 @@ const offLink: AgentFacts['routes'][number] = {
   wrapped: '',
   path: null,
 }
+const strictWithRouteOnEth1 = (prefix: string, nextHop: string) => ({
+  ...sysctls(['ipv4/conf/eth0/rp_filter', '1']),
+  ...agentWith(
+    {},
+    { routes: [{ ...offLink, prefix, wanted: { type: 'via', nextHop, interface: 'eth1' } }] },
+  ),
+})
 const routes = (...further: ReturnType<typeof makeHostRoute>[]) => ({
   routes: { isWhole: true, routes: [...doctorFactsOfHealthyHost().routes.routes, ...further] },
 })
@@ -220,6 +227,8 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
       ...routes(makeHostRoute('10.0.0.0/16', 'eth1')),
     },
   ],
+  ['rp-filter', 'warn', /leave by eth1/, strictWithRouteOnEth1('172.16.4.0/22', '10.1.0.2')],
+  ['rp-filter', 'ok', /the only interface/, strictWithRouteOnEth1('fd00:10:4::/64', 'fd00:1::2')],
   ['rp-filter', 'unknown', /not known/, { uplink: '' }],
   [
     'networkd',
