@@ -76,12 +76,14 @@ function manualInstructions(status: StatusResponse): string[] {
 async function annotateProblem(problem: ProblemInfo): Promise<ProblemInfo> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
-  const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'
-  const name = await createDockerClient(host, 1_000)
-    .networkNameOf(id)
-    .catch(() => id)
+  const name = await fetchNetworkName(id).catch(() => id)
   const message = `${problem.message} (Docker network ${name})`
   return { ...problem, message, mend: problem.mend.replace(id, name) }
+}
+
+async function fetchNetworkName(id: string): Promise<string> {
+  const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
+  return await createDockerClient(host, 1_000).networkNameOf(id)
 }
 
 async function findLeftovers({

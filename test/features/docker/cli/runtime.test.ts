@@ -1,4 +1,4 @@
-/** Tests how `starling up` finds a rootless Docker. */
+/** Tests how `starling up` and `starling status` cope with a Docker that they cannot use. */
 
 import assert from 'node:assert/strict'
 import { mkdtemp, rm, symlink } from 'node:fs/promises'
@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { runtime } from '../../../../src/features/docker/cli/runtime.ts'
+import type { ProblemInfo } from '../../../../src/wire/proto/starling.ts'
 import { startFakeDockerEngine } from '../../../cli/fake-engine.ts'
 import { loadTestConfig } from '../../../config/configured.ts'
 
@@ -35,4 +36,13 @@ test('up leaves a rootless Docker alone, and says why', async (t) => {
     refusal,
     "podman's link is no Docker",
   )
+})
+
+test("status shows a network's id if DOCKER_HOST is not a unix socket", async () => {
+  process.env.DOCKER_HOST = 'tcp://127.0.0.1:1'
+  const problem = { message: 'in the way', mend: 'docker network rm 0123abcd' } as ProblemInfo
+  assert.deepEqual(await runtime.annotateProblem?.(problem), {
+    message: 'in the way (Docker network 0123abcd)',
+    mend: 'docker network rm 0123abcd',
+  })
 })
