@@ -402,20 +402,20 @@ const timingSettings = assignSettingsToGroup('Timing', {
     about:
       'How often this node checks each neighbour. It notices a silent host within four times this.',
     tradeOffs: 'Shorter: more work for every host.',
-    bounds: '50ms to 1min',
+    bounds: '50ms to 1m',
     sharedViaInvitation: 'optional',
   }),
   displacedAfter: defineDurationSetting([1_000, 365 * dayMs], '60s', {
     about: 'How long a node is gone, while another answers at its address, before it is evicted.',
     tradeOffs: 'Too short: a host that moved has no time to say so.',
-    bounds: '1s to 365d; not above reclaimAfter',
+    bounds: '1s to 365d',
     sharedViaInvitation: 'optional',
   }),
   reclaimAfter: defineDurationSetting([1_000, 365 * dayMs], '24h', {
     about:
       'How long a host is gone, while most nodes are alive, before others may take its subnet.',
     tradeOffs: 'Hosts that come back later get another.',
-    bounds: '1s to 365d; not below displacedAfter',
+    bounds: '1s to 365d',
     sharedViaInvitation: 'optional',
   }),
   tombstoneMs: defineDurationSetting([1_000, 365 * dayMs], defaultTiming.tombstoneMs, {
