@@ -84,11 +84,11 @@ async function crashRestart(cluster: ScenarioCluster): Promise<void> {
 async function freeze(cluster: ScenarioCluster, frozenMs: number): Promise<void> {
   const { victim, seed } = cluster
   await cluster.expectNoRouteChanges(async () => {
-    process.kill(victim.agentPid ?? 0, 'SIGSTOP')
+    victim.signalAgent('SIGSTOP')
     await sleep(frozenMs)
     await cluster.waitForOutput(seed, ['peers'], new RegExp(`^${victim.name} +agent down`))
     await cluster.settle('while it stands still', { agentsDown: [victim] })
-    process.kill(victim.agentPid ?? 0, 'SIGCONT')
+    victim.signalAgent('SIGCONT')
     await cluster.waitForOutput(seed, ['peers'], new RegExp(`^${victim.name} +connected`))
     await cluster.settle('it goes on')
   })

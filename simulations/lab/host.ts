@@ -85,6 +85,10 @@ export class LabHost extends AgentHost {
     )
   }
 
+  signalAgent(signal: NodeJS.Signals): void {
+    if (!this.#agent?.kill(signal)) throw new Error(`the agent of ${this.name} is not running`)
+  }
+
   /** Stops the agent. Resolves with its exit code, or with the name of the signal that killed it. */
   async stopAgent(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | string> {
     await stopProcess(this.#agent, signal)

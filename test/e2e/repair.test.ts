@@ -133,7 +133,7 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
 
     await t.test('SIGTERM leaves routes and claim, SIGHUP reads the kernel again', async () => {
       const after = h1.logLines.length
-      process.kill(h1.agentPid ?? 0, 'SIGHUP')
+      h1.signalAgent('SIGHUP')
       await h1.waitForNote('kernel-resync', { after })
       assert.equal(await h1.stopAgent('SIGTERM'), 'SIGTERM')
       assert.deepEqual(await routeDestinations(h1), [second, third].sort())
