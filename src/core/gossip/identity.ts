@@ -221,10 +221,13 @@ export class DuplicateIdentityGuard {
    */
   #publishClones(): void {
     const { own } = this.#deps
-    const copies = [...this.#clones.values()].map(({ address }) => address).sort(compareAddresses)
+    const copies = [...this.#clones.values()]
+      .map(({ address }) => address)
+      .sort(compareAddresses)
+      .slice(0, recordLimits.copies)
     if (formatAddresses(copies) !== formatAddresses(own.cloneAddresses))
       this.#context.wake('record')
-    own.cloneAddresses = copies.slice(0, recordLimits.copies)
+    own.cloneAddresses = copies
   }
 
   #restartMoveTimer(): void {

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { recordLimits } from '../../../src/core/records/record.ts'
 import { addressOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -41,6 +42,19 @@ const gatewayOf = (host: TestHost): string | undefined => {
 }
 const isOnline = (host: TestHost): boolean =>
   host.effectsOfType('go-online').at(-1)?.isOnline === true
+
+it('a host with more clones than its record can list does not keep republishing it', () => {
+  const cluster = new TestCluster()
+  const [original] = witnesses(cluster)
+  const meetClones = () => {
+    for (let clone = 1; clone <= recordLimits.copies + 1; clone += 1)
+      original.push({ type: 'self-met', address: addressOf(`10.0.9.${clone}`) })
+    cluster.advance(10_000)
+    return original.effectsOfType('publish').length
+  }
+  const published = meetClones()
+  assert.equal(meetClones(), published)
+})
 
 describe('a cloned host', () => {
   it("stays out while the original runs, and both name the other's address", () => {
