@@ -15,10 +15,10 @@ import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warningMessage } from '../src/core/codes/code.ts'
 import {
-  answerBucketDigests,
-  answerRequestForEntries,
-  buildDigestProbeMessage,
+  buildDigestMessage,
+  buildReplyToBucketDigests,
   buildReplyToDigest,
+  buildReplyToEntryRequest,
   buildReplyToSummary,
 } from '../src/core/gossip/anti-entropy-messages.ts'
 import { buildReplyToPageRequest } from '../src/core/lists/page-exchange.ts'
@@ -78,7 +78,7 @@ function spread(entries: readonly SignedEntry[]): void {
     if (place < forwarders)
       for (const entry of entries.slice(0, gossipedMax)) transport.publish(entry)
     if (place === 0 && entries.length > gossipedMax)
-      for (const { id } of nodes.real) transport.send(id, buildDigestProbeMessage(records))
+      for (const { id } of nodes.real) transport.send(id, buildDigestMessage(records))
   }
 }
 
@@ -132,12 +132,12 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
     case 'probe':
       return [buildReplyToDigest(records, message.root)]
     case 'buckets':
-      return answerBucketDigests(records, message.buckets)
+      return buildReplyToBucketDigests(records, message.buckets)
     case 'summary':
       return buildReplyToSummary(records, message, 0)
     case 'delta':
       for (const { entry } of message.carried) merge(entry)
-      return message.want.length > 0 ? answerRequestForEntries(records, message, 0) : []
+      return message.want.length > 0 ? buildReplyToEntryRequest(records, message, 0) : []
     default:
       return []
   }

@@ -17,7 +17,7 @@ import {
   type ChaosSchedule,
   formatReplayArguments,
   formatSchedule,
-  stepsToShrinkSchedule,
+  scheduleShrinkingSteps,
 } from './plan/schedule.ts'
 import { ChaosSession } from './session.ts'
 import { formatChaosResult } from './verdict-text.ts'
@@ -95,7 +95,7 @@ async function shrinkFailingSchedule(
   withinMs: number,
 ): Promise<void> {
   const end = performance.now() + withinMs
-  const smallest = await shrink(schedule, stepsToShrinkSchedule(schedule), {
+  const smallest = await shrink(schedule, scheduleShrinkingSteps(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
       screen.title(`fewer faults: ${formatReplayArguments(fewer)}`)

@@ -15,7 +15,7 @@ import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
 import type { AttackCase, PostAttackObservations } from './cases.ts'
-import { type AttackerConfig, decoyContactedMessage, linePrintedWhenAttackIsDone } from './facts.ts'
+import { type AttackerConfig, attackFinishedMessage, decoyContactedMessage } from './facts.ts'
 
 export interface AttackResult {
   /** Describes each failed check. */
@@ -293,7 +293,7 @@ class AttackRunner implements PostAttackObservations {
     const { promise, resolve } = Promise.withResolvers<number>()
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
-      if (line === linePrintedWhenAttackIsDone) ended()
+      if (line === attackFinishedMessage) ended()
       if (line === decoyContactedMessage) this.decoyConnections += 1
     })
     attacker.once('exit', ended)

@@ -2,7 +2,7 @@
 
 import { byteLevelAttacks } from './attacks-by-bytes.ts'
 import { forgedRecordAttacks } from './attacks-by-record.ts'
-import { type AttackerConfig, linePrintedWhenAttackIsDone } from './facts.ts'
+import { type AttackerConfig, attackFinishedMessage } from './facts.ts'
 
 const config = JSON.parse(process.argv[2] ?? '{}') as AttackerConfig
 const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[config.attack]
@@ -13,4 +13,4 @@ process.stdin.resume().once('end', () => process.exit(0))
 process.on('unhandledRejection', (reason) => console.error(`attack: ${String(reason)}`))
 process.on('uncaughtException', (error) => console.error(`attack: ${error.message}`))
 await attack(config).catch((error: unknown) => console.error(`attack: ${String(error)}`))
-console.log(linePrintedWhenAttackIsDone)
+console.log(attackFinishedMessage)

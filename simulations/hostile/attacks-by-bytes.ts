@@ -5,8 +5,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import { pack } from '../../src/wire/packing.ts'
-import { badlySignedRecord, nthSubnetFromPoolEnd } from '../insider/forge.ts'
-import { type Attack, createEntryForger } from './attacks-by-record.ts'
+import { badlySignedRecord, nthLastSubnet } from '../insider/forge.ts'
+import { type Attack, createRecordForger } from './attacks-by-record.ts'
 import type { AttackerConfig } from './facts.ts'
 import { HostileMember, randomKeyPair, rpcProtocolIdOf, syncProtocolIdOf } from './member.ts'
 import { listenWithoutReplying, openSockets, sendSlowly } from './sockets.ts'
@@ -17,7 +17,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
       await attackEachVictim(config, async (member, connection) => {
         for (let index = 0; index < 100; index += 1) {
           const envelopes = Array.from({ length: 150 }, (_, at) => [
-            badlySignedRecord(createEntryForger(config), randomKeyPair(), index * 150 + at),
+            badlySignedRecord(createRecordForger(config), randomKeyPair(), index * 150 + at),
             null,
           ])
           await member.send(connection, pack(['delta', envelopes, [], true]))
@@ -38,9 +38,9 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     }),
   'truncated-messages': (config) =>
     attackEachVictim(config, async (member, connection) => {
-      const forge = createEntryForger(config)
+      const forge = createRecordForger(config)
       const { envelope } = forge.record(member.keys, {
-        claims: [forge.claim(nthSubnetFromPoolEnd(0))],
+        claims: [forge.claim(nthLastSubnet(0))],
       })
       const message = pack(['delta', [[envelope, null]], [], true])
       for (let length = 1; length < message.length; length += 1) {

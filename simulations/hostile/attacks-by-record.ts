@@ -4,8 +4,8 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { nthSubnetFromPoolEnd, RecordForger } from '../insider/forge.ts'
-import { attacksUsingRecords, type ForgedRecordAttack } from '../insider/record-attacks.ts'
+import { nthLastSubnet, RecordForger } from '../insider/forge.ts'
+import { type ForgedRecordAttack, insiderAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
 import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
@@ -20,10 +20,7 @@ const fakeNodeCounts = { open: 1_500, admitted: 50 } as const
 
 export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
   ...Object.fromEntries(
-    Object.entries(attacksUsingRecords).map(([name, make]) => [
-      name,
-      createForgeryAttack(() => make),
-    ]),
+    Object.entries(insiderAttacks).map(([name, make]) => [name, createForgeryAttack(() => make)]),
   ),
   'addresses-of-a-victim': createForgeryAttack((config) => {
     const [, sink = ''] = config.addresses
@@ -36,14 +33,14 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
             `/ip4/${sink}/tcp/80`,
             `/dns4/victim.example/tcp/80`,
           ],
-          claims: [forge.claim(nthSubnetFromPoolEnd(index))],
+          claims: [forge.claim(nthLastSubnet(index))],
         }),
       )
   }),
   'replayed-records': replayEntries,
 }
 
-export function createEntryForger(config: AttackerConfig, keys?: KeyPair): RecordForger {
+export function createRecordForger(config: AttackerConfig, keys?: KeyPair): RecordForger {
   const { cluster, port } = config
   const [address = '127.0.0.1'] = config.addresses
   const membership = keys && credentialsFromJoinToken(config, keys)
@@ -78,7 +75,7 @@ function createForgeryAttack(
     const latestEntryOf: Parameters<ForgedRecordAttack>[0]['latestEntryOf'] = (node) =>
       member.received.get(node)
     const context = {
-      forge: createEntryForger(config, member.keys),
+      forge: createRecordForger(config, member.keys),
       self: member.keys,
       victims,
       latestEntryOf,

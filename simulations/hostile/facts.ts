@@ -23,7 +23,7 @@ export interface Victim {
 }
 
 /** The line that the attacker prints when the attack is done. It then keeps its connections open until stdin closes. */
-export const linePrintedWhenAttackIsDone = 'done'
+export const attackFinishedMessage = 'done'
 
 /**
  * The line that the attacker prints whenever an agent connects to the decoy. The decoy is an address of the attacker's

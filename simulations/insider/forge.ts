@@ -113,7 +113,7 @@ export class RecordForger {
 }
 
 /** Returns the n-th subnet from the end of the default pool. Honest hosts do not use that part of the pool. */
-export function nthSubnetFromPoolEnd(n: number): string {
+export function nthLastSubnet(n: number): string {
   const at = 1_023 - n
   return `172.${16 + (at >> 6)}.${(at & 63) << 2}.0/22`
 }

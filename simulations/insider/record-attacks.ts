@@ -19,7 +19,7 @@ import {
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { nthSubnetFromPoolEnd, type RecordForger } from './forge.ts'
+import { nthLastSubnet, type RecordForger } from './forge.ts'
 
 export interface AttackContext {
   readonly forge: RecordForger
@@ -35,10 +35,10 @@ export interface AttackContext {
 
 export type ForgedRecordAttack = (context: AttackContext) => Iterable<SignedEntry>
 
-export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> = {
+export const insiderAttacks: Readonly<Record<string, ForgedRecordAttack>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
+      claims: [forge.claim(nthLastSubnet(0))],
       extras: victims.flatMap(({ claims }) =>
         claims.map(({ prefix }) => withPrefixLength(prefix, 24)),
       ),
@@ -47,7 +47,7 @@ export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> =
   // The attacker claims addresses that others already use.
   'addresses-of-others': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
+      claims: [forge.claim(nthLastSubnet(0))],
       kept: victims
         .slice(0, recordLimits.kept)
         .flatMap(({ claims }) => claims.map(firstContainerAddresses)),
@@ -113,7 +113,7 @@ export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> =
       nextHops: victims
         .flatMap(({ claims }) => claims.map(({ prefix }) => addressAtOffset(prefix, 5)))
         .slice(1, 2),
-      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
+      claims: [forge.claim(nthLastSubnet(0))],
     }),
   ],
   'broad-pool'({ forge, self }) {
@@ -128,21 +128,21 @@ export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> =
   },
   *'many-tombstones'({ forge, self, floodSize }) {
     for (let index = 0; index < 6 * floodSize; index += 1) {
-      const claims = [forge.claim(nthSubnetFromPoolEnd(index % 1_000))]
+      const claims = [forge.claim(nthLastSubnet(index % 1_000))]
       yield forge.tombstone(self, forge.record(forge.newKeys(), { claims }))
     }
   },
   'pool-excluded': ({ forge }) =>
     ['172.16.0.0/13', '172.24.0.0/13'].map((half, index) =>
       forge.record(forge.newKeys(), {
-        claims: [forge.claim(nthSubnetFromPoolEnd(index))],
+        claims: [forge.claim(nthLastSubnet(index))],
         exclusions: [prefixOf(half)],
       }),
     ),
   *'many-identities'({ forge, floodSize }) {
     for (let index = 0; index < floodSize; index += 1) {
       yield forge.record(forge.newKeys(), {
-        claims: [forge.claim(nthSubnetFromPoolEnd(index % 1_000), { confirmedAtMs: 1 })],
+        claims: [forge.claim(nthLastSubnet(index % 1_000), { confirmedAtMs: 1 })],
         extras: Array.from({ length: 8 }, (_, at) =>
           prefixOf(
             `10.${100 + (index >> 7)}.${((index & 127) << 1) + (at >> 2)}.${(at & 3) << 6}/26`,
@@ -155,7 +155,7 @@ export const attacksUsingRecords: Readonly<Record<string, ForgedRecordAttack>> =
     forge.record(self, {
       name: '\u001b]0;owned\u0007\u202egnp\u200b',
       software: '\u001b[2J\u0000',
-      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
+      claims: [forge.claim(nthLastSubnet(0))],
     }),
   ],
 }

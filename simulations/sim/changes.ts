@@ -15,7 +15,7 @@ import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } fr
  */
 const cloneDetectionMs = 30_000
 
-export const scenariosWhereHostsChange: readonly Scenario[] = [
+export const hostChangeScenarios: readonly Scenario[] = [
   {
     name: 'mass-restart',
     guarantee:

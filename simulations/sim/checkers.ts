@@ -211,7 +211,7 @@ export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[
 const connectionsMax = 32
 
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
-export function checkClaimLossIsJustified(
+export function checkClaimWasLostFairly(
   host: Pick<HostSnapshot, 'name'>,
   change: { readonly before: SignedEntry | undefined; readonly after: SignedEntry },
   claims: Iterable<ClaimWithOwner>,

@@ -1,6 +1,6 @@
 /** The faults that the simulator can inject. */
 
-import { attacksUsingRecords } from '../insider/record-attacks.ts'
+import { insiderAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { AdapterFault, SimulatedHost } from './host.ts'
@@ -28,7 +28,7 @@ const insiderConnectMs = 2_000
  * The attacks that must fail even while other faults are active. Some attacks are left out because they can succeed
  * during a fault. For example, an attacker can evict a node that is down.
  */
-const attacksThatMustFail = Object.entries(attacksUsingRecords).flatMap(([name, publish]) =>
+const attacksThatMustFail = Object.entries(insiderAttacks).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 

@@ -8,7 +8,7 @@ import {
   type ResolvedClaim,
   resolveClaims,
 } from '../../src/core/claims/ownership.ts'
-import { VotesOnPrefixHolders } from '../../src/core/claims/tenure.ts'
+import { OwnershipVotes } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
 import type {
   NodeId,
@@ -21,7 +21,7 @@ import { supersedes } from '../../src/core/records/record-map.ts'
 export class PublishedRecords {
   readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
-  readonly #votes = new VotesOnPrefixHolders()
+  readonly #votes = new OwnershipVotes()
   readonly #claimHistory = new Map<string, ClaimWithOwner>()
   #resolvedClaims: readonly ResolvedClaim[] | undefined
   readonly #isIgnored: (body: RecordOrTombstone) => boolean

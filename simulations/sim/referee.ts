@@ -18,8 +18,8 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedLeaseRequests } from './allocations.ts'
 import {
   type ActivityCounters,
-  checkClaimLossIsJustified,
   checkClaimsDoNotOverlap,
+  checkClaimWasLostFairly,
   checkConnectionLimit,
   checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
@@ -251,7 +251,7 @@ export class InvariantMonitor implements HostObserver {
     // original and the clone confirm subnet claims independently.
     if (entry.body.origin === host.config.self && !this.versionChecker.isExempt(host.config.self)) {
       this.violations.push(
-        ...checkClaimLossIsJustified(host, { before, after: entry }, ledger.claimHistory, {
+        ...checkClaimWasLostFairly(host, { before, after: entry }, ledger.claimHistory, {
           fenceOf: (prefix) => ledger.fenceOf(prefix),
           countVotes: (owned) => ledger.witnessCount(owned),
           mayMove: (prefix) =>

@@ -5,9 +5,9 @@
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { attacksUsingRecords } from '../insider/record-attacks.ts'
+import { insiderAttacks } from '../insider/record-attacks.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { scenariosWhereHostsChange } from './changes.ts'
+import { hostChangeScenarios } from './changes.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { enduranceScenarios } from './endurance.ts'
 import { hostFailureScenarios } from './failures.ts'
@@ -110,7 +110,7 @@ export const scenarios: readonly Scenario[] = [
     run: kernelFaults,
   },
   ...hostFailureScenarios,
-  ...scenariosWhereHostsChange,
+  ...hostChangeScenarios,
   ...enduranceScenarios,
   ...routerScenarios,
   ...natSiteScenarios,
@@ -310,7 +310,7 @@ function runInsiderAttacks(cluster: SimulatedCluster): void {
   cluster.world.runFor(25_000)
   const member = cluster.addCompromisedMember()
   cluster.world.runFor(2_000)
-  for (const [name, publish] of random.shuffled(Object.entries(attacksUsingRecords))) {
+  for (const [name, publish] of random.shuffled(Object.entries(insiderAttacks))) {
     const victims = random.shuffled(hosts)
     const published = victims.flatMap((host) => cluster.ownEntryOf(host) ?? [])
     const last = victims.at(-1)

@@ -14,7 +14,7 @@ import {
   type NodeId,
   recordUnlessTombstone,
 } from './records/record.ts'
-import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
+import { listsRangesToAvoid, type RecordChange } from './records/record-map.ts'
 import {
   type AgentComponentName,
   AgentContext,
@@ -206,8 +206,8 @@ export class Agent {
     for (const part of features) part.handleRecordChange(change)
     sponsor.handleRecordChange(change)
     if (
-      canAffectSubnetChoice(recordUnlessTombstone(before)) ||
-      canAffectSubnetChoice(recordUnlessTombstone(after))
+      listsRangesToAvoid(recordUnlessTombstone(before)) ||
+      listsRangesToAvoid(recordUnlessTombstone(after))
     )
       this.#context.wake('claims')
     finder.handleRecordChange(change)

@@ -15,7 +15,7 @@ import type { PathToPeer } from './paths/path.ts'
 import type { OwnRecord } from './records/own-record.ts'
 import type { NodeId } from './records/record.ts'
 import type { RecordChange, RecordMap } from './records/record-map.ts'
-import type { StagedSettings } from './records/staged-settings.ts'
+import type { SettingsRollout } from './records/staged-settings.ts'
 import type { AgentContext } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
@@ -56,7 +56,7 @@ export interface Base {
   >
   readonly own: ReadonlyPick<OwnRecord, 'uplink' | 'underlay' | 'extraPrefixes' | 'stateToStore'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<PathToPeer> | undefined }
-  readonly staged: ReadonlyPick<StagedSettings, 'add' | 'isWaiting'>
+  readonly staged: ReadonlyPick<SettingsRollout, 'add' | 'isWaiting'>
   /** The `view` objects of all enabled features, merged into one. It is empty until all features have been created. */
   readonly featureViews: Partial<AgentView>
 }

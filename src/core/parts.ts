@@ -34,13 +34,13 @@ import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
 import { requireEncryptionOnceAllAreReady } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
-import { OwnRecord, type OwnRecordFields } from './records/own-record.ts'
+import { OwnRecord, type PartialNodeRecord } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
 import { ConnectedPeers } from './records/peers.ts'
 import { recordUnlessTombstone } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
-import { StagedSettings } from './records/staged-settings.ts'
+import { SettingsRollout } from './records/staged-settings.ts'
 import type { AgentContext } from './step/context.ts'
 import { ReportedProblems } from './step/reported-problems.ts'
 
@@ -106,7 +106,7 @@ export function createAgentComponents(
   // Publishes this node's record after a random delay. Key rotations and cluster-wide setting changes complete on
   // every node at about the same time, so without the delay all nodes would publish at once.
   const publishLater = () => publisher.scheduleNonUrgentPublish(publishJitterMs * context.rng())
-  const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
+  const staged: SettingsRollout = new SettingsRollout(context, { ...known, publishLater })
 
   const onNodesExpelled = () => overlay.recomputeIn(0)
   const admission: AdmissionControl = new AdmissionControl(context, trust, {
@@ -154,7 +154,7 @@ export function createAgentComponents(
     former?.claims ?? [],
   )
 
-  const contents = (): OwnRecordFields => ({
+  const contents = (): PartialNodeRecord => ({
     claims: claimant.claims,
     exclusions: claimant.exclusions,
     witnessed: cluster.holderTracker.ownVotes,

@@ -7,7 +7,7 @@ import { credentialLimits } from '../core/admission/credential.ts'
 import { addressBits } from '../core/ip/address.ts'
 import { isAddressListWellFormed, type PackedAddressList } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
-import { replicatedListLimits } from '../core/lists/pages.ts'
+import { containerListLimits } from '../core/lists/pages.ts'
 import {
   type AddressOwnershipDecision,
   type ContainerListHeader,
@@ -16,15 +16,15 @@ import {
   type NodeFailureState,
   type NodeId,
   type NodeRecord,
+  type OwnershipVote,
   type ProofsOfKeyPossession,
   type RecordOrTombstone,
   type RecordVersion,
   recordLimits,
+  type SettingRolloutStatus,
   type SignedEntry,
-  type StagedSetting,
   type SubnetClaim,
   type Tombstone,
-  type VoteOnPrefixHolder,
   versionNumberLimits,
 } from '../core/records/record.ts'
 import { decodeReachabilityFields, packReachabilityFields } from './offers.ts'
@@ -154,7 +154,7 @@ const packListHeader = ({ name, root, added, removed }: ContainerListHeader) => 
   removed,
 ]
 
-const packVote = ({ prefix, holder }: VoteOnPrefixHolder) => [prefix.text, holder]
+const packVote = ({ prefix, holder }: OwnershipVote) => [prefix.text, holder]
 
 const packFailureReport = ({ node, incarnation, observer, state }: FailureReport) => [
   node,
@@ -242,7 +242,7 @@ function decodeKeyProofs(value: unknown): ProofsOfKeyPossession {
   }
 }
 
-function decodeStagedSetting(value: unknown): StagedSetting {
+function decodeStagedSetting(value: unknown): SettingRolloutStatus {
   const [setting, isReady] = expectTuple(value, 16, 'a staged setting')
   return {
     setting: expectString(setting, 64, 'a setting'),
@@ -251,13 +251,13 @@ function decodeStagedSetting(value: unknown): StagedSetting {
 }
 
 function decodeListHeaders(value: unknown): ContainerListHeader[] {
-  const heads = expectList(value, replicatedListLimits.lists, 'lists', (each) => {
+  const heads = expectList(value, containerListLimits.lists, 'lists', (each) => {
     const [name, root, added, removed] = expectTuple(each, 16, 'a list')
     return {
       name: expectString(name, recordLimits.nameLength, 'the name of a list'),
       root: expectString(root, 64, 'a root'),
-      added: expectString(added, replicatedListLimits.changeBytes, 'added lines'),
-      removed: expectString(removed, replicatedListLimits.changeBytes, 'removed keys'),
+      added: expectString(added, containerListLimits.changeBytes, 'added lines'),
+      removed: expectString(removed, containerListLimits.changeBytes, 'removed keys'),
     }
   })
   const names = new Set(heads.map(({ name }) => name))
@@ -354,7 +354,7 @@ function decodeClaim(value: unknown, parseCache: AddressParseCache): SubnetClaim
  * Decodes the record's `witnessed` field. When several nodes claim the same prefix, this field says which of them the
  * record's author saw holding it first. The field is omitted if no prefix is contested.
  */
-function decodeVotes(value: unknown, parseCache: AddressParseCache): VoteOnPrefixHolder[] {
+function decodeVotes(value: unknown, parseCache: AddressParseCache): OwnershipVote[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
     decodeVote(each, parseCache),
   )
@@ -362,7 +362,7 @@ function decodeVotes(value: unknown, parseCache: AddressParseCache): VoteOnPrefi
   return prefixes.size === all.length ? all : throwMalformed('two holders of one prefix')
 }
 
-function decodeVote(value: unknown, parseCache: AddressParseCache): VoteOnPrefixHolder {
+function decodeVote(value: unknown, parseCache: AddressParseCache): OwnershipVote {
   const [packedPrefix, holder] = expectTuple(value, 2, 'a witnessed prefix')
   return {
     prefix: parseCache.prefix(packedPrefix, 'a witnessed prefix'),

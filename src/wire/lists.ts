@@ -6,8 +6,8 @@
 import { hash } from 'node:crypto'
 import {
   type ContainerListPage,
+  containerListLimits,
   type PagedList,
-  replicatedListLimits,
   type StringHasher,
   splitPageIntoLines,
   utf8LengthUpperBound,
@@ -44,12 +44,12 @@ export function decodeListSyncMessage(
 ): ListSyncMessage {
   const id = expectNonNegativeInteger(packedId, 'the id of a request')
   if (type === 'pages') {
-    const lists = expectList(packedLists, replicatedListLimits.listsPerRequest, 'lists', (pages) =>
-      expectList(pages, replicatedListLimits.pages, 'pages', decodePage),
+    const lists = expectList(packedLists, containerListLimits.listsPerRequest, 'lists', (pages) =>
+      expectList(pages, containerListLimits.pages, 'pages', decodePage),
     )
     return { type, id, lists, isCut: expectBoolean(isCut, 'isCut') }
   }
-  const lists = expectList(packedLists, replicatedListLimits.listsPerRequest, 'lists', (each) => {
+  const lists = expectList(packedLists, containerListLimits.listsPerRequest, 'lists', (each) => {
     const [node, name, hashes] = expectTuple(each, 16, 'a wanted list')
     return {
       node: expectString(node, 64, 'a node') as NodeId,
@@ -75,10 +75,10 @@ export const packPagedList = ([name, { root, hashes, pages }]: readonly [string,
 export function decodePagedList(value: unknown): [name: string, list: PagedList] {
   const [name, root, packedHashes, packedPages] = expectTuple(value, 16, 'a list')
   const hashes = decodeHashes(packedHashes)
-  const pages = expectList(packedPages, replicatedListLimits.pages, 'pages', (page) =>
-    expectString(page, replicatedListLimits.pageBytes, 'a page'),
+  const pages = expectList(packedPages, containerListLimits.pages, 'pages', (page) =>
+    expectString(page, containerListLimits.pageBytes, 'a page'),
   )
-  if (pages.length + hashes.length < 2 * replicatedListLimits.pages)
+  if (pages.length + hashes.length < 2 * containerListLimits.pages)
     return throwMalformed('a list lacks pages')
   const size = pages.reduce((sum, { length }) => sum + length, 0)
   return [decodeListName(name), { root: expectString(root, 64, 'a root'), hashes, pages, size }]
@@ -88,17 +88,15 @@ const decodeListName = (value: unknown): string =>
   expectString(value, recordLimits.nameLength, 'the name of a list')
 
 const decodeHashes = (value: unknown): string[] =>
-  expectList(value, replicatedListLimits.pages, 'hashes', (each) =>
-    expectString(each, 64, 'a hash'),
-  )
+  expectList(value, containerListLimits.pages, 'hashes', (each) => expectString(each, 64, 'a hash'))
 
 function decodePage(value: unknown): ContainerListPage {
   const [index, packed] = expectTuple(value, 2, 'a page')
-  const lines = expectString(packed, replicatedListLimits.pageBytes, 'a page')
+  const lines = expectString(packed, containerListLimits.pageBytes, 'a page')
   if (
-    utf8LengthUpperBound(lines) > replicatedListLimits.pageBytes ||
-    splitPageIntoLines(lines).length > replicatedListLimits.pageLines
+    utf8LengthUpperBound(lines) > containerListLimits.pageBytes ||
+    splitPageIntoLines(lines).length > containerListLimits.pageLines
   )
     return throwMalformed('a page is too long')
-  return [expectIntegerAtMost(index, replicatedListLimits.pages - 1, 'the index of a page'), lines]
+  return [expectIntegerAtMost(index, containerListLimits.pages - 1, 'the index of a page'), lines]
 }

@@ -75,11 +75,14 @@ function fieldTypeOf({ type, repeated, comment }: protobuf.Field): string {
 /** Clearer TypeScript names for some messages. Their names in the .proto are released, and cannot change. */
 const clearerNames = new Map([
   ['Differing', 'PeerWithDifferentDigest'],
+  ['DirectionPolicy', 'IngressOrEgressInfo'],
+  ['FoundContainers', 'ContainerSearchResult'],
   ['Hop', 'TraceHopInfo'],
   ['Inability', 'MissingPrivilegeInfo'],
   ['KeptUse', 'FormerSubnetUsageInfo'],
   ['Lookup', 'RouteLookupInfo'],
   ['Missed', 'UnresponsiveNodeCounts'],
+  ['Permission', 'AllowRuleInfo'],
   ['Step', 'TraceStepInfo'],
   ['Target', 'RouteTargetInfo'],
 ])

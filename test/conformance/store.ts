@@ -21,13 +21,13 @@ export interface StoreFixture {
   close(): Promise<void>
 }
 
-export const keyPairOfStoreOwner: KeyPair = testKeyPair(1)
+export const localNodeKeyPair: KeyPair = testKeyPair(1)
 
 export function testKeyPair(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
 }
 
-/** Registers the conformance tests. `open` must return an empty store for the node with `keyPairOfStoreOwner`. */
+/** Registers the conformance tests. `open` must return an empty store for the node with `localNodeKeyPair`. */
 export function testStoreConformance(name: string, open: () => Promise<StoreFixture>): void {
   const withFixture = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()
@@ -87,7 +87,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       'keeps a tombstone as the own entry',
       withFixture(async ({ store, crashAndReopen }) => {
         const own: OwnNodeState = {
-          entry: makeSignedTombstone(keyPairOfStoreOwner),
+          entry: makeSignedTombstone(localNodeKeyPair),
           incarnation: 4,
           announced: [],
           gateways: [],
@@ -200,7 +200,7 @@ export function makeOwnNodeState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
-    entry: makeSignedRecord(keyPairOfStoreOwner, incarnation),
+    entry: makeSignedRecord(localNodeKeyPair, incarnation),
     incarnation,
     announced: [prefix('10.9.0.0/16'), prefix('fd00:9::/32')],
     gateways: [{ link: 'starling0', address: gateway, length: 22 }],

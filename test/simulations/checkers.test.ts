@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import {
-  checkClaimLossIsJustified,
   checkClaimsDoNotOverlap,
+  checkClaimWasLostFairly,
   checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
   checkNoActivity,
@@ -229,12 +229,12 @@ describe('checkers', () => {
     }
     const none = { fenceOf: () => 0, countVotes: () => 0 }
     const seen = { ...none, countVotes: ({ origin }: ClaimWithOwner) => (origin === a ? 0 : 2) }
-    assert.deepEqual(checkClaimLossIsJustified({ name: 'a' }, change, [later], seen), [])
-    assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [], none).length, 1)
-    assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [later], none).length, 1)
-    assert.deepEqual(checkClaimLossIsJustified({ name: 'a' }, change, [earlier], none), [])
+    assert.deepEqual(checkClaimWasLostFairly({ name: 'a' }, change, [later], seen), [])
+    assert.equal(checkClaimWasLostFairly({ name: 'a' }, change, [], none).length, 1)
+    assert.equal(checkClaimWasLostFairly({ name: 'a' }, change, [later], none).length, 1)
+    assert.deepEqual(checkClaimWasLostFairly({ name: 'a' }, change, [earlier], none), [])
     assert.deepEqual(
-      checkClaimLossIsJustified({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }),
+      checkClaimWasLostFairly({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }),
       [],
     )
   })

@@ -51,7 +51,7 @@ const delayedInFlightMs = 300
  */
 const transitionToleranceMs = 1_000
 
-export interface PeriodOfExcusedPacketLoss extends TimeSpan {
+export interface AllowedLossWindow extends TimeSpan {
   readonly name: FaultName
 }
 
@@ -59,10 +59,10 @@ export interface PeriodOfExcusedPacketLoss extends TimeSpan {
  * Returns the periods during which packet loss in this echo stream is acceptable, because an injected fault explains
  * it.
  */
-export function periodsOfExcusedPacketLoss(
+export function allowedLossWindows(
   injectedFaults: readonly InjectedFault[],
   stream: TestTrafficFlow,
-): PeriodOfExcusedPacketLoss[] {
+): AllowedLossWindow[] {
   const delayFaults = injectedFaults.filter(
     ({ fault: { name, hosts } }) =>
       faultDefinitionOf(name).allowedLoss === 'edges' &&
@@ -154,7 +154,7 @@ export function packetLossBudgetFor(
     for (let to = 0; to < hosts; to += 1) {
       if (from === to) continue
       allowedMs += coveredDurationMs(
-        periodsOfExcusedPacketLoss(injectedFaults, { from, to, isFull: true }),
+        allowedLossWindows(injectedFaults, { from, to, isFull: true }),
         endMs,
       )
     }

@@ -5,8 +5,8 @@
 
 import type { FaultName } from '../plan/catalogue.ts'
 import {
+  allowedLossWindows,
   type InjectedFault,
-  periodsOfExcusedPacketLoss,
   subtractTimeSpans,
   type TimeSpan,
 } from './excuse.ts'
@@ -51,7 +51,7 @@ function classifyLoss(
   // No fault can explain a reply from the wrong container or a changed source address, so these are always violations.
   if (line.kind === 'wrong-responder' || line.kind === 'source-changed')
     return { unexplained: line.count }
-  const found = periodsOfExcusedPacketLoss(injectedFaults, line).filter(
+  const found = allowedLossWindows(injectedFaults, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
   )
   const [first] = found
@@ -89,7 +89,7 @@ export function checkTcpStreams(
     const { from, to, kind, fromMs, toMs, why } = line
     // Tolerate a TCP failure that began while an injected fault could drop MTU-sized packets (`isFull`). Even a fault
     // that drops only large packets disrupts TCP.
-    const isExcused = periodsOfExcusedPacketLoss(injectedFaults, { from, to, isFull: true }).some(
+    const isExcused = allowedLossWindows(injectedFaults, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
     if (isExcused && kind !== 'disordered') return []

@@ -5,7 +5,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { faultDefinitionOf } from '../plan/catalogue.ts'
-import { type InjectedFault, periodsOfExcusedPacketLoss, subtractTimeSpans } from './excuse.ts'
+import { allowedLossWindows, type InjectedFault, subtractTimeSpans } from './excuse.ts'
 import { type ChaosLogLine, nonexistentHostNumber } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
@@ -57,7 +57,7 @@ function unexcusedSilentPeriods(
 ) {
   if (mayBeRateLimited(injectedFaults, firstMs, lastMs)) return []
   const stream = { from, to: nonexistentHostNumber, isFull: false }
-  const spans = periodsOfExcusedPacketLoss(injectedFaults, stream)
+  const spans = allowedLossWindows(injectedFaults, stream)
   return subtractTimeSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 

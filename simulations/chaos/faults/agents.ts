@@ -10,7 +10,7 @@ import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
-import { type FaultInjector, FaultNotApplicable, maxWaitForFaultToTakeEffectMs } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable, faultActivationTimeoutMs } from './fault.ts'
 
 const starvedCpus = '0.05'
 const coarseStepBytes = 2 << 20
@@ -65,7 +65,7 @@ export const freezeAgent: FaultInjector = async ({ host }) => {
   const pids = [pid, await host.monitorPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
   const stopped = await Promise.all(
-    pids.map((each) => poll(() => isStopped(each), maxWaitForFaultToTakeEffectMs)),
+    pids.map((each) => poll(() => isStopped(each), faultActivationTimeoutMs)),
   )
   return async () => {
     for (const each of pids) process.kill(each, 'SIGCONT')
@@ -225,7 +225,7 @@ async function waitForNewProcess(
 ): Promise<EvidenceThatFaultTookEffect> {
   const isAnother = await poll(
     async () => ![0, before].includes(await pid()),
-    maxWaitForFaultToTakeEffectMs,
+    faultActivationTimeoutMs,
   )
   return { what, count: isAnother ? 1 : 0 }
 }

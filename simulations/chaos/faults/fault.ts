@@ -26,7 +26,7 @@ export type FaultInjector = (victims: FaultTargets) => Promise<FaultRepairFuncti
  * The time limit for a fault's effect to become visible. It allows for Docker's delay before restarting a container,
  * which doubles with each restart.
  */
-export const maxWaitForFaultToTakeEffectMs = 60_000
+export const faultActivationTimeoutMs = 60_000
 
 /** Thrown if a fault cannot be injected at the moment. The fault is skipped, and the run does not fail. */
 export class FaultNotApplicable extends Error {}

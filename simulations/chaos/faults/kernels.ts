@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { ip, runInNamespace } from '../../lab/iproute.ts'
 import { poll } from '../../lab/poll.ts'
 import { chaosAddressPool } from '../pool.ts'
-import { type FaultInjector, FaultNotApplicable, maxWaitForFaultToTakeEffectMs } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable, faultActivationTimeoutMs } from './fault.ts'
 
 const bridge = 'starling0'
 const foreignTable = 1_000
@@ -56,7 +56,7 @@ export const deleteBridge: FaultInjector = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
   return async () => {
     const check = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
-    const isBack = await poll(check, maxWaitForFaultToTakeEffectMs)
+    const isBack = await poll(check, faultActivationTimeoutMs)
     return { what: 'bridges that came back', count: isBack ? 1 : 0 }
   }
 }

@@ -4,7 +4,7 @@ import { appendFile, readFile, writeFile } from 'node:fs/promises'
 import { poll } from '../../lab/poll.ts'
 import { addNftCounters } from '../counters.ts'
 import { restartAgent } from './agents.ts'
-import { type FaultInjector, type FaultTargets, maxWaitForFaultToTakeEffectMs } from './fault.ts'
+import { type FaultInjector, type FaultTargets, faultActivationTimeoutMs } from './fault.ts'
 
 /** The address of Docker's embedded DNS resolver, which is the same in every container. */
 const dockerResolverAddress = '127.0.0.11'
@@ -51,7 +51,7 @@ async function countOutgoingPackets(
   const chain = { table: `ip chaos${fault.id}`, hook: 'output priority -300' }
   const counters = await addNftCounters(host.namespace, chain, [rule])
   return async () => {
-    await poll(async () => (await counters.read()) > 0, maxWaitForFaultToTakeEffectMs)
+    await poll(async () => (await counters.read()) > 0, faultActivationTimeoutMs)
     return counters.remove()
   }
 }

@@ -5,11 +5,11 @@ import { lstatSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { type AttackerConfig, linePrintedWhenAttackIsDone } from '../../hostile/facts.ts'
+import { type AttackerConfig, attackFinishedMessage } from '../../hostile/facts.ts'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { ForeignLanDevice } from '../stranger.ts'
-import { type FaultInjector, maxWaitForFaultToTakeEffectMs } from './fault.ts'
+import { type FaultInjector, faultActivationTimeoutMs } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
@@ -55,7 +55,7 @@ export const startHostileMember: FaultInjector = async ({ cluster, fault, hosts 
   })
   let isDone = false
   createInterface({ input: child.stdout }).on('line', (line) => {
-    if (line === linePrintedWhenAttackIsDone) isDone = true
+    if (line === attackFinishedMessage) isDone = true
   })
   return async () => {
     const count = await attacker.sentFrameCount()
@@ -84,7 +84,7 @@ export const startAgentWithCopiedIdentity: FaultInjector = async ({ cluster, fau
     const log = async () => (await cluster.docker.runAllowingFailure(['logs', twin])).stderr
     const gaveWay = await poll(
       async () => (await log()).includes('duplicate-identity'),
-      maxWaitForFaultToTakeEffectMs,
+      faultActivationTimeoutMs,
     )
     await cluster.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })

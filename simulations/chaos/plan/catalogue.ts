@@ -30,10 +30,10 @@ export interface FaultDefinition {
    * Problems that agents deliberately keep reporting for a while after the repair. Only these get extra time to clear.
    * All other checks must pass within the normal recovery limit.
    */
-  readonly lingeringProblems?: ProblemsAllowedAfterRepair
+  readonly lingeringProblems?: ToleratedProblems
 }
 
-export interface ProblemsAllowedAfterRepair {
+export interface ToleratedProblems {
   readonly codes: readonly ProblemCode[]
   readonly gracePeriodMs: Millis
 }

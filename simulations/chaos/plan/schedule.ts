@@ -222,7 +222,7 @@ export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
  * Returns the steps to try when minimising a failing schedule. The first steps each drop a whole round, and the rest
  * each drop one fault.
  */
-export function stepsToShrinkSchedule(schedule: ChaosSchedule): ShrinkStep<ChaosSchedule>[] {
+export function scheduleShrinkingSteps(schedule: ChaosSchedule): ShrinkStep<ChaosSchedule>[] {
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
     const fewer = filterSchedule(each, ({ id }) => !ids.includes(id))

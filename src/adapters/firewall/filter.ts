@@ -4,7 +4,7 @@ import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.
 import type { IptablesTable as Filter } from './iptables-variants.ts'
 import {
   hasDockerChains,
-  hasPassThroughChain,
+  hasExemptionChain,
   rulesAcceptingBridgeTraffic,
 } from './transit/pass-chain.ts'
 
@@ -19,10 +19,7 @@ export const iptablesChainOfAgent = (name: string): AgentIptablesChain => {
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const mayOtherRulesDropForwardedPackets = (
-  filter: Filter,
-  ours: AgentIptablesChain,
-): boolean =>
+export const mayDropForwardedPackets = (filter: Filter, ours: AgentIptablesChain): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !isJumpTo(ours, rule))
 
@@ -46,7 +43,7 @@ export function scriptToAddAcceptRules(
   { bridge, relay, pools }: RulesToAcceptForwardedTraffic,
 ): string {
   const { chain, jump } = ours
-  const hasDockersPolicy = hasDockerChains(filter) || hasPassThroughChain(filter)
+  const hasDockersPolicy = hasDockerChains(filter) || hasExemptionChain(filter)
   const accepts = rulesAcceptingBridgeTraffic(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = chooseParentChains(filter, ours).map((parent) => {

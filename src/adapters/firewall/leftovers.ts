@@ -7,7 +7,7 @@ import { nameOfAcceptChain } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
-import { passThroughChainName } from './transit/pass-chain.ts'
+import { exemptionChainName } from './transit/pass-chain.ts'
 import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface LeftoverFirewallRules {
@@ -38,7 +38,7 @@ export async function findFirewallLeftovers(
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
-    lines?.has(`chain ${passThroughChainName(name)} {`) || didAgentSetIpv6DropPolicy()
+    lines?.has(`chain ${exemptionChainName(name)} {`) || didAgentSetIpv6DropPolicy()
   const hasAny = mayHaveAcceptRules || hasForwardPolicy || tables.length > 0
   return { mayHaveAcceptRules, hasTable, filtersBridge, hasAny }
 }

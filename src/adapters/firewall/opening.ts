@@ -10,7 +10,7 @@ import {
   type AgentIptablesChain,
   hasJumpToAgentChain,
   iptablesChainOfAgent,
-  mayOtherRulesDropForwardedPackets,
+  mayDropForwardedPackets,
   scriptToAddAcceptRules,
   scriptToRemoveAcceptRules,
 } from './filter.ts'
@@ -59,7 +59,7 @@ export class AcceptRuleInstaller {
     for (const { family, program, saveOutput } of variants) {
       const pools = desired.pools?.filter((pool) => pool.family === family)
       const filter = parseIptablesTable(saveOutput, 'filter')
-      const isNeeded = mayOtherRulesDropForwardedPackets(filter, this.#agentChain)
+      const isNeeded = mayDropForwardedPackets(filter, this.#agentChain)
       const input = isNeeded
         ? scriptToAddAcceptRules(filter, this.#agentChain, { ...desired, ...(pools && { pools }) })
         : scriptToRemoveAcceptRules(filter, this.#agentChain)

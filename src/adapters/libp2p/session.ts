@@ -32,7 +32,7 @@ import type { HandshakeListener } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
 import type { SeedDialler } from './seed-dialler.ts'
 import { HungPeerMonitor } from './sentinels.ts'
-import { createDiallerForWantedPeers, dialableAddresses } from './wanted-peers.ts'
+import { createPeerDialler, dialableAddresses } from './wanted-peers.ts'
 
 export interface TransportSession
   extends Pick<
@@ -216,7 +216,7 @@ export async function openTransportSession(
   const diallerDeps = { dialler, links, networks, deliver }
   const createSeedDialler = createSeedDiallerFactory(setting, diallerDeps)
   seedDiallers = createSeedDiallers(setting, diallerDeps, createSeedDialler)
-  const dialWantedPeers = createDiallerForWantedPeers({ ...diallerDeps, self: keys.id, redial })
+  const dialWantedPeers = createPeerDialler({ ...diallerDeps, self: keys.id, redial })
   const stayConnected = (peers: readonly DesiredPeerConnection[]): void => {
     links.setWatchedPeers(peers)
     dialWantedPeers(peers)

@@ -12,7 +12,7 @@ import { tcpMultiaddr } from './seeds.ts'
  * Maintains connections to the peers that the agent asks for. Keeps one redial task for each peer that this node must
  * dial.
  */
-export function createDiallerForWantedPeers(
+export function createPeerDialler(
   deps: DiallerFactoryDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
 ) {
   const { self, redial, links, dialler, networks, deliver } = deps

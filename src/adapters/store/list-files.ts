@@ -5,7 +5,7 @@
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { StoredContainerLists } from '../../core/effect.ts'
-import { replicatedListLimits } from '../../core/lists/pages.ts'
+import { containerListLimits } from '../../core/lists/pages.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodePagedList, packPagedList } from '../../wire/lists.ts'
@@ -60,7 +60,7 @@ export async function readContainerLists(
 
 function decodeListsOrEmpty(contents: unknown): StoredContainerLists['lists'] {
   try {
-    return expectList(contents, replicatedListLimits.lists, 'lists', decodePagedList)
+    return expectList(contents, containerListLimits.lists, 'lists', decodePagedList)
   } catch {
     // The file has a valid checksum but cannot be decoded, so a newer agent version must have written it. Treat the
     // file as empty.

@@ -28,14 +28,14 @@ import {
  * Puts the checks in the report's firewall section. The checks are skipped if the agent manages no bridge, because
  * they need the bridge to identify container traffic.
  */
-export const assignChecksToFirewallGroup = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
+export const defineFirewallChecks = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
   checks.map((check) => ({
     ...check,
     group: 'firewall',
     evaluate: (facts) => (facts.setup.bridge === '' ? [] : check.evaluate(facts)),
   }))
 
-const bridgeChecks = assignChecksToFirewallGroup([
+const bridgeChecks = defineFirewallChecks([
   {
     code: 'forward-policy',
     failureDescription:

@@ -89,7 +89,7 @@ export class AddressAllocator {
       (family) => !had.some((address) => address.family === family),
     )
     const absent = neededFamilies.find((family) => !served.includes(family))
-    if (absent || served.length === 0) return refusalForMissingSubnet(absent)
+    if (absent || served.length === 0) return noSubnetRefusal(absent)
     const allocations: AllocatedAddress[] = []
     for (const wanted of [...missing, ...neededFamilies]) {
       const taken =
@@ -170,7 +170,7 @@ export class AddressAllocator {
     return (
       refused ??
       this.freeListFor(requested)?.markAllocated(requested) ??
-      refusalForMissingSubnet(requested.family)
+      noSubnetRefusal(requested.family)
     )
   }
 
@@ -179,7 +179,7 @@ export class AddressAllocator {
     { name, within }: LeaseRequest,
   ): AllocatedAddress | CommandRefusal {
     const free = this.#freeByFamily.get(family)
-    if (!free) return refusalForMissingSubnet(family)
+    if (!free) return noSubnetRefusal(family)
     const isHeld = (text: string) => this.#leaseIndex.occupyingLease(text) !== undefined
     const last = this.#leaseIndex.lastAddressOf(name, family)
     const isFree =
@@ -244,7 +244,7 @@ const exhaustedProblemKey = (family: Family): string => `exhausted/${family}`
 const formatSubnets = (subnets: readonly Prefix[]): string =>
   subnets.map(({ text }) => text).join(', ')
 
-export function refusalForMissingSubnet(family: Family | undefined): CommandRefusal {
+export function noSubnetRefusal(family: Family | undefined): CommandRefusal {
   const what = family ? `IPv${family} subnet` : 'subnet'
   const message = `this node has no confirmed ${what} to grant addresses from: starling status says why`
   return refusalResult('no-subnet', message)

@@ -11,7 +11,7 @@ import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
-import { AddressAllocator, addressesWithin, refusalForMissingSubnet } from './allocator.ts'
+import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
 import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
@@ -31,10 +31,10 @@ import {
   formatLeaseAddresses,
   LeaseWriteQueue,
   type PendingLeaseReply,
-  refusalForSlowDisk,
   resultForAdoptedLeases,
   resultForGrantedLeases,
   resultForReleasedLeases,
+  slowDiskRefusal,
 } from './lease-writes.ts'
 
 /**
@@ -144,7 +144,7 @@ export class Ipam {
       else this.#writes.sendReply(id, waiting.result)
     } else if (this.#writes.isDiskSlow) {
       this.allocator.rollBack(allocations)
-      this.#writes.sendReply(id, refusalForSlowDisk)
+      this.#writes.sendReply(id, slowDiskRefusal)
     } else this.#grant(id, { request, held, takes: allocations })
   }
 
@@ -165,7 +165,7 @@ export class Ipam {
       return writes.sendReply(id, refusalResult('other-address', message))
     }
     if (held.length === 0) return this.#handleRepeatedRelease(id, attachment, onlyAddress)
-    if (writes.isDiskSlow) return writes.sendReply(id, refusalForSlowDisk)
+    if (writes.isDiskSlow) return writes.sendReply(id, slowDiskRefusal)
     this.#release(held, [{ id, result: resultForReleasedLeases(held) }])
   }
 
@@ -175,8 +175,8 @@ export class Ipam {
    */
   rebuildLeases(id: number, addressesInUse: readonly AddressInUse[]): void {
     if (this.allocator.activeSubnets.length === 0)
-      return this.#writes.sendReply(id, refusalForMissingSubnet(undefined))
-    if (this.#writes.isDiskSlow) return this.#writes.sendReply(id, refusalForSlowDisk)
+      return this.#writes.sendReply(id, noSubnetRefusal(undefined))
+    if (this.#writes.isDiskSlow) return this.#writes.sendReply(id, slowDiskRefusal)
     const allocations: AllocatedAddress[] = []
     const leases: Lease[] = []
     for (const found of addressesInUse) {

@@ -66,7 +66,7 @@ export class LeaseWriteQueue {
 
   /** Makes a repeated request wait for the write that the original request queued. */
   addWaiter(write: QueuedLeaseWrite, waiting: PendingLeaseReply): void {
-    if (this.isDiskSlow) return this.sendReply(waiting.id, refusalForSlowDisk)
+    if (this.isDiskSlow) return this.sendReply(waiting.id, slowDiskRefusal)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)
   }
@@ -104,7 +104,7 @@ export class LeaseWriteQueue {
     context.reportProblems('slow', { code: 'leases-slow' })
     const all = [...this.#inFlight, ...this.#queued]
     for (const write of all)
-      if (write.dueAt <= context.now) this.#replyToWaiters(write, refusalForSlowDisk)
+      if (write.dueAt <= context.now) this.#replyToWaiters(write, slowDiskRefusal)
     this.#timer.dueAt(earliestReplyDeadline(all))
   }
 
@@ -179,7 +179,7 @@ export const resultForAdoptedLeases = (leases: readonly Lease[]): CommandResult 
 export const formatLeaseAddresses = (leases: readonly Lease[]): string =>
   leases.map(({ address }) => address.text).join(', ')
 
-export const refusalForSlowDisk = refusalResult(
+export const slowDiskRefusal = refusalResult(
   'leases-slow',
   'the disk of the state directory does not answer: try again, and check the disk if this persists',
 )

@@ -28,13 +28,13 @@ import type { Timer } from '../step/timer.ts'
 import { type AnnouncedPrefix, AnnouncersByPrefix, type PrefixOwnerLookup } from './extras.ts'
 import { AddressOwnerIndex } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
-import { type ContestedClaim, PrefixHolderTracker, VotesOnPrefixHolders } from './tenure.ts'
+import { type ContestedClaim, OwnershipTracker, OwnershipVotes } from './tenure.ts'
 
 /** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
 const contestCheckIntervalMs = 1_000
 
 /** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */
-export interface PrefixClaimsAndAnnouncers {
+export interface PrefixRoutingInfo {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
   readonly winner: ResolvedClaim | undefined
@@ -55,10 +55,10 @@ export interface PrefixClaimsAndAnnouncers {
 export class ClusterState implements PrefixOwnerLookup {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
-  readonly holderTracker: PrefixHolderTracker
+  readonly holderTracker: OwnershipTracker
   readonly keptAddressOwners: AddressOwnerIndex
   readonly #announcers = new AnnouncersByPrefix()
-  readonly #votes = new VotesOnPrefixHolders()
+  readonly #votes = new OwnershipVotes()
   readonly #context: AgentContext
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers
@@ -94,7 +94,7 @@ export class ClusterState implements PrefixOwnerLookup {
       isProtected: (owned) => this.holderTracker.isProtected(owned, context.now),
       countVotes: ({ origin, claim }) => this.#votes.countVotes(claim.prefix, origin),
     })
-    this.holderTracker = new PrefixHolderTracker(config.self, config.timing.tenureMs, {
+    this.holderTracker = new OwnershipTracker(config.self, config.timing.tenureMs, {
       ownership: this.ownership,
       votes: this.#votes,
       rules,
@@ -212,7 +212,7 @@ export class ClusterState implements PrefixOwnerLookup {
     if (this.#prefixesToReroute.size > 0) this.#context.wake('cluster')
   }
 
-  claimsAndAnnouncersOf(prefix: Prefix): PrefixClaimsAndAnnouncers {
+  claimsAndAnnouncersOf(prefix: Prefix): PrefixRoutingInfo {
     return {
       ownerLookup: this,
       prefix,

@@ -9,7 +9,7 @@
  */
 
 import type { Prefix } from '../ip/prefix.ts'
-import { type NodeId, recordLimits, type VoteOnPrefixHolder } from '../records/record.ts'
+import { type NodeId, type OwnershipVote, recordLimits } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type ClaimRankingRules,
@@ -29,7 +29,7 @@ interface ObservedHolder {
   readonly isRestored: boolean
 }
 
-interface OwnVote extends VoteOnPrefixHolder {
+interface OwnVote extends OwnershipVote {
   /** When this node published its vote on who holds the prefix. Undefined until the vote is published. */
   readonly publishedAt: Millis | undefined
 }
@@ -38,7 +38,7 @@ interface OwnVote extends VoteOnPrefixHolder {
  * A prefix that one node holds and another node (`rival`) also claims. The rival says that it claimed the prefix
  * first, but timestamps can be wrong or forged.
  */
-export interface ContestedClaim extends VoteOnPrefixHolder {
+export interface ContestedClaim extends OwnershipVote {
   readonly rival: NodeId
 }
 
@@ -50,9 +50,9 @@ export interface PrefixConflictChanges {
   readonly noLongerContested: readonly Prefix[]
 }
 
-export interface PrefixHolderTrackerDeps {
+export interface OwnershipTrackerDeps {
   readonly ownership: PrefixOwnership
-  readonly votes: VotesOnPrefixHolders
+  readonly votes: OwnershipVotes
   readonly rules: Pick<ClaimRankingRules, 'fenceOf' | 'isPoolSubnet' | 'isPinned'>
   /** True if the claimant has left or been evicted since it made the claim. */
   hasDepartedSinceClaim(owned: ClaimWithOwner): boolean
@@ -60,21 +60,21 @@ export interface PrefixHolderTrackerDeps {
   isEvictionPending(node: NodeId): boolean
 }
 
-export class PrefixHolderTracker {
+export class OwnershipTracker {
   readonly #self: NodeId
   readonly #tenureMs: Millis
-  readonly #deps: PrefixHolderTrackerDeps
+  readonly #deps: OwnershipTrackerDeps
   readonly #observedHolders = new Map<string, ObservedHolder>()
   readonly #ownVotes = new Map<string, OwnVote>()
   readonly #firstSeenAt = new Map<NodeId, Millis>()
 
-  constructor(self: NodeId, tenureMs: Millis, deps: PrefixHolderTrackerDeps) {
+  constructor(self: NodeId, tenureMs: Millis, deps: OwnershipTrackerDeps) {
     this.#self = self
     this.#tenureMs = tenureMs
     this.#deps = deps
   }
 
-  get ownVotes(): VoteOnPrefixHolder[] {
+  get ownVotes(): OwnershipVote[] {
     return [...this.#ownVotes.values()]
       .map(({ prefix, holder }) => ({ prefix, holder }))
       .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
@@ -92,7 +92,7 @@ export class PrefixHolderTracker {
    * Restores state after a restart. Timestamps are not stored, so every known node and every undisputed claim counts
    * as old. `earlierVotes` says whom this node supported in disputes over prefixes.
    */
-  restore(earlierVotes: readonly VoteOnPrefixHolder[], now: Millis): void {
+  restore(earlierVotes: readonly OwnershipVote[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#firstSeenAt.keys()) this.#firstSeenAt.set(node, since)
     for (const each of earlierVotes) {
@@ -224,7 +224,7 @@ export class PrefixHolderTracker {
     return this.#deps.ownership.claimants(text).every((origin) => origin === holder)
   }
 
-  #isContested({ prefix, holder }: VoteOnPrefixHolder): boolean {
+  #isContested({ prefix, holder }: OwnershipVote): boolean {
     const claimants = this.#deps.ownership.rankedClaims(prefix)
     return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
   }
@@ -255,7 +255,7 @@ export class PrefixHolderTracker {
   }
 }
 
-export class VotesOnPrefixHolders {
+export class OwnershipVotes {
   /**
    * The nodes that vote on who held a contested prefix first, indexed by prefix and then by the holder that they vote
    * for.
@@ -268,7 +268,7 @@ export class VotesOnPrefixHolders {
    */
   update(
     witness: NodeId,
-    change: { before: readonly VoteOnPrefixHolder[]; after: readonly VoteOnPrefixHolder[] },
+    change: { before: readonly OwnershipVote[]; after: readonly OwnershipVote[] },
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
       const holders = this.#votersByPrefix.get(prefix.text)

@@ -20,7 +20,7 @@ import {
   type VersionStamp,
 } from '../sync-message.ts'
 
-export const buildDigestProbeMessage = (records: RecordMap): SyncMessage => ({
+export const buildDigestMessage = (records: RecordMap): SyncMessage => ({
   type: 'probe',
   root: records.root,
 })
@@ -35,7 +35,7 @@ export function buildReplyToDigest(records: RecordMap, root: string): SyncMessag
  * Answers a peer's bucket digests. For each bucket whose digest differs from ours, lists the ids and versions of our
  * entries, in messages of bounded size.
  */
-export function answerBucketDigests(
+export function buildReplyToBucketDigests(
   records: RecordMap,
   peerDigests: readonly string[],
 ): SyncMessage[] {
@@ -87,7 +87,7 @@ export function buildReplyToSummary(
  * Builds the reply to a `delta` message, with the entries that the peer requested. If the request was marked `last`,
  * the reply ends the anti-entropy exchange.
  */
-export function answerRequestForEntries(
+export function buildReplyToEntryRequest(
   records: RecordMap,
   request: { readonly want: readonly string[]; readonly last: boolean },
   now: Millis,

@@ -24,10 +24,10 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '../sync-message.ts'
 import {
-  answerBucketDigests,
-  answerRequestForEntries,
-  buildDigestProbeMessage,
+  buildDigestMessage,
+  buildReplyToBucketDigests,
   buildReplyToDigest,
+  buildReplyToEntryRequest,
   buildReplyToSummary,
 } from './anti-entropy-messages.ts'
 import { PeerClockOffsets } from './clocks.ts'
@@ -113,8 +113,7 @@ export class AntiEntropy {
     if (hasLowerId) admission.sendTrustDigest(peer)
     // Start comparing record digests with the peer. Only one side needs to start, so the node with the lower id does.
     // A joining node starts regardless of its id, because it needs the reply to finish its initial sync.
-    if (hasLowerId || !this.#context.isInSync)
-      this.#context.send(peer, buildDigestProbeMessage(records))
+    if (hasLowerId || !this.#context.isInSync) this.#context.send(peer, buildDigestMessage(records))
   }
 
   handleDisconnect(peer: NodeId): void {
@@ -132,7 +131,7 @@ export class AntiEntropy {
     if (peer) {
       admission.sendTrustDigest(peer)
       if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
-      this.#context.send(peer, buildDigestProbeMessage(records))
+      this.#context.send(peer, buildDigestMessage(records))
     }
     // Add jitter, so that nodes that started together do not all run anti-entropy at the same moment.
     this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
@@ -141,7 +140,7 @@ export class AntiEntropy {
   probeDifferingPeers(): void {
     const { records, peers } = this.#deps
     for (const peer of peers.idsWithDifferentDigest(records.root))
-      this.#context.send(peer, buildDigestProbeMessage(records))
+      this.#context.send(peer, buildDigestMessage(records))
   }
 
   /** Returns whether the peer has the same records as this node, or undefined before the first comparison. */
@@ -215,7 +214,7 @@ export class AntiEntropy {
       if (areListsChanging && this.#mayDifferOnlyByLists(peer, listChurnTolerance.deferCompareMs))
         continue
       if (self < peer || peers.waitOneRound(peer))
-        this.#context.send(peer, buildDigestProbeMessage(records))
+        this.#context.send(peer, buildDigestMessage(records))
     }
     if (differingPeers.length === 0) return
     // Back off, so that two nodes that cannot agree do not keep querying each other at a high rate.
@@ -247,7 +246,7 @@ export class AntiEntropy {
       case 'agreed':
         return message.root === records.root ? claimant.handleClusterAgreement() : undefined
       case 'buckets':
-        return this.#sendReplies(peer, answerBucketDigests(records, message.buckets))
+        return this.#sendReplies(peer, buildReplyToBucketDigests(records, message.buckets))
       case 'summary':
         // Just answer. An exchange that the peer started does not count as our initial sync, because only the
         // initiator is told when it ends.
@@ -317,7 +316,7 @@ export class AntiEntropy {
       }
     }
     if (want.length > 0) {
-      this.#sendReplies(peer, answerRequestForEntries(records, { want, last }, this.#context.now))
+      this.#sendReplies(peer, buildReplyToEntryRequest(records, { want, last }, this.#context.now))
     }
     if (isNews && !this.#isOverloaded) this.scheduleEarlyRound()
     if (!last) return
@@ -325,7 +324,7 @@ export class AntiEntropy {
     // Compare digests again only if the received entries changed our records. Otherwise two nodes that cannot agree
     // would compare forever.
     if (isNews && want.length === 0 && !this.#isOverloaded)
-      this.#context.send(peer, buildDigestProbeMessage(records))
+      this.#context.send(peer, buildDigestMessage(records))
   }
 
   #handleClock(peer: NodeId, wallMs: number): void {

@@ -1,10 +1,10 @@
 /** Builds, signs, stores and publishes this node's own record, at a limited rate. */
 
 import type { TrustStore } from '../admission/trust.ts'
-import type { PrefixHolderTracker } from '../claims/tenure.ts'
+import type { OwnershipTracker } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { ContainerListReplicator } from '../lists/lists.ts'
-import type { OwnRecord, OwnRecordFields } from '../records/own-record.ts'
+import type { OwnRecord, PartialNodeRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
 import { createTombstoneFor, type RecordOrTombstone, type SignedEntry } from '../records/record.ts'
@@ -32,13 +32,13 @@ export interface RecordPublisherDeps {
   readonly records: RecordMap
   readonly trust: TrustStore
   readonly store: OwnStateStore
-  readonly holderTracker: PrefixHolderTracker
+  readonly holderTracker: OwnershipTracker
   readonly lists: Pick<ContainerListReplicator, 'signWithLists'>
   /**
    * Collects the fields of this node's record from the agent's other components. Each component applies its pending
    * changes first.
    */
-  collectRecordFields(): OwnRecordFields
+  collectRecordFields(): PartialNodeRecord
   onPublished(): void
   /** Schedules an early anti-entropy round, so that peers get this node's record sooner. */
   scheduleEarlyRound(): void

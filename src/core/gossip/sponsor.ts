@@ -14,7 +14,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { buildDeltaMessages, buildDigestProbeMessage } from './anti-entropy-messages.ts'
+import { buildDeltaMessages, buildDigestMessage } from './anti-entropy-messages.ts'
 
 /**
  * How long this node relays records for a joining peer. This covers the longest time that the peer may wait before
@@ -182,7 +182,7 @@ export class JoinSponsor {
       this.#lastPolledDigest = root
       for (const peer of differingPeers) {
         this.#awaitedPeers.add(peer)
-        this.#context.send(peer, buildDigestProbeMessage(records))
+        this.#context.send(peer, buildDigestMessage(records))
       }
     }
   }

@@ -6,7 +6,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { NeighbourProxyConfig } from '../kernel/route.ts'
 import type { PathCandidate } from '../paths/candidates.ts'
 import type { PathToPeer } from '../paths/path.ts'
-import type { ReadinessToProbePath } from '../paths/probe.ts'
+import type { ProbeReadiness } from '../paths/probe.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { AgentContext } from '../step/context.ts'
@@ -162,7 +162,7 @@ export class HostKernelResources {
     this.#mayHaveContainers = remainingLeases > 0
   }
 
-  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath {
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ProbeReadiness {
     return checkPathCanBeProbed(path, candidate, this.#deps.router, this.reconciler)
   }
 

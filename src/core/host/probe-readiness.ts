@@ -8,7 +8,7 @@ import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { PathToPeer } from '../paths/path.ts'
 import type { PathTable } from '../paths/paths.ts'
-import type { ReadinessToProbePath } from '../paths/probe.ts'
+import type { ProbeReadiness } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
 import type { Router } from './router.ts'
 import { wireguardPeerKeyOf } from './wireguard-device.ts'
@@ -18,7 +18,7 @@ export function checkPathCanBeProbed(
   candidate: PathCandidate,
   router: Router,
   reconciler: Reconciler,
-): ReadinessToProbePath {
+): ProbeReadiness {
   const { subnet, testRoute, family } = path
   const { paths, host, rib, kernel, checks } = router
   const { keyOf, routeFor: wantedAt } = router.wanted

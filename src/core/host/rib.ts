@@ -3,7 +3,7 @@
  * or to the reason why it has none.
  */
 
-import type { PrefixClaimsAndAnnouncers } from '../claims/cluster.ts'
+import type { PrefixRoutingInfo } from '../claims/cluster.ts'
 import {
   formatPrefixOwner,
   isPrefixOnAcceptList,
@@ -39,7 +39,7 @@ export type RibDeps = Pick<
 >
 
 export class Rib {
-  readonly #claimsAndAnnouncersOf: (prefix: Prefix) => PrefixClaimsAndAnnouncers
+  readonly #claimsAndAnnouncersOf: (prefix: Prefix) => PrefixRoutingInfo
   readonly #policy: RoutePolicy
   /**
    * The maximum number of announced routes (`extra`) and, separately, of routes to single containers (`kept`). Routes
@@ -54,7 +54,7 @@ export class Rib {
 
   constructor(
     { self, pools, accept, limits, tunnel, encryption }: CoreConfig,
-    claimsAndAnnouncersOf: (prefix: Prefix) => PrefixClaimsAndAnnouncers,
+    claimsAndAnnouncersOf: (prefix: Prefix) => PrefixRoutingInfo,
     deps: RibDeps,
   ) {
     this.#claimsAndAnnouncersOf = claimsAndAnnouncersOf
@@ -230,7 +230,7 @@ export interface RoutePolicy {
 }
 
 export function selectRoute(
-  announced: PrefixClaimsAndAnnouncers,
+  announced: PrefixRoutingInfo,
   policy: RoutePolicy,
 ): SelectedRoute | undefined {
   const holder = chooseDestinationNode(announced, policy)
@@ -263,7 +263,7 @@ interface DestinationNode {
  * If several nodes announce the route, we prefer the local node, then live nodes, then the lowest id.
  */
 function chooseDestinationNode(
-  announced: PrefixClaimsAndAnnouncers,
+  announced: PrefixRoutingInfo,
   policy: RoutePolicy,
 ): DestinationNode | undefined {
   const { winner, announcers, prefix, ownerLookup } = announced

@@ -33,7 +33,7 @@ import { ContainerListFetcher } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { ContainerListCache, type PendingListFetch } from './replicas.ts'
 
-export interface ReplicatedListChange {
+export interface ContainerListChange {
   readonly node: NodeId
   readonly before: PagedList
   readonly after: PagedList
@@ -49,7 +49,7 @@ export interface ContainerListReplicatorDeps {
 
 interface ListSubscriber {
   readonly name: string
-  readonly listener: (change: ReplicatedListChange) => void
+  readonly listener: (change: ContainerListChange) => void
   /** For each node, the version of its container list that was last passed to `listener`. */
   readonly lastDelivered: Map<NodeId, PagedList>
   readonly nodesToDeliver: Set<NodeId>

@@ -16,12 +16,12 @@ import {
   allLinesOfList,
   applyLineDiff,
   changedPageIndexes,
+  containerListLimits,
   diffPagedLists,
   keyOfLine,
   type LineDiff,
   type PagedList,
   replaceAllLinesOfList,
-  replicatedListLimits,
   type StringHasher,
   splitPageIntoLines,
   truncateLinesToLimit,
@@ -156,7 +156,7 @@ export class PublishedContainerList {
     }
     if (
       utf8LengthUpperBound(head.added) + utf8LengthUpperBound(head.removed) <=
-      replicatedListLimits.changeBytes
+      containerListLimits.changeBytes
     )
       return head
     this.#recentChanges.clear()

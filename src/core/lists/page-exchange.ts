@@ -17,8 +17,8 @@ import type { Timer } from '../step/timer.ts'
 import { type ListSyncMessage, syncLimits } from '../sync-message.ts'
 import {
   type ContainerListPage,
+  containerListLimits,
   type PagedList,
-  replicatedListLimits,
   utf8LengthUpperBound,
 } from './pages.ts'
 import type { ContainerListCache, PendingListFetch } from './replicas.ts'
@@ -126,7 +126,7 @@ export class ContainerListFetcher {
     const batches = new Map<NodeId, PendingListFetch[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
-        ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.listsPerRequest
+        ? (batches.get(peer)?.length ?? 0) < containerListLimits.listsPerRequest
         : awaited + batches.size < concurrentRequestsMax
     for (const missing of replicas.unfetchedLists) {
       const dueAt = Math.max(missing.dueAt, replicas.rateLimitedUntil(missing.node))
@@ -210,7 +210,7 @@ export class ContainerListFetcher {
       if (isUnfinished) missing.truncatedReplies += 1
       // If the reply was truncated, request the rest immediately. After too many truncated replies, count a failure, so
       // that another peer is tried.
-      if (isUnfinished && missing.truncatedReplies % replicatedListLimits.pages > 0)
+      if (isUnfinished && missing.truncatedReplies % containerListLimits.pages > 0)
         missing.dueAt = now
       else this.#scheduleRetry(missing)
     }

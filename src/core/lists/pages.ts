@@ -11,7 +11,7 @@ import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 /** A cryptographic hash. */
 export type StringHasher = (text: string) => string
 
-export const replicatedListLimits = {
+export const containerListLimits = {
   lists: 8,
   pages: 64,
   pageBytes: 32_768,
@@ -45,7 +45,7 @@ export interface LineDiff {
   readonly removed: readonly string[]
 }
 
-const emptyPages: readonly string[] = Array.from({ length: replicatedListLimits.pages }, () => '')
+const emptyPages: readonly string[] = Array.from({ length: containerListLimits.pages }, () => '')
 
 export const emptyList: PagedList = { root: '', pages: emptyPages, hashes: emptyPages, size: 0 }
 
@@ -167,12 +167,12 @@ export function truncateLinesToLimit(
 export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
-const pageIndexOf = (key: string): number => fnv1aWithFinalizer(key) % replicatedListLimits.pages
+const pageIndexOf = (key: string): number => fnv1aWithFinalizer(key) % containerListLimits.pages
 
 const indexLinesByKey = (lines: readonly string[]): Map<string, string> =>
   new Map(lines.map((line) => [keyOfLine(line), line]))
 
 function pageText(lines: Iterable<string>): string {
-  const sorted = [...lines].sort().slice(0, replicatedListLimits.pageLines)
-  return truncateLinesToLimit(sorted, replicatedListLimits.pageBytes).join('\n')
+  const sorted = [...lines].sort().slice(0, containerListLimits.pageLines)
+  return truncateLinesToLimit(sorted, containerListLimits.pageBytes).join('\n')
 }

@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
-import { changedPageIndexes, emptyList, type PagedList, replicatedListLimits } from './pages.ts'
+import { changedPageIndexes, containerListLimits, emptyList, type PagedList } from './pages.ts'
 
 /**
  * Identifies one page of indexed text. It packs a node number and a page number into one integer, which V8 stores
@@ -56,7 +56,7 @@ export class InvertedIndex {
     if (after.size > 0) this.#slots.set(node, slot)
     else if (this.#slots.delete(node)) this.#freeSlots.push(slot)
     return changedPageIndexes(before, after).map((index) => {
-      const pageId = slot * replicatedListLimits.pages + index
+      const pageId = slot * containerListLimits.pages + index
       const old = this.#hashesIn(before.pages[index] ?? '')
       for (const hash of this.#hashesIn(after.pages[index] ?? ''))
         if (!old.delete(hash)) this.#add(hash, pageId)
@@ -76,16 +76,16 @@ export class InvertedIndex {
   }
 
   pageIdsOfNode(node: NodeId): PageId[] {
-    const first = (this.#slots.get(node) ?? 0) * replicatedListLimits.pages
+    const first = (this.#slots.get(node) ?? 0) * containerListLimits.pages
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
   pageById(pageId: PageId): IndexedPage | undefined {
-    const found = this.#lists[Math.floor(pageId / replicatedListLimits.pages)]
+    const found = this.#lists[Math.floor(pageId / containerListLimits.pages)]
     return (
       found && {
         node: found.node,
-        text: found.list.pages[pageId % replicatedListLimits.pages] ?? '',
+        text: found.list.pages[pageId % containerListLimits.pages] ?? '',
       }
     )
   }

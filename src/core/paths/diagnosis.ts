@@ -92,7 +92,7 @@ export function findEncryptionProblem(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function logNoteForPathChange(path: PathToPeer, records: RecordMap): LogNote {
+export function describePathChange(path: PathToPeer, records: RecordMap): LogNote {
   const { mtu } = path
   const wrapped = encapsulationReasonOf(path)
   return {

@@ -28,7 +28,7 @@ import { RelaySelector } from './nat/relays.ts'
 import { NextHopCache } from './next-hops.ts'
 import type { PathToPeer } from './path.ts'
 import { PathTable } from './paths.ts'
-import type { ReadinessToProbePath } from './probe.ts'
+import type { ProbeReadiness } from './probe.ts'
 import { PathProber } from './prober.ts'
 
 export interface PathFinderDeps {
@@ -40,7 +40,7 @@ export interface PathFinderDeps {
   readonly host: HostInterfaces
   routes(): RouterForPaths
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ProbeReadiness
   isBusy(): boolean
 }
 

@@ -7,7 +7,7 @@ import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { PathToPeer } from './path.ts'
-import type { ProbeFailureReason, ProbeReply, ReadinessToProbePath } from './probe.ts'
+import type { ProbeFailureReason, ProbeReadiness, ProbeReply } from './probe.ts'
 
 /**
  * The outcome of testing a candidate path to a host, such as a direct route or a tunnel. `differs` means that the
@@ -30,7 +30,7 @@ export interface PathTestPlan {
 }
 
 export interface PathTestDeps {
-  readinessToProbe(test: PathTest): ReadinessToProbePath
+  readinessToProbe(test: PathTest): ProbeReadiness
   sendProbes(test: PathTest, sizes: readonly number[]): void
   /** Asks the agent at the other end of the path to take part in the next round of probes. */
   requestJointTest(test: PathTest): TestRequestOutcome
@@ -113,7 +113,7 @@ export class PathTest {
     this.result = this.#runNextStep(now)
   }
 
-  handlePeerReadiness(theirs: ReadinessToProbePath | 'differs', now: Millis): void {
+  handlePeerReadiness(theirs: ProbeReadiness | 'differs', now: Millis): void {
     if (this.result || this.#requestedAt === undefined) return
     const isReady = theirs === 'ready' && this.#deps.readinessToProbe(this) === 'ready'
     this.dueAt = Math.max(now, this.#requestedAt + (isReady ? roundMs : this.#requestPauseMs))

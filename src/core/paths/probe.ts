@@ -27,7 +27,7 @@ export interface ProbeReply {
  * Whether a host can probe a path. `unready`: a route or firewall rule is still missing. `unable`: the host cannot
  * test, which proves nothing about the path.
  */
-export type ReadinessToProbePath = 'ready' | 'unready' | 'unable'
+export type ProbeReadiness = 'ready' | 'unready' | 'unable'
 
 /**
  * Why probes get no answer:

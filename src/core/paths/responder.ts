@@ -9,7 +9,7 @@ import { detectNat } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
 import type { PathToPeer } from './path.ts'
 import type { PathTestSender } from './path-test-sender.ts'
-import type { PathTestMessage, ReadinessToProbePath } from './probe.ts'
+import type { PathTestMessage, ProbeReadiness } from './probe.ts'
 import type { PathTestSchedule } from './test-schedule.ts'
 import type { PathTester, PathTesterDeps } from './tester.ts'
 
@@ -68,7 +68,7 @@ export class PathTestResponder {
   #chooseReply(
     path: PathToPeer | undefined,
     message: PathTestMessage,
-  ): ReadinessToProbePath | 'differs' | undefined {
+  ): ProbeReadiness | 'differs' | undefined {
     const { now } = this.#context
     if (now < this.#overload.resumeAt) return path ? this.#declineAndReschedule(path) : 'unable'
     if (!path || path.isUndecided) return this.#replyWithoutChosenPath(path)
@@ -102,7 +102,7 @@ export class PathTestResponder {
    * `unready` asks the peer to retry, and eventually makes it report a missing route. `unable` cancels the test
    * without a verdict. We send `unable` if, after `kernelSetupMsMax`, we still cannot tell whether we have a route.
    */
-  #replyWithoutChosenPath(path: PathToPeer | undefined): ReadinessToProbePath {
+  #replyWithoutChosenPath(path: PathToPeer | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context
     const isBlind = path !== undefined || !this.#context.isMet('kernel')
     return isBlind && now > startedAt + kernelSetupMsMax ? 'unable' : 'unready'
@@ -111,7 +111,7 @@ export class PathTestResponder {
   #joinPeerTest(
     path: PathToPeer,
     { step, candidate: id, mtu, sharesGateway = false }: PathTestMessage,
-  ): ReadinessToProbePath | 'differs' | undefined {
+  ): ProbeReadiness | 'differs' | undefined {
     if (!path.current || !path.subnet) return 'unready'
     this.#deps.paths.chooseProbeAddresses(path)
     if (sharesGateway !== path.sharesGateway) return 'unable'

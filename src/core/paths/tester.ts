@@ -20,16 +20,16 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { hasCommonPointOfFailure, isEncrypted, type PathCandidate } from './candidates.ts'
-import { logNoteForPathChange } from './diagnosis.ts'
+import { describePathChange } from './diagnosis.ts'
 import type { PathToPeer } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
-import type { ProbeBatch, ProbeFailureReason, ReadinessToProbePath } from './probe.ts'
+import type { ProbeBatch, ProbeFailureReason, ProbeReadiness } from './probe.ts'
 import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
 export interface PathTesterDeps extends PathTestSenderDeps {
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ProbeReadiness
   /** True once the subnet's gateway address is configured on this host. */
   hasGateway(subnet: Prefix): boolean
   /** True while this host is still setting up its subnets, routes or devices. */
@@ -184,7 +184,7 @@ export class PathTester {
       path.measuredMtu ? 'retry' : 'news',
     )
     if (former?.id !== candidate.id)
-      this.#context.note(logNoteForPathChange(path, this.#deps.records))
+      this.#context.note(describePathChange(path, this.#deps.records))
     this.#testSimilarPaths(path, 'retry', (other) =>
       wasSilent ? other.state === 'silent' : other.betterCandidates.length > 0,
     )
@@ -237,7 +237,7 @@ export class PathTester {
     this.#deps.paths.change(path, () => Object.assign(path, fields))
   }
 
-  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ReadinessToProbePath {
+  readinessToProbe(path: PathToPeer, candidate: PathCandidate): ProbeReadiness {
     if (this.persistentSendError(path) !== undefined) return 'unable'
     return this.hasGateway(path) ? this.#deps.readinessToProbe(path, candidate) : 'unready'
   }
@@ -282,7 +282,7 @@ export class PathTester {
       this.#sender.sendStep(test, 'works')
     if (wasSilent) this.#testSimilarPaths(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
-      this.#context.note(logNoteForPathChange(path, this.#deps.records))
+      this.#context.note(describePathChange(path, this.#deps.records))
       this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
       // The path's MTU has changed. Start a test in which both agents probe, so that the MTU of the reverse direction
       // is measured too.

@@ -20,8 +20,8 @@ import {
   type RecordOrTombstone,
   recordLimits,
   recordUnlessTombstone,
+  type SettingRolloutStatus,
   type SignedEntry,
-  type StagedSetting,
   type UnderlayInfo,
 } from './record.ts'
 
@@ -38,7 +38,7 @@ const incarnationsToReserve = 16
 const cloneOverrideIntervalMs = 10_000
 
 /** The fields of this node's record that other components provide. */
-export type OwnRecordFields = Pick<
+export type PartialNodeRecord = Pick<
   NodeRecord,
   'claims' | 'exclusions' | 'witnessed' | 'observed' | 'kept' | 'awarded'
 >
@@ -71,7 +71,7 @@ export class OwnRecord {
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<AdvertisedWireguardSettings, 'relays' | 'isUserspace' | 'isRequired'>
   keys: ProofsOfKeyPossession | undefined
-  staged: readonly StagedSetting[] = []
+  staged: readonly SettingRolloutStatus[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
    * The incarnation that this node last used to refute a false entry about itself, such as an eviction. If we then see
@@ -178,13 +178,20 @@ export class OwnRecord {
   }
 
   /** Increments the sequence number, and builds this node's record. */
-  buildNextRecord(contents: OwnRecordFields): NodeRecord {
+  buildNextRecord(contents: PartialNodeRecord): NodeRecord {
     this.#seqno += 1
     return { ...this.preview(contents) }
   }
 
   /** Builds this node's record without incrementing its version. */
-  preview({ claims, exclusions, witnessed, observed, kept, awarded }: OwnRecordFields): NodeRecord {
+  preview({
+    claims,
+    exclusions,
+    witnessed,
+    observed,
+    kept,
+    awarded,
+  }: PartialNodeRecord): NodeRecord {
     return {
       kind: 'record',
       ...this.underlay,

@@ -181,7 +181,7 @@ export class RecordMap {
 
   /**
    * Returns the records of the members that ask other nodes to avoid some addresses when choosing a subnet. Sorted by
-   * node id. See `canAffectSubnetChoice`.
+   * node id. See `listsRangesToAvoid`.
    */
   recordsWithExclusions(): NodeRecord[] {
     return [...this.#recordsWithExclusions.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
@@ -323,7 +323,7 @@ export class RecordMap {
     const record = after?.body.kind === 'record' ? after.body : undefined
     if (record) this.#members.add(node)
     else this.#members.delete(node)
-    if (record && canAffectSubnetChoice(record)) this.#recordsWithExclusions.set(node, record)
+    if (record && listsRangesToAvoid(record)) this.#recordsWithExclusions.set(node, record)
   }
 
   #countName(entry: SignedEntry | undefined, by: 1 | -1): void {
@@ -393,7 +393,7 @@ export function supersedes(a: SignedEntry, b: SignedEntry): boolean {
 }
 
 /** True if the record lists ranges that other nodes should avoid when they choose a subnet. */
-export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =>
+export const listsRangesToAvoid = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 
 const fenceHash = ({ prefix, fence }: PrefixFencingToken): string =>

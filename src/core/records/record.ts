@@ -29,7 +29,7 @@ export interface SubnetClaim {
 }
 
 /** One node's vote on who holds a prefix that several nodes claim. */
-export interface VoteOnPrefixHolder {
+export interface OwnershipVote {
   readonly prefix: Prefix
   /** The node that held the prefix before other nodes also claimed it, according to the report's author. */
   readonly holder: NodeId
@@ -151,7 +151,7 @@ export interface ProofsOfKeyPossession {
 }
 
 /** A setting that takes full effect only once the other nodes are ready for it. */
-export interface StagedSetting {
+export interface SettingRolloutStatus {
   readonly setting: string
   /** True if the node that publishes this entry is itself ready for `setting` to take effect. */
   readonly isReady: boolean
@@ -191,7 +191,7 @@ export interface NodeRecord {
   /** The parts of the cluster's address pools that this node's host cannot route. */
   readonly exclusions: readonly Prefix[]
   /** For each prefix that several nodes claim, this node's vote on who held it before the conflict. Usually empty. */
-  readonly witnessed: readonly VoteOnPrefixHolder[]
+  readonly witnessed: readonly OwnershipVote[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
   /**
@@ -235,7 +235,7 @@ export interface NodeRecord {
    * The settings that this node has not fully applied yet, because it is waiting for other nodes to be ready for them.
    * Absent if there are none.
    */
-  readonly staged?: readonly StagedSetting[]
+  readonly staged?: readonly SettingRolloutStatus[]
   /**
    * The current version of each container list that the node publishes. Absent in records of older agents, which cannot
    * fetch lists in pages.

@@ -18,7 +18,7 @@ import type { NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 /** Defines when one setting may take full effect, and how to put it into effect. */
-export interface StagedSettingRules {
+export interface RolloutRules {
   readonly setting: string
   readonly value: string
   /** True if this host is ready to enforce the setting. */
@@ -28,7 +28,7 @@ export interface StagedSettingRules {
   takeEffect(): void
 }
 
-export interface StagedSettingsDeps {
+export interface SettingsRolloutDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
   readonly store: OwnStateStore
@@ -42,15 +42,15 @@ export interface StagedSettingsDeps {
  */
 const readinessPollMs = 500
 
-export class StagedSettings {
+export class SettingsRollout {
   readonly #context: AgentContext
-  readonly #deps: StagedSettingsDeps
+  readonly #deps: SettingsRolloutDeps
   readonly #timer: Timer
   /** The settings that all nodes are ready for. Each is enforced once this set has been saved to disk. */
   readonly #readySettings: Set<string>
-  #pendingSettings: StagedSettingRules[] = []
+  #pendingSettings: RolloutRules[] = []
 
-  constructor(context: AgentContext, deps: StagedSettingsDeps) {
+  constructor(context: AgentContext, deps: SettingsRolloutDeps) {
     const { staged = [] } = context.config
     this.#context = context
     this.#deps = deps
@@ -64,7 +64,7 @@ export class StagedSettings {
    * Registers a setting that is not enforced until all nodes are ready for it. Call this before the agent starts. Does
    * nothing if the setting is already enforced, or is not listed in `config.staged`.
    */
-  add(stage: StagedSettingRules): void {
+  add(stage: RolloutRules): void {
     const { staged = [] } = this.#context.config
     if (!staged.includes(stage.setting) || this.#readySettings.has(stage.setting)) return
     this.#pendingSettings.push(stage)
@@ -140,7 +140,7 @@ export class StagedSettings {
     return !isEqual(before, own.staged)
   }
 
-  #nodesNotReady({ setting, isCompatibleWith }: StagedSettingRules): NodeRecord[] {
+  #nodesNotReady({ setting, isCompatibleWith }: RolloutRules): NodeRecord[] {
     const isReady = (record: NodeRecord) =>
       record.staged?.find((each) => each.setting === setting)?.isReady !== false
     return this.#deps.records

@@ -25,9 +25,9 @@ import {
   formatConflist,
   ipamPluginName,
   isBuggyBandwidthPlugin,
-  networkNameIfConflistIsOurs,
   type OptionalPlugin,
   optionalPlugins,
+  parseOwnNetworkName,
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from './wire/conflist.ts'
@@ -161,7 +161,7 @@ export async function installedFiles({
 }: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await listNetworkFiles(confDir)) {
-    const name = networkNameIfConflistIsOurs(decodeText(await readFile(path)))
+    const name = parseOwnNetworkName(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
@@ -211,7 +211,7 @@ export async function inspectCniInstallation({
     const file = await readFile(path)
     const why = whyConflistIsUnreadable(file)
     if (why !== undefined) unreadableFiles.push({ path, why })
-    else if (networkNameIfConflistIsOurs(decodeText(file)) !== undefined) starlingFiles.push(path)
+    else if (parseOwnNetworkName(decodeText(file)) !== undefined) starlingFiles.push(path)
   }
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
@@ -239,7 +239,7 @@ export async function readGeneratedNetworkName(
   bridge: string,
 ): Promise<string | undefined> {
   const text = decodeText(await readFile(path))
-  const name = networkNameIfConflistIsOurs(text)
+  const name = parseOwnNetworkName(text)
   if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
   return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
@@ -356,7 +356,7 @@ const bundledPluginPath = (): string => {
 async function assertNotForeignFile(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = decodeText(await readFile(path))
-  if (networkNameIfConflistIsOurs(text) !== undefined) return
+  if (parseOwnNetworkName(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
     'errorPosition' in parsed

@@ -4,7 +4,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import files from './proto/files.json' with { type: 'json' }
-import type { ContainerPolicyInfo, FoundContainersInfo } from './proto/starling.ts'
+import type { ContainerPolicyInfo, ContainerSearchResult } from './proto/starling.ts'
 
 export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
@@ -21,7 +21,7 @@ export interface ContainerPolicyLookup {
   /** Returns the policy of each container on this host. Never rejects. */
   containers(): Promise<readonly ContainerPolicyInfo[]>
   /** Returns the cluster's containers that match a name given by the user. */
-  find(name: string): readonly FoundContainersInfo[]
+  find(name: string): readonly ContainerSearchResult[]
 }
 
 export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ offers }) => ({

@@ -15,14 +15,14 @@ import {
   type Pod,
   type PodSelection,
   type PolicyRule,
-  packKeyValues,
   type Selector,
   type SerializedKeyValuePairs,
   type SharedPodAttributes,
+  serializeKeyValuePairs,
 } from './core/objects.ts'
 
 export const extractNamespaceLabels = ({ metadata }: core.Namespace): SerializedKeyValuePairs =>
-  packKeyValues(Object.entries(metadata?.labels ?? {}))
+  serializeKeyValuePairs(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function createPodFieldExtractor(node: string): (pod: core.Pod) => Pod {
@@ -32,8 +32,8 @@ export function createPodFieldExtractor(node: string): (pod: core.Pod) => Pod {
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
     const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata
-    const labels = packKeyValues(Object.entries(metadata.labels ?? {}))
-    const ports = packKeyValues(namedPorts(spec))
+    const labels = serializeKeyValuePairs(Object.entries(metadata.labels ?? {}))
+    const ports = serializeKeyValuePairs(namedPorts(spec))
     const key = `${namespace}${labels} ${ports}`
     const profile = profiles.get(key) ?? { namespace, labels, ports }
     profiles.set(key, profile)

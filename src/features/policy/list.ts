@@ -9,7 +9,7 @@ import { isolationSetName, type PolicyDirection } from './core/connection-rules.
 import { describePeer, formatPorts, unrestrictedPolicy } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
-import type { DirectionPolicyInfo } from './proto/starling.ts'
+import type { IngressOrEgressInfo } from './proto/starling.ts'
 
 export const createContainerPolicyLister = (
   policy: PolicyView,
@@ -37,7 +37,7 @@ async function createPolicyDescriber(
   containers: readonly LocalContainer[],
   direction: PolicyDirection,
   table: string,
-): Promise<(container: LocalContainer) => DirectionPolicyInfo> {
+): Promise<(container: LocalContainer) => IngressOrEgressInfo> {
   const isolated = containers
     .filter((each) => each[direction].rules)
     .flatMap(({ addresses }) => addresses)

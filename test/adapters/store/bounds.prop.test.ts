@@ -13,7 +13,7 @@ import {
 } from '../../../src/adapters/store/frame.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
 import {
-  answerBucketDigests,
+  buildReplyToBucketDigests,
   buildReplyToSummary,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import { addressBits } from '../../../src/core/ip/address.ts'
@@ -117,7 +117,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
       const all = set.allEntriesWithTtl(0)
       assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(all))), all)
       const empty = new RecordMap(60_000)
-      for (const summary of answerBucketDigests(empty, set.buckets)) {
+      for (const summary of buildReplyToBucketDigests(empty, set.buckets)) {
         assert.ok(decodeMessage(encodeMessage(summary)).ok)
         assert.ok(summary.type === 'summary')
         for (const delta of buildReplyToSummary(set, summary, 0)) {

@@ -10,7 +10,7 @@ import { describe, it } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
-import { keyPairOfStoreOwner } from '../../conformance/store.ts'
+import { localNodeKeyPair } from '../../conformance/store.ts'
 import {
   collectProcessOutput,
   spawnStoreWriter,
@@ -28,7 +28,7 @@ describe('store under kill -9', () => {
         const keys = await loadOrCreateIdentity(directory, () =>
           assert.fail('a new identity was made'),
         )
-        assert.equal(keys.id, keyPairOfStoreOwner.id)
+        assert.equal(keys.id, localNodeKeyPair.id)
         const store = await openStore(directory, keys.id)
         const { own } = await store.load()
         assert.ok(
@@ -51,8 +51,8 @@ describe('store under kill -9', () => {
         writer.kill('SIGKILL')
         await once(writer, 'close')
         assert.equal(
-          (await loadOrCreateIdentity(directory, () => keyPairOfStoreOwner.seed)).id,
-          keyPairOfStoreOwner.id,
+          (await loadOrCreateIdentity(directory, () => localNodeKeyPair.seed)).id,
+          localNodeKeyPair.id,
         )
       }
     }))

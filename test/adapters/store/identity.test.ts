@@ -7,10 +7,10 @@ import { describe, it } from 'node:test'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import { keyPairOfStoreOwner, makeOwnNodeState, testKeyPair } from '../../conformance/store.ts'
+import { localNodeKeyPair, makeOwnNodeState, testKeyPair } from '../../conformance/store.ts'
 import { withTempDirectory } from './scratch.ts'
 
-const seed = () => keyPairOfStoreOwner.seed
+const seed = () => localNodeKeyPair.seed
 const noSeed = () => assert.fail('a new identity was made')
 
 async function refusal(directory: string): Promise<StoreError> {
@@ -28,7 +28,7 @@ describe('identity', () => {
     withTempDirectory(async (scratch) => {
       const directory = join(scratch, 'var', 'starling')
       const created = await loadOrCreateIdentity(directory, seed)
-      assert.equal(created.id, keyPairOfStoreOwner.id)
+      assert.equal(created.id, localNodeKeyPair.id)
       assert.equal((await loadOrCreateIdentity(directory, noSeed)).id, created.id)
       assert.equal((await stat(directory)).mode & 0o777, 0o700)
       assert.equal((await stat(join(directory, 'identity'))).mode & 0o777, 0o600)

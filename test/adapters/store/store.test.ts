@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import {
-  keyPairOfStoreOwner,
+  localNodeKeyPair,
   makeOwnNodeState,
   makeSignedRecord,
   testKeyPair,
@@ -20,8 +20,8 @@ import { withTempDirectory } from './scratch.ts'
 testStoreConformance('a directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))
   return {
-    store: await openStore(directory, keyPairOfStoreOwner.id),
-    crashAndReopen: () => openStore(directory, keyPairOfStoreOwner.id),
+    store: await openStore(directory, localNodeKeyPair.id),
+    crashAndReopen: () => openStore(directory, localNodeKeyPair.id),
     close: () => rm(directory, { recursive: true, force: true }),
   }
 })
@@ -29,13 +29,13 @@ testStoreConformance('a directory', async () => {
 const files = ['own', 'known'] as const
 
 async function fill(directory: string): Promise<void> {
-  const store = await openStore(directory, keyPairOfStoreOwner.id)
+  const store = await openStore(directory, localNodeKeyPair.id)
   await store.persistOwnState(makeOwnNodeState(3))
   await store.persistKnownEntries([{ entry: makeSignedRecord(testKeyPair(2), 1), remainMs: 5_000 }])
 }
 
 /** Returns the error with which the directory is refused. */
-async function refusal(directory: string, self = keyPairOfStoreOwner.id): Promise<StoreError> {
+async function refusal(directory: string, self = localNodeKeyPair.id): Promise<StoreError> {
   const store = await openStore(directory, self)
   try {
     await store.load()
@@ -99,7 +99,7 @@ describe('state files', () => {
         const error = await refusal(directory, testKeyPair(9).id)
         assert.equal(error.code, 'foreign-key')
         assert.equal(error.file, join(directory, name))
-        assert.ok(error.message.includes(keyPairOfStoreOwner.id))
+        assert.ok(error.message.includes(localNodeKeyPair.id))
       }))
 
     it(`writes \`${name}\` so that only its owner can read it`, () =>
@@ -118,7 +118,7 @@ describe('state files', () => {
 
   it('refuses an own state whose record another node wrote', () =>
     withTempDirectory(async (directory) => {
-      const store = await openStore(directory, keyPairOfStoreOwner.id)
+      const store = await openStore(directory, localNodeKeyPair.id)
       await store.persistOwnState({
         ...makeOwnNodeState(1),
         entry: makeSignedRecord(testKeyPair(2), 1),
@@ -132,7 +132,7 @@ describe('state files', () => {
       // No process can have this pid: it is above the kernel's maximum.
       await writeFile(join(directory, 'own.0011.99999999.tmp'), 'half a fi')
       await writeFile(join(directory, `known.0011.${process.pid}.tmp`), 'half a fi')
-      const store = await openStore(directory, keyPairOfStoreOwner.id)
+      const store = await openStore(directory, localNodeKeyPair.id)
       assert.equal((await store.load()).own.incarnation, 3)
       assert.deepEqual((await readdir(directory)).sort(), ['known', 'own', 'reserve'])
     }))
@@ -141,7 +141,7 @@ describe('state files', () => {
     withTempDirectory(async (directory) => {
       await writeFile(join(directory, `own.0011.${process.ppid}.tmp`), 'half a fi')
       await writeFile(join(directory, 'report.99999999.tmp'), "the operator's")
-      await openStore(directory, keyPairOfStoreOwner.id)
+      await openStore(directory, localNodeKeyPair.id)
       assert.deepEqual(await readdir(directory), [
         `own.0011.${process.ppid}.tmp`,
         'report.99999999.tmp',
@@ -151,7 +151,7 @@ describe('state files', () => {
   it('writes again after a failed write', () =>
     withTempDirectory(async (directory) => {
       const state = join(directory, 'state')
-      const store = await openStore(state, keyPairOfStoreOwner.id)
+      const store = await openStore(state, localNodeKeyPair.id)
       await assert.rejects(async () => store.persistOwnState(makeOwnNodeState(1)), {
         code: 'unwritable',
       })

@@ -7,12 +7,12 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
-import { keyPairOfStoreOwner, makeOwnNodeState } from '../../conformance/store.ts'
+import { localNodeKeyPair, makeOwnNodeState } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)
 if (mode === undefined || directory === undefined) throw new Error('writer.ts MODE DIRECTORY')
 
-const seed = () => keyPairOfStoreOwner.seed
+const seed = () => localNodeKeyPair.seed
 
 /**
  * Stores the node's state in an endless loop, with an increasing incarnation number. Prints each number once it is on
@@ -32,7 +32,7 @@ async function writeForever(stateDir: string): Promise<void> {
 /** Runs each store operation once and prints its result: `ok`, or the StoreError. */
 async function runEachOperation(stateDir: string): Promise<void> {
   const keys = await runAndReport('identity', () => loadOrCreateIdentity(stateDir, seed))
-  const store = await openStore(stateDir, keys?.id ?? keyPairOfStoreOwner.id)
+  const store = await openStore(stateDir, keys?.id ?? localNodeKeyPair.id)
   await runAndReport('own', () => store.persistOwnState(makeOwnNodeState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({
     entry: makeOwnNodeState(index).entry,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
-import { answerRequestForEntries } from '../../../src/core/gossip/anti-entropy-messages.ts'
+import { buildReplyToEntryRequest } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { digestBucketOf } from '../../../src/core/records/digest.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
@@ -240,7 +240,7 @@ describe('an agent that has not joined', () => {
         .flatMap(({ message }) =>
           message.type === 'delta' && message.want.length > 0 ? [message] : [],
         )
-        .map(({ want, last }) => answerRequestForEntries(member, { want, last }, 0))
+        .map(({ want, last }) => buildReplyToEntryRequest(member, { want, last }, 0))
     host.push(summaryOf(first, false))
     testCluster.settle()
     const [early = []] = answers()

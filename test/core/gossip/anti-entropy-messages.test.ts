@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  answerBucketDigests,
-  answerRequestForEntries,
-  buildDigestProbeMessage,
+  buildDigestMessage,
+  buildReplyToBucketDigests,
   buildReplyToDigest,
+  buildReplyToEntryRequest,
   buildReplyToSummary,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
@@ -48,7 +48,7 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
   const send = (from: RecordMap, to: RecordMap, messages: readonly SyncMessage[]) => {
     for (const message of messages) pending.push({ to, from, message })
   }
-  send(a, b, [buildDigestProbeMessage(a)])
+  send(a, b, [buildDigestMessage(a)])
   for (let item = pending.shift(); item; item = pending.shift()) {
     const packed = encodeMessage(item.message)
     const decoded = decodeMessage(packed)
@@ -70,12 +70,12 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'agreed':
       return []
     case 'buckets':
-      return answerBucketDigests(set, message.buckets)
+      return buildReplyToBucketDigests(set, message.buckets)
     case 'summary':
       return buildReplyToSummary(set, message, 0)
     case 'delta':
       for (const item of message.carried) set.merge(item, 0)
-      return message.want.length > 0 ? answerRequestForEntries(set, message, 0) : []
+      return message.want.length > 0 ? buildReplyToEntryRequest(set, message, 0) : []
     case 'clock':
     case 'trust':
     case 'papers':

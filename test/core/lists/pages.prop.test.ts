@@ -7,11 +7,11 @@ import { PublishedContainerList } from '../../../src/core/lists/own-list.ts'
 import {
   allLinesOfList,
   applyLineDiff,
+  containerListLimits,
   diffPagedLists,
   emptyList,
   keyOfLine,
   replaceAllLinesOfList,
-  replicatedListLimits,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
 import { InvertedIndex } from '../../../src/core/lists/word-index.ts'
@@ -71,7 +71,7 @@ it('lines beyond the limit of a page are counted, and return when there is room'
   own.set(all)
   assert.equal(
     own.omittedCount,
-    all.length - replicatedListLimits.pages * replicatedListLimits.pageLines,
+    all.length - containerListLimits.pages * containerListLimits.pageLines,
   )
   own.set(all.slice(10_000))
   assert.deepEqual([own.omittedCount, own.current], [0, listOf(all.slice(10_000))])

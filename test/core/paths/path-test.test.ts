@@ -5,12 +5,12 @@ import { describe, it } from 'node:test'
 import type { PathCandidate } from '../../../src/core/paths/candidates.ts'
 import type { PathToPeer } from '../../../src/core/paths/path.ts'
 import { PathTest, type TestRequestOutcome } from '../../../src/core/paths/path-test.ts'
-import type { ReadinessToProbePath } from '../../../src/core/paths/probe.ts'
+import type { ProbeReadiness } from '../../../src/core/paths/probe.ts'
 
 interface Other {
   readonly asking?: TestRequestOutcome
   /** Its reply to a question at that time, if any. */
-  readonly reply?: (now: number) => ReadinessToProbePath
+  readonly reply?: (now: number) => ProbeReadiness
   /** From when on probes return. */
   readonly echoesAt?: number
 }

@@ -14,7 +14,7 @@ import {
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { addressOf } from '../../core/fixtures.ts'
-import { FakeMulticastLan, fakeMulticastLinkFinder } from './lan.ts'
+import { FakeMulticastLan, stubFindMulticastLink } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }
 const key = new Uint8Array(32).fill(1)
@@ -42,7 +42,7 @@ class Node {
       clock,
       rng: () => 0.5,
       open: lan.socketOpenerFor(this.#address),
-      findLink: fakeMulticastLinkFinder(this.#address),
+      findLink: stubFindMulticastLink(this.#address),
       ...options,
     })
     this.discovery.start((event) => this.events.push(event))
@@ -240,7 +240,7 @@ describe('an uplink', () => {
     const other = new Node(on, clock, 2)
     let address = '10.0.1.5'
     const node = new Node(on, clock, 1, {
-      findLink: (link) => fakeMulticastLinkFinder(address)(link),
+      findLink: (link) => stubFindMulticastLink(address)(link),
     })
     await clock.advance(1_000)
     const { length } = on.packets

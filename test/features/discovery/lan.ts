@@ -40,7 +40,7 @@ export class FakeMulticastLan {
   }
 }
 
-export const fakeMulticastLinkFinder =
+export const stubFindMulticastLink =
   (address: string) =>
   (link: string): MulticastLink => ({
     link,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
-import { periodsOfExcusedPacketLoss } from '../../../simulations/chaos/evaluation/excuse.ts'
+import { allowedLossWindows } from '../../../simulations/chaos/evaluation/excuse.ts'
 import {
   type ChaosLogLine,
   formatChaosLogLine,
@@ -97,7 +97,7 @@ describe('echoes', () => {
       recoverableAtMs: 20_000,
     })
     const begins = (among: readonly ReturnType<typeof played>[]) =>
-      periodsOfExcusedPacketLoss(among, { from: 0, to: 1, isFull: false })
+      allowedLossWindows(among, { from: 0, to: 1, isFull: false })
         .filter(({ name }) => name === 'power-off')
         .map(({ fromMs }) => fromMs)
     const off = played('power-off', 10_000)

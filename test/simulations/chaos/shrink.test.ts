@@ -10,7 +10,7 @@ import {
   formatReplayArguments,
   randomSchedule,
   type ScheduledFault,
-  stepsToShrinkSchedule,
+  scheduleShrinkingSteps,
 } from '../../../simulations/chaos/plan/schedule.ts'
 import { shrink } from '../../../simulations/shrink.ts'
 
@@ -45,7 +45,7 @@ describe('shrinking', () => {
     culprits.every((id) => ids(each).includes(id))
 
   it('ends with the faults that are needed for the failure', async () => {
-    const found = await shrink(schedule, stepsToShrinkSchedule(schedule), {
+    const found = await shrink(schedule, scheduleShrinkingSteps(schedule), {
       fails: fails([3, 14]),
       hasTime: () => true,
     })
@@ -58,7 +58,7 @@ describe('shrinking', () => {
       plays -= 1
       return plays >= 0
     }
-    const found = await shrink(schedule, stepsToShrinkSchedule(schedule), {
+    const found = await shrink(schedule, scheduleShrinkingSteps(schedule), {
       fails: fails([14]),
       hasTime,
     })

@@ -9,12 +9,12 @@ import type { ForwardedClusterTraffic } from '../../../core/kernel/resources.ts'
 import { isOwnBridge } from '../../../core/text/device-names.ts'
 import type { IptablesTable } from '../iptables-variants.ts'
 
-export const passThroughChainName = (name: string): string => `${name.toUpperCase()}-PASS`
+export const exemptionChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 
-export const isPassThroughChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
+export const isExemptionChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
 
-export const hasPassThroughChain = (filter: IptablesTable): boolean =>
-  filter.chains.keys().some(isPassThroughChain)
+export const hasExemptionChain = (filter: IptablesTable): boolean =>
+  filter.chains.keys().some(isExemptionChain)
 
 export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
 
@@ -44,7 +44,7 @@ export interface ForwardingExemptionRules {
   readonly to: readonly string[]
 }
 
-export const emptyPassThroughChainRules: ForwardingExemptionRules = { pass: [], from: [], to: [] }
+export const emptyExemptionRules: ForwardingExemptionRules = { pass: [], from: [], to: [] }
 
 export function rulesAcceptingClusterTraffic(
   traffic: ForwardedClusterTraffic,
@@ -97,7 +97,7 @@ export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Pre
  * Returns the lines for `iptables-restore --noflush` that set `chain` and its two helper chains to the `wanted` rules.
  * A chain that would be empty is removed.
  */
-export function buildPassChainUpdate(
+export function commandsToUpdateExemptions(
   filter: IptablesTable,
   chain: string,
   wanted: ForwardingExemptionRules,

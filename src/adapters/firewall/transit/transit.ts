@@ -26,13 +26,13 @@ import {
   switchForwardingOff,
 } from './mark.ts'
 import {
-  buildPassChainUpdate,
+  commandsToUpdateExemptions,
   dockerBridgesIn,
-  emptyPassThroughChainRules,
+  emptyExemptionRules,
+  exemptionChainName,
   hasDockerChains,
-  hasPassThroughChain,
-  isPassThroughChain,
-  passThroughChainName,
+  hasExemptionChain,
+  isExemptionChain,
   rulesAcceptingBridgeTraffic,
   rulesAcceptingClusterTraffic,
 } from './pass-chain.ts'
@@ -96,7 +96,7 @@ export class ForwardPolicyInstaller {
   ): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = forwardPolicy
-    const chain = passThroughChainName(name)
+    const chain = exemptionChainName(name)
     const usesIpv6 = readForwardingMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
@@ -111,15 +111,14 @@ export class ForwardPolicyInstaller {
         readForwardingMarker(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
-      const wasReset =
-        isLimited && !isDue && hasAcceptPolicy(filter) && !hasPassThroughChain(filter)
+      const wasReset = isLimited && !isDue && hasAcceptPolicy(filter) && !hasExemptionChain(filter)
       // After a firewall reload, wait for Docker to restore its rules before setting the FORWARD policy back to DROP.
       // Without Docker's rules, DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
       const own = passes
         ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
-        : emptyPassThroughChainRules
+        : emptyExemptionRules
       const pass = [
         ...(isLimited ? rulesForUnrelatedTraffic(filter, dockerBridges) : []),
         ...own.pass,
@@ -127,7 +126,7 @@ export class ForwardPolicyInstaller {
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
-          : buildPassChainUpdate(filter, chain, { ...own, pass })
+          : commandsToUpdateExemptions(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await applyFilterTableChanges(
         filter,
@@ -188,7 +187,7 @@ export const didAgentSetIpv6DropPolicy = (): boolean => readForwardingMarker(6) 
  * failure.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
-  const chain = passThroughChainName(name)
+  const chain = exemptionChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
     // the error, so that `starling down` does not fail needlessly.
@@ -198,10 +197,10 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
   for (const filter of filters) {
     const hasOtherAgent = filter.chains
       .keys()
-      .some((each) => each !== chain && isPassThroughChain(each))
+      .some((each) => each !== chain && isExemptionChain(each))
     await applyFilterTableChanges(
       filter,
-      buildPassChainUpdate(filter, chain, emptyPassThroughChainRules),
+      commandsToUpdateExemptions(filter, chain, emptyExemptionRules),
       runProgram,
     )
     if (filter.family === 6 && didAgentSetIpv6DropPolicy() && !hasOtherAgent)
@@ -262,7 +261,7 @@ const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
 const shouldSetDropPolicy = (filter: FilterTable): boolean =>
   hasAcceptPolicy(filter)
     ? wouldDockerSetDropPolicy() && !isConfiguredAsRouter(filter.family)
-    : hasPassThroughChain(filter)
+    : hasExemptionChain(filter)
 
 const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'

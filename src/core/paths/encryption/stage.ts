@@ -3,12 +3,12 @@
 import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
-import type { StagedSettings } from '../../records/staged-settings.ts'
+import type { SettingsRollout } from '../../records/staged-settings.ts'
 import type { PathToPeer } from '../path.ts'
 import type { PathFinder } from '../path-finder.ts'
 
 interface EncryptionStageDeps {
-  readonly staged: StagedSettings
+  readonly staged: SettingsRollout
   readonly own: OwnRecord
   readonly liveness: LivenessTracker
   readonly finder: PathFinder

@@ -21,7 +21,7 @@ import {
   uninstallCniPluginAndNetworks,
 } from '../installation.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
-import { descriptionOfValidCniName, isCniName } from '../wire/netconf.ts'
+import { cniNameRulesText, isCniName } from '../wire/netconf.ts'
 
 export type InstallOptions = CommonOptions &
   CniDirectories & { readonly network: readonly string[]; readonly pluginOnly?: true }
@@ -33,7 +33,7 @@ export async function install(options: InstallOptions): Promise<number> {
     return reportFailure(
       options,
       'usage',
-      `${JSON.stringify(wrong)} is not a network name: ${descriptionOfValidCniName}`,
+      `${JSON.stringify(wrong)} is not a network name: ${cniNameRulesText}`,
     )
   }
   const cniSocket = cniSocketPathUnlessDefault(options.socket)

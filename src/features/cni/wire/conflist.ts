@@ -73,7 +73,7 @@ export function whyConflistIsUnreadable(file: Uint8Array): string | undefined {
 }
 
 /** Returns the network's name if `text` is a conflist that uses starling's IPAM plugin, or else undefined. */
-export function networkNameIfConflistIsOurs(text: string): string | undefined {
+export function parseOwnNetworkName(text: string): string | undefined {
   const { name, plugins } = parseObjectOrEmpty(text)
   const isOurs = (plugin: unknown) =>
     objectOrEmpty(objectOrEmpty(plugin).ipam).type === ipamPluginName

@@ -53,7 +53,7 @@ export function parseCniNetworkConfig(config: string): CniNetworkConfig | CniFai
   if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
     return new CniFailure(
       'config',
-      `the network's name ${quoteAndTruncate(network)} is invalid: ${descriptionOfValidCniName}`,
+      `the network's name ${quoteAndTruncate(network)} is invalid: ${cniNameRulesText}`,
     )
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
@@ -67,7 +67,7 @@ export function parseCniNetworkConfig(config: string): CniNetworkConfig | CniFai
   return { version, network, dns, routes, json }
 }
 
-export const descriptionOfValidCniName =
+export const cniNameRulesText =
   'a letter or digit, then letters, digits, dots, dashes and underscores, at most 256'
 
 export const isCniName = (text: string): boolean =>

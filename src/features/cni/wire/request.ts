@@ -15,7 +15,7 @@ import { type ContainerDescription, parseContainerDescription } from './descript
 import { CniFailure, rewordNotFoundErrors } from './failure.ts'
 import {
   type CniNetworkConfig,
-  descriptionOfValidCniName,
+  cniNameRulesText,
   isCniName,
   isVersionAtLeast,
   parseCniNetworkConfig,
@@ -162,7 +162,7 @@ function parseAttachment(
   if (!isCniName(id)) {
     return new CniFailure(
       'environment',
-      `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${descriptionOfValidCniName}`,
+      `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${cniNameRulesText}`,
     )
   }
   if (!isValidInterfaceName(ifname)) {

@@ -10,7 +10,7 @@ import {
   okFinding,
   warningFinding,
 } from '../../../cli/doctor/check.ts'
-import { assignChecksToFirewallGroup } from '../../../cli/doctor/firewall-checks.ts'
+import { defineFirewallChecks } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import {
@@ -29,7 +29,7 @@ export const gatherExtraFacts = async (): Promise<Omit<DockerCheckFacts, keyof D
     (await readDockerdInstanceId()) === '' ? await findRootlessDockerSocket() : undefined,
 })
 
-const firewallChecks = assignChecksToFirewallGroup([
+const firewallChecks = defineFirewallChecks([
   {
     code: 'docker-raw',
     failureDescription:

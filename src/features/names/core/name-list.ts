@@ -84,7 +84,7 @@ const isSeparator = (character = ' '): boolean => ' ,\n'.includes(character)
  * Parses one line of a node's published name list: a container's addresses, followed by its DNS names. Ignores
  * unrecognized words, which later versions may add.
  */
-export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
+export const parseDnsNameLine = (line: string): ContainerWithDnsNames => ({
   addresses: addressesInLine(line),
   names: line
     .split(' ', maxEntriesPerLine + 1)

@@ -22,7 +22,7 @@ import {
   formatDnsNameLines,
   lineContainsDnsName,
   linesContainingWord,
-  parseNameListLine,
+  parseDnsNameLine,
   searchKeyForSubdomains,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
@@ -124,7 +124,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
     if (node === undefined || this.#isHostGone(node)) return undefined
     const { pages } = this.#index.listOf(node)
     for (const line of pages.flatMap((page) => linesContainingWord(page, address.text))) {
-      const { addresses, names } = parseNameListLine(line)
+      const { addresses, names } = parseDnsNameLine(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
     return undefined
@@ -140,7 +140,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   *all(): Generator<ContainerNamesAndAddresses> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isHostGone(node)) continue
-      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameListLine)) {
+      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseDnsNameLine)) {
         const addresses = this.#filterRoutedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }

@@ -5,7 +5,7 @@ import { colourize, wrapText } from '../../../cli/layout.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import type { ContainerPolicyInfo, DirectionPolicyInfo } from '../proto/starling.ts'
+import type { ContainerPolicyInfo, IngressOrEgressInfo } from '../proto/starling.ts'
 
 export const showPolicy = (options: CommonOptions): Promise<number> =>
   callAndPrint(options, 'Policy', {}, ({ containers }) =>
@@ -31,7 +31,7 @@ function formatContainerPolicy({
 
 function directionLines(
   direction: 'ingress' | 'egress',
-  policy: DirectionPolicyInfo | null,
+  policy: IngressOrEgressInfo | null,
 ): string[] {
   if (!policy) return []
   const { isolated, reason, allowed, droppedPackets } = policy

@@ -61,7 +61,7 @@ export interface PortName {
   readonly name: string
 }
 
-export const packKeyValues = (
+export const serializeKeyValuePairs = (
   entries: readonly (readonly [string, unknown])[],
 ): SerializedKeyValuePairs => ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
 

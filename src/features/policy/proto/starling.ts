@@ -20,18 +20,18 @@ export interface ContainerPolicyInfo {
   readonly name: string
   readonly addresses: readonly string[]
   readonly port: string
-  readonly ingress: DirectionPolicyInfo
-  readonly egress: DirectionPolicyInfo
+  readonly ingress: IngressOrEgressInfo
+  readonly egress: IngressOrEgressInfo
 }
 
-export interface DirectionPolicyInfo {
+export interface IngressOrEgressInfo {
   readonly isolated: boolean
   readonly reason: string
-  readonly allowed: readonly PermissionInfo[]
+  readonly allowed: readonly AllowRuleInfo[]
   readonly droppedPackets: number
 }
 
-export interface PermissionInfo {
+export interface AllowRuleInfo {
   readonly peers: string
   readonly ports: string
   readonly by: string
@@ -42,10 +42,10 @@ export interface FindContainersRequest {
 }
 
 export interface FindContainersResponse {
-  readonly found: readonly FoundContainersInfo[]
+  readonly found: readonly ContainerSearchResult[]
 }
 
-export interface FoundContainersInfo {
+export interface ContainerSearchResult {
   readonly name: string
   readonly addresses: readonly string[]
 }

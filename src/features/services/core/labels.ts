@@ -13,7 +13,7 @@ import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { labelKeysByFeature } from '../../offers.ts'
-import { graceSecondsForEmptyService } from './listing.ts'
+import { serviceRestartGraceSeconds } from './listing.ts'
 
 export interface ParsedServiceLabels {
   /**
@@ -101,7 +101,7 @@ export function serviceDisplayName(service: string): string {
  * address. Callers put this text after "because" in a message.
  */
 export const explainWhyAddressIsReserved = (owner: string): string =>
-  `the service ${serviceDisplayName(owner)} keeps it for ${graceSecondsForEmptyService / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
+  `the service ${serviceDisplayName(owner)} keeps it for ${serviceRestartGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 
 export const dnsNameOf = (service: string): string =>
   toDnsNames([serviceDisplayName(service)])?.names[0] ?? ''

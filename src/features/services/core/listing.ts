@@ -59,7 +59,7 @@ export interface OfferToHoldLanAddress {
 }
 
 /**
- * A service's request for a LAN address. It exists while a container's label names the address, and for `graceSecondsForEmptyService`
+ * A service's request for a LAN address. It exists while a container's label names the address, and for `serviceRestartGraceSeconds`
  * afterwards.
  */
 export interface LanAddressRequest {
@@ -103,7 +103,7 @@ export const serviceIdLengthMax = 400
  * How long a service is assumed to be restarting after it loses its last container. During this time, it keeps its
  * addresses even if other services are waiting for them.
  */
-export const graceSecondsForEmptyService = 600
+export const serviceRestartGraceSeconds = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>

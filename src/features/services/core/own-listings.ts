@@ -18,10 +18,10 @@ import type { ServiceDirectory } from './directory.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from './labels.ts'
 import {
   emptyServiceListing,
-  graceSecondsForEmptyService,
   type ServiceAddressClaim,
   type ServiceListing,
   serializeServiceListing,
+  serviceRestartGraceSeconds,
 } from './listing.ts'
 import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
@@ -204,7 +204,7 @@ export class LocalServicePublisher {
     const { now } = this.#context
     if (
       runningCount >= this.#peak.services ||
-      now > this.#peak.at + 1_000 * graceSecondsForEmptyService
+      now > this.#peak.at + 1_000 * serviceRestartGraceSeconds
     )
       this.#peak = { services: runningCount, at: now }
     const excess = this.#listings.size - this.#peak.services - maxEmptyServices
@@ -227,7 +227,7 @@ export class LocalServicePublisher {
     // back.
     const fresh = Math.max(now + retentionSeconds, directory.forgetCutoffOf(service) + 1)
     const expiresAt =
-      hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + graceSecondsForEmptyService
+      hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + serviceRestartGraceSeconds
         ? fresh
         : old.expiresAt
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
@@ -299,7 +299,7 @@ export class LocalServicePublisher {
   }
 
   #isInGrace(until: number): boolean {
-    return until >= this.#nowSeconds + retentionSeconds - graceSecondsForEmptyService
+    return until >= this.#nowSeconds + retentionSeconds - serviceRestartGraceSeconds
   }
 
   #problemsOf({ name: container, service, labels }: LocalServiceContainer): Problem[] {

@@ -12,7 +12,7 @@ import type {
 } from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
+import type { ContainerListChange } from '../../../core/lists/lists.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, diffPagedLists } from '../../../core/lists/pages.ts'
 import { recordUnlessTombstone } from '../../../core/records/record.ts'
@@ -224,7 +224,7 @@ class Services implements FeatureStateMachine {
     if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 
-  #handleListChange({ node, before, after }: ReplicatedListChange): void {
+  #handleListChange({ node, before, after }: ContainerListChange): void {
     const hasNodeLeft = !this.#base.cluster.records.record(node)
     const orphans = hasNodeLeft ? this.#directory.listingsOf(node) : []
     this.#directory.update(node, diffPagedLists(before, after))

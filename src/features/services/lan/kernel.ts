@@ -36,8 +36,8 @@ import {
 } from '../core/lan/election.ts'
 import type { LanInterfaceInfo } from '../core/lan/lan.ts'
 import {
-  type MacAddressSetKind,
   macAddressTtlMs,
+  type NeighbourRole,
   nameOfMacAddressSet,
   placeholderAddressForProbe,
 } from '../core/lan/probe-rules.ts'
@@ -103,7 +103,7 @@ export class KernelAdapterForLanAddresses {
   ): Promise<ObservedUseOfLanAddress | undefined> {
     const { clock, protocol } = this.#deps
     const table = firewallTableName(protocol) + lanAddressTable.suffix
-    const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
+    const macsIn = async (family: 'arp' | 'inet', kind: NeighbourRole): Promise<string[]> => {
       this.#netfilter ??= new NetlinkRequestSocket(32_768, { protocol: rt.netfilterSocketProtocol })
       const all = await dumpSetElements(this.#netfilter, {
         family,

@@ -23,7 +23,7 @@ import {
   commonCniVersions,
   formatConflist,
   isBuggyBandwidthPlugin,
-  networkNameIfConflistIsOurs,
+  parseOwnNetworkName,
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
@@ -282,9 +282,9 @@ describe('the format of a network', () => {
     })
     assert.doesNotMatch(text, /mtu/)
     assert.match(text, /"cniVersion": "1\.1\.0"/)
-    assert.equal(networkNameIfConflistIsOurs(text), 'pods')
+    assert.equal(parseOwnNetworkName(text), 'pods')
     for (const other of ['', '[]', 'null', '{"plugins":[null]}', '{"name":"x","plugins":[{}]}']) {
-      assert.equal(networkNameIfConflistIsOurs(other), undefined, other)
+      assert.equal(parseOwnNetworkName(other), undefined, other)
     }
   })
 })

@@ -20,8 +20,8 @@ import type { CandidateForLanAddress, LanAddressElectionOutcome } from './electi
 import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
 import {
   buildPlanForLanAddress,
+  describeLanAddressRefusal,
   type PlanForLanAddress,
-  problemForRefusedLanAddress,
 } from './plan.ts'
 import { buildRulesToProbeLanAddresses, type ProbedLanAddress } from './probe-rules.ts'
 import { type PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
@@ -243,7 +243,7 @@ export class LanAddressPlanner {
     )
     const cause = this.#whyUnusable(address)
     if (cause) {
-      const problems = [problemForRefusedLanAddress(address, containers, cause)]
+      const problems = [describeLanAddressRefusal(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
     const hostAddressOnLan = findHostAddressOnLan(this.#base, address)

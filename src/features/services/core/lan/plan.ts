@@ -112,7 +112,7 @@ export function buildPlanForLanAddress(
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
-    return cause ? problemForRefusedLanAddress(address, own, cause) : []
+    return cause ? describeLanAddressRefusal(address, own, cause) : []
   })
   const candidacy =
     hostAddressOnLan && forwards.length > 0
@@ -128,7 +128,7 @@ export function buildPlanForLanAddress(
   return { address, requests, forwards, candidacy, problems }
 }
 
-export const problemForRefusedLanAddress = (
+export const describeLanAddressRefusal = (
   address: Address,
   [container]: readonly LocalServiceContainer[],
   cause: string,

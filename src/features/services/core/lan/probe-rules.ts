@@ -28,12 +28,12 @@ export interface ProbedLanAddress {
   readonly isMuted: boolean
 }
 
-export type MacAddressSetKind = 'claims' | 'callers'
+export type NeighbourRole = 'claims' | 'callers'
 
 /** How long the nftables sets remember a MAC address after its last packet. */
 export const macAddressTtlMs = 10_000
 
-export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: Address): string =>
+export const nameOfMacAddressSet = (kind: NeighbourRole, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
 
 /**
@@ -139,13 +139,13 @@ const matchInterface = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
 const recordMacStatement = (
-  kind: MacAddressSetKind,
+  kind: NeighbourRole,
   { address }: ProbedLanAddress,
   mac = 'ether saddr',
 ): string => `update @${nameOfMacAddressSet(kind, address)} { ${mac} }`
 
 const macAddressSets = (
-  kind: MacAddressSetKind,
+  kind: NeighbourRole,
   all: readonly ProbedLanAddress[],
 ): NftTableObjects['sets'] =>
   all.map(({ address }) => ({

@@ -11,10 +11,10 @@ import type { AgentContext } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
-  graceSecondsForEmptyService,
   type LanAddressRequest,
   type OfferToHoldLanAddress,
   type ServiceListing,
+  serviceRestartGraceSeconds,
 } from '../listing.ts'
 import { lanAddressLifetimeMs } from './election.ts'
 import type { LanAddressRequester } from './sharing.ts'
@@ -87,7 +87,7 @@ export class RequestsForLanAddresses {
 
   /** True unless the node has been down for so long that other services may take its floating IP addresses. */
   keepsPriority(node: NodeId): boolean {
-    return !this.#isDownFor(node, 1_000 * graceSecondsForEmptyService)
+    return !this.#isDownFor(node, 1_000 * serviceRestartGraceSeconds)
   }
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {
