@@ -30,8 +30,8 @@ async function startAgent(args: readonly string[], loadFeatures: FeatureLoader):
     return 1
   }
   const { runAgentCommand } = await import('./daemon/agent-command.ts')
-  // By the time `runAgentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below, so
-  // that handles left open by libraries cannot keep the process alive.
+  // By the time `runAgentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below,
+  // so that handles left open by libraries cannot keep the process alive.
   const outcome = await runAgentCommand(args, stop, loadFeatures)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {

@@ -88,7 +88,10 @@ export class ChaosHost extends AgentHost {
     return owned.filter(({ dst }) => dst !== chaosAddressPool)
   }
 
-  /** Resolves with the agent's status once it has converged, or after `convergeTimeoutMs`. Rejects if the agent never responds. */
+  /**
+   * Resolves with the agent's status once it has converged, or after `convergeTimeoutMs`. Rejects if the agent never
+   * responds.
+   */
   waitForConvergence(): Promise<StatusResponse> {
     const request = { wait: true, timeoutMs: convergeTimeoutMs }
     const ask = () =>

@@ -25,7 +25,8 @@ export interface PostAttackObservations {
 export interface AttackCase {
   readonly name: string
   /**
-   * The name of a shared test cluster. Cases with the same `sharedCluster` run one after the other against the same agents.
+   * The name of a shared test cluster. Cases with the same `sharedCluster` run one after the other against the same
+   * agents.
    */
   readonly sharedCluster?: string
   /** Describes the guarantee that this case tests. */

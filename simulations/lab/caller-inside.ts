@@ -1,6 +1,6 @@
 /**
- * The child process of connectivity-tester.ts. It echoes on the ports given as arguments, and makes the connections that each input
- * line requests.
+ * The child process of connectivity-tester.ts. It echoes on the ports given as arguments, and makes the connections
+ * that each input line requests.
  */
 
 import { createSocket } from 'node:dgram'

@@ -8,8 +8,8 @@ import { isRunning, stopProcess } from './programs.ts'
 const readyTimeoutMs = 120_000
 
 /**
- * Starts a daemon by running nsenter with the arguments `args`. Resolves once the daemon has logged the text `readyText`,
- * or rejects with the end of its log if it never does.
+ * Starts a daemon by running nsenter with the arguments `args`. Resolves once the daemon has logged the text
+ * `readyText`, or rejects with the end of its log if it never does.
  */
 export async function startDaemon(
   args: readonly string[],

@@ -20,8 +20,8 @@ export class PortForwarder {
   }
 
   /**
-   * Starts forwarding connections from 127.0.0.1:`listenPort` to `port` inside the network namespace. If `listenPort` is 0,
-   * listens on any free port.
+   * Starts forwarding connections from 127.0.0.1:`listenPort` to `port` inside the network namespace. If `listenPort`
+   * is 0, listens on any free port.
    */
   static async start(namespace: string, port: number, listenPort = 0): Promise<PortForwarder> {
     const words = ['netns', 'exec', namespace, process.execPath, childScript, `${port}`]

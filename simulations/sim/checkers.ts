@@ -246,7 +246,10 @@ export function checkClaimWasLostFairly(
 const isConfirmed = (claim: SubnetClaim, { text }: Prefix): boolean =>
   claim.state === 'confirmed' && claim.prefix.text === text
 
-/** Checks that every host still has the subnet listed in `expectedSubnets`, and that all other hosts route that subnet to it. */
+/**
+ * Checks that every host still has the subnet listed in `expectedSubnets`, and that all other hosts route that subnet
+ * to it.
+ */
 export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   expectedSubnets: ReadonlyMap<NodeId, Prefix>,

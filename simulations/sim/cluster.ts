@@ -362,8 +362,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * Moves the host to another network location, such as behind a different NAT. `addresses` holds its new addresses, and
-   * defaults to unused ones.
+   * Moves the host to another network location, such as behind a different NAT. `addresses` holds its new addresses,
+   * and defaults to unused ones.
    */
   relocate(host: SimulatedHost, location: NetworkLocation, addresses?: readonly Address[]): void {
     host.location = location

@@ -7,7 +7,9 @@ export class PublishedRecordsPerPartition {
   readonly #isIgnored: (body: RecordOrTombstone) => boolean
   #byGroup = new Map<number, PublishedRecords>()
 
-  /** `isIgnored` returns true for the node records and tombstones to ignore, such as those with a revoked certificate. */
+  /**
+   * `isIgnored` returns true for the node records and tombstones to ignore, such as those with a revoked certificate.
+   */
   constructor(isIgnored: (body: RecordOrTombstone) => boolean) {
     this.#isIgnored = isIgnored
   }

@@ -426,7 +426,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Closes `transport`'s end of the connection. If the peer is reachable, its end closes too, after the network latency.
+   * Closes `transport`'s end of the connection. If the peer is reachable, its end closes too, after the network
+   * latency.
    */
   #closeConnection(
     transport: SimulatedTransport,

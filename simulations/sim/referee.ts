@@ -65,7 +65,9 @@ const drainMs = 10_000
 const quietMs = 60_000
 /** The time within which a node must learn whether its peers have the same state digest. */
 const digestAgreementMs = 3_000
-/** How often `expectStableSubnets` pauses the simulation to check invariants, such as that every host keeps its subnet. */
+/**
+ * How often `expectStableSubnets` pauses the simulation to check invariants, such as that every host keeps its subnet.
+ */
 const checkIntervalMs = 500
 
 export interface InvariantMonitorDeps {

@@ -321,8 +321,7 @@ function runInsiderAttacks(cluster: SimulatedCluster): void {
       cluster.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // If a host is down (`absent`), wait only 8 s before restarting it. After a longer outage, the other nodes could
-    // evict it.
+    // If a host is down (`absent`), restart it soon. After a long outage, any member would be allowed to evict it.
     cluster.monitor.expectStableSubnets(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     cluster.start([absent], 0)

@@ -30,7 +30,8 @@ export interface RandomFault {
   readonly atMs: Millis
   readonly durationMs: Millis
   /**
-   * Random numbers in [0, 1). `firstHostPosition` selects the first affected host, and `affectedFraction` determines how many are affected.
+   * Random numbers in [0, 1). `firstHostPosition` selects the first affected host, and `affectedFraction` determines
+   * how many are affected.
    */
   readonly firstHostPosition: number
   readonly affectedFraction: number

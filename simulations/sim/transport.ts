@@ -214,8 +214,8 @@ export class SimulatedTransport {
   }
 
   /**
-   * Adds connections to the gossip mesh until it has `meshPeersMin`. Unlike gossipsub, the simulation never prunes the mesh
-   * or advertises messages outside it.
+   * Adds connections to the gossip mesh until it has `meshPeersMin`. Unlike gossipsub, the simulation never prunes the
+   * mesh or advertises messages outside it.
    */
   #fillGossipMesh(): void {
     const lacking = meshPeersMin - this.mesh().length
@@ -282,8 +282,8 @@ export class SimulatedTransport {
   }
 
   /**
-   * Passes new gossip to the agent. With `allowDuplicate`, a duplicate is delivered too, as happens after gossipsub's cache is
-   * reset.
+   * Passes new gossip to the agent. With `allowDuplicate`, a duplicate is delivered too, as happens after gossipsub's
+   * cache is reset.
    */
   receive(gossip: GossipMessage & { readonly allowDuplicate: boolean }, now: Millis): void {
     if (!this.markSeen(gossip.entry.hash, now) && !gossip.allowDuplicate) return

@@ -93,8 +93,8 @@ export async function connectApi(
 }
 
 /**
- * Connects to the agent, runs `useClient` and disconnects. Returns the result of `useClient`, or the ApiError if the agent
- * refused or could not be reached.
+ * Connects to the agent, runs `useClient` and disconnects. Returns the result of `useClient`, or the ApiError if the
+ * agent refused or could not be reached.
  */
 export async function withApiClient<T>(
   socket: string,

@@ -209,8 +209,8 @@ function blocksRouteTo(problem: Problem, node: NodeId | undefined): boolean {
 }
 
 /**
- * Describes how the kernel routes packets to an address. If `shouldProbeNeighbour` returns true, also tests whether the next hop
- * answers ARP/NDP.
+ * Describes how the kernel routes packets to an address. If `shouldProbeNeighbour` returns true, also tests whether
+ * the next hop answers ARP/NDP.
  */
 export async function describeKernelRouteLookup(
   inspector: HostInspector,

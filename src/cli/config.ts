@@ -41,8 +41,8 @@ export async function showConfig(args: readonly string[], features: CliFeatures)
 }
 
 /**
- * Loads the settings. If they are invalid, prints the problems and returns undefined. `commandFlags` lists the command's own
- * flags, which are not settings.
+ * Loads the settings. If they are invalid, prints the problems and returns undefined. `commandFlags` lists the
+ * command's own flags, which are not settings.
  */
 export function loadConfigOrReport(
   args: readonly string[],

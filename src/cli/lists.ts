@@ -128,7 +128,10 @@ const pathColumns: readonly TableColumn<PathInfo & { readonly name: string }>[] 
   },
 ]
 
-/** Explains why routes are missing from the kernel. Lists at most `maxReasonsShown`, so that the output fits one screen. */
+/**
+ * Explains why routes are missing from the kernel. Lists at most `maxReasonsShown`, so that the output fits one
+ * screen.
+ */
 function formatMissingRouteReasons(all: readonly RouteInfo[]): string[] {
   const wrong = all.filter(({ reason }) => reason !== '')
   if (wrong.length === 0) return []

@@ -20,8 +20,8 @@ export interface ContainerNetworkParameters {
 }
 
 /**
- * Calls `callback` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
- * code.
+ * Calls `callback` with the network's parameters, or prints why the network cannot be created on this host. Returns
+ * the exit code.
  */
 export async function withContainerNetworkParameters(
   name: string,

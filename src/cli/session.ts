@@ -33,8 +33,8 @@ export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, '
   args.includes('--json') ? { json: true } : {}
 
 /**
- * Connects to the agent and calls `useClient`, printing any failure as one line or as JSON. If no agent is running, retries
- * for up to `waitMs`. `useClient` receives the remaining time.
+ * Connects to the agent and calls `useClient`, printing any failure as one line or as JSON. If no agent is running,
+ * retries for up to `waitMs`. `useClient` receives the remaining time.
  */
 export async function withAgentClient(
   options: CommonOptions,

@@ -169,7 +169,8 @@ export async function withSettingsLock<T>(socket: string, change: () => Promise<
 export const temporaryFilePathOf = (path: string): string => `${path}.draft`
 
 /**
- * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its target.
+ * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its
+ * target.
  */
 export async function rewriteFile(
   path: string,

@@ -33,7 +33,9 @@ export type ConfigResult =
   | ({ readonly ok: true } & LoadedConfig)
   | { readonly ok: false; readonly problems: readonly ConfigProblem[] }
 
-/** Loads and validates the configuration. `commandFlags` lists the caller's own boolean flags, which are ignored here. */
+/**
+ * Loads and validates the configuration. `commandFlags` lists the caller's own boolean flags, which are ignored here.
+ */
 export function loadConfig(input: {
   readonly schema: SettingsSchema
   readonly args: readonly string[]
@@ -90,8 +92,8 @@ export function loadConfig(input: {
   const config = deepFreeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, previousPools),
-    // A staged setting waits until all hosts are ready for it. Staging applies only to values from the same source.
-    // For example, the settings file cannot delay a value that is given as a flag.
+    // `staged` lists the settings that wait until all hosts are ready. A `staged` list in the settings file applies
+    // only to values in that file. The same goes for flags and for the environment.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

@@ -1,6 +1,6 @@
 /**
- * The interface through which an optional feature plugs a component (a `FeatureStateMachine`) into the core. That component
- * must follow the same rules as the core's own components.
+ * The interface through which an optional feature plugs a component (a `FeatureStateMachine`) into the core. That
+ * component must follow the same rules as the core's own components.
  */
 
 import type { Ipam } from './addresses/ipam.ts'

@@ -63,8 +63,8 @@ export type SyncMessage =
       readonly want: readonly string[]
       readonly last: boolean
       /**
-       * True if the sender is relaying records to or from a joining node. While it does, the receiver stays up to
-       * date, and can postpone opening more connections.
+       * True if the sender is relaying records because some node is joining. The receiver then gets all news from the
+       * sender, so it need not hurry to connect to more peers.
        */
       readonly isSponsored?: true
     }

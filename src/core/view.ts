@@ -93,7 +93,10 @@ export interface IpamView {
   readonly reusedEarly: number
 }
 
-/** Address usage in one subnet. The counts below, plus the unused addresses in reserved ranges, add up to `size`. */
+/**
+ * Address usage in one subnet. `resting` counts the addresses that were released and not yet reused. The counts, plus
+ * the unused addresses in reserved ranges, add up to `size`.
+ */
 export interface SubnetView {
   readonly prefix: Prefix
   readonly gateway: Address

@@ -402,9 +402,7 @@ function decodeKeptAddresses(value: unknown, parseCache: AddressParseCache): Pac
   return expectTotalSizeAtMost(all, recordLimits.keptBytes)
 }
 
-/**
- * Decodes the record's `awarded` field: the addresses in the node's subnet that the subnet's previous owners may keep.
- */
+/** Decodes the record's `awarded` field, which says who owns each address in a subnet that has changed owner. */
 function decodeOwnershipDecisions(
   value: unknown,
   parseCache: AddressParseCache,

@@ -343,8 +343,8 @@ export const packSignedEntryWithTtl = ({ entry, remainMs }: SignedEntryWithTtl):
 ]
 
 /**
- * The inverse of `packSignedEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
- * undefined if the pair is well formed but the record or tombstone in it cannot be decoded.
+ * The inverse of `packSignedEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair.
+ * Returns undefined if the pair is well formed but the record or tombstone in it cannot be decoded.
  */
 export function decodeSignedEntryWithTtl(
   value: unknown,

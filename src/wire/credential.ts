@@ -1,4 +1,7 @@
-/** Encodes the operator's credentials as bytes and text: certificates, revocations and join tokens. Reading never throws. */
+/**
+ * Encodes the operator's credentials as bytes and text: certificates, revocations and join tokens. Reading never
+ * throws.
+ */
 
 import { sign } from 'node:crypto'
 import {
@@ -78,8 +81,8 @@ export function signCertificateWithJoinToken(
 }
 
 /**
- * Creates a caching verifier for credentials. It accepts those signed by one of the `operatorKeys` (32-byte public keys),
- * or by any key if the list is empty.
+ * Creates a caching verifier for credentials. It accepts those signed by one of the `operatorKeys` (32-byte public
+ * keys), or by any key if the list is empty.
  */
 export function createCredentialVerifier(operatorKeys: readonly Uint8Array[]): CredentialVerifier {
   const isOperator = (key: Uint8Array): boolean =>

@@ -12,8 +12,8 @@ const scalarTypes: Readonly<Record<string, string>> = {
 }
 
 /**
- * Generates TypeScript types from a .proto file. Set `isFeature` if the file belongs to a feature, and so adds calls and
- * status fields to the base API.
+ * Generates TypeScript types from a .proto file. Set `isFeature` if the file belongs to a feature, and so adds calls
+ * and status fields to the base API.
  */
 export function generateMessageTypes(
   path: string,

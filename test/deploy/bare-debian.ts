@@ -58,8 +58,8 @@ export class MinimalDebianRootfs {
   }
 
   /**
-   * Unpacks a complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in this
-   * machine's packages.
+   * Unpacks a complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in
+   * this machine's packages.
    */
   static async unpack(root: string, archive: string): Promise<MinimalDebianRootfs> {
     await mkdir(root, { recursive: true })

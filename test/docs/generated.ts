@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 
 /**
- * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `expected`. `markerSuffix` is the suffix that
- * identifies the pair of markers.
+ * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `expected`. `markerSuffix` is the
+ * suffix that identifies the pair of markers.
  */
 export function assertGeneratedSectionIsCurrent(
   path: URL,

@@ -1,8 +1,8 @@
 /** Finds commands, scripts and links in Markdown. */
 
 /**
- * Finds the starling commands in a Markdown text. `inCodeBlocks` holds those in code blocks, including within pipelines.
- * `inInlineCode` holds those in inline code.
+ * Finds the starling commands in a Markdown text. `inCodeBlocks` holds those in code blocks, including within
+ * pipelines. `inInlineCode` holds those in inline code.
  */
 export function commandsIn(text: string): {
   readonly inCodeBlocks: readonly string[]

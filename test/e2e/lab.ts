@@ -99,8 +99,8 @@ export const addressesLeasedTo = async (host: LabHost, id: string): Promise<stri
   (await fetchLeases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
 /**
- * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `usedAddresses` lists the addresses in use,
- * which are allocated at random.
+ * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `usedAddresses` lists the addresses
+ * in use, which are allocated at random.
  */
 export function findUnusedSlash24(subnet: string, usedAddresses: string): string {
   const [first, second, third] = subnet.split('.')

@@ -69,8 +69,8 @@ export const containerIpv4Address = (
   eventually(machine, `${execPrefix} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /**
- * Runs the setup command `setupCommand`, which prints a `starling agent` command for the user to run. Then runs the printed
- * command, as a user would on a host without systemd.
+ * Runs the setup command `setupCommand`, which prints a `starling agent` command for the user to run. Then runs the
+ * printed command, as a user would on a host without systemd.
  */
 export async function runSetupAndStartAgent(
   machine: IsolatedMachine,

@@ -62,8 +62,8 @@ export class FakeUnprovisionedMachine {
   }
 
   /**
-   * Runs one of the project's scripts in a new mount namespace that hides the installed programs. `nodeFlags` are passed
-   * to Node, and `args` to the script.
+   * Runs one of the project's scripts in a new mount namespace that hides the installed programs. `nodeFlags` are
+   * passed to Node, and `args` to the script.
    */
   start(
     file: string,

@@ -14,8 +14,8 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 interface ClusterLayout {
   readonly nodes: number
   /**
-   * The number of hosts without NAT. The remaining hosts are spread over three LANs behind NAT. If `publicHostCount` is omitted,
-   * all hosts are behind one router.
+   * The number of hosts without NAT. The remaining hosts are spread over three LANs behind NAT. If `publicHostCount`
+   * is omitted, all hosts are behind one router.
    */
   readonly publicHostCount?: number
 }

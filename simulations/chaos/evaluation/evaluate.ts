@@ -154,8 +154,8 @@ function checkRecovery(lines: readonly ChaosLogLine[], schedule: ChaosSchedule):
 }
 
 /**
- * Returns how long the cluster may take to recover from the round of faults with this `roundNumber`. Each fault has its own
- * time limit, and the longest applies.
+ * Returns how long the cluster may take to recover from the round of faults with this `roundNumber`. Each fault has
+ * its own time limit, and the longest applies.
  */
 export function recoveryDeadlineMsOf({ rounds }: ChaosSchedule, roundNumber: number): Millis {
   const faults = rounds.find((round) => round.number === roundNumber)?.faults ?? []

@@ -40,8 +40,8 @@ export function checkEchoLosses(
 }
 
 /**
- * Compares a log entry about lost echo packets with the injected faults. `unexplained` is the number of losses that remain
- * unexplained. `excusedBy` is the fault that explains the other losses.
+ * Compares a log entry about lost echo packets with the injected faults. `unexplained` is the number of losses that
+ * remain unexplained. `excusedBy` is the fault that explains the other losses.
  */
 function classifyLoss(
   line: LossLine,

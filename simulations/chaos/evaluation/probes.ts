@@ -80,8 +80,8 @@ function mayBeRateLimited(
 }
 
 /**
- * Finds probes to a dead host that timed out instead of getting an ICMP error. Returns the faults that had killed the
- * host. Skips a fault if the sender had no chance to learn of the death.
+ * Returns the faults because of which these probes should have got an ICMP error, instead of timing out. A fault
+ * counts if it killed the target host, and the sender had time to learn of that.
  */
 function faultsKeepingTargetDead(
   { from, to, firstMs, lastMs, count }: LostProbeLine,

@@ -175,8 +175,8 @@ const testRoutesOf = (subnet: string): string[] =>
   ['.0/32', '.1/32'].map((end) => subnet.replace(/\.0\/22$/, end))
 
 /**
- * True for a /32 route into one of the subnets that hosts have given up (`formerSubnets`). Such a route is legitimate, because
- * containers keep their addresses when their host gets another subnet.
+ * True for a /32 route into one of the subnets that hosts have given up (`formerSubnets`). Such a route is legitimate,
+ * because containers keep their addresses when their host gets another subnet.
  */
 function isRetainedAddressRoute(destination: string, formerSubnets: readonly string[]): boolean {
   const kept = parsePrefix(destination)

@@ -17,8 +17,8 @@ export interface FaultTargets {
 export type FaultRepairFunction = () => Promise<EvidenceThatFaultTookEffect>
 
 /**
- * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with `FaultNotApplicable` if
- * the fault cannot apply.
+ * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with
+ * `FaultNotApplicable` if the fault cannot apply.
  */
 export type FaultInjector = (victims: FaultTargets) => Promise<FaultRepairFunction>
 

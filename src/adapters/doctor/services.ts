@@ -93,7 +93,8 @@ export async function readDockerFacts(
 }
 
 /**
- * Checks whether the program `name` is running. `runtimePath` is the path of a file that the program creates when it runs.
+ * Checks whether the program `name` is running. `runtimePath` is the path of a file that the program creates when it
+ * runs.
  */
 async function checkIsRunning(runtimePath: string, name: string): Promise<HostFact<boolean>> {
   if (existsSync(runtimePath)) return knownFact(true)

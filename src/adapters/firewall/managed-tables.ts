@@ -117,8 +117,8 @@ export class ManagedNftTables {
         entry.presumedOwnSets = sets
         continue
       }
-      // Another program has changed the table, so mark the affected sets as altered. Include the sets of the commit
-      // that we assumed was ours, in case that assumption was wrong.
+      // Another program has changed the table, so mark the affected sets as altered. If it did so during our own
+      // write, we cannot tell the two commits apart, so mark the sets of both.
       entry.table.markAltered([...sets, ...entry.presumedOwnSets])
       this.#deps.onRepairNeeded()
     }

@@ -140,8 +140,8 @@ export class NftAcceptRuleInstaller {
   /**
    * Removes the chains that we added through nft. Rejects with a ProgramError on failure.
    *
-   * Also removes a chain that we added through iptables, if iptables can no longer read its table. `iptablesTables` lists the
-   * tables that iptables can read.
+   * Also removes a chain that we added through iptables, if iptables can no longer read its table. `iptablesTables`
+   * lists the tables that iptables can read.
    */
   async remove(iptablesTables: IptablesTableNames): Promise<void> {
     this.#jumpingChainsByTable.clear()

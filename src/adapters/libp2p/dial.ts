@@ -199,8 +199,8 @@ export class Dialler {
     let answered = false
     let isLate = false
     let cancel = (): void => undefined
-    // Start the `connectTimeoutMs` timeout only when the TCP connection attempt begins. Otherwise a busy process could use up
-    // the whole timeout before it has even tried to connect.
+    // Start the `connectTimeoutMs` timeout only when the TCP connection attempt begins. Otherwise a busy process could
+    // use up the whole timeout before it has even tried to connect.
     const connects = () => {
       cancel()
       const dueAt = clock.now() + connectTimeoutMs

@@ -20,8 +20,8 @@ export type MessageProcessingSteps = Iterator<number, void>
  */
 export const entriesPerEventLoopTurn = 4
 /**
- * For every this many ms spent waiting for the event loop, the inbox may process one record. After a wait of 100 ms,
- * for example, it processes 50. This lets a busy host catch up.
+ * The inbox earns the right to process one record per this interval of waiting. After a wait of 100 ms, for example,
+ * it processes 50. This lets a busy host catch up.
  */
 const pauseMsPerEntry = 2
 /**

@@ -104,8 +104,8 @@ export class SeedDialler implements RedialTask {
   #dialIfNeeded(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
     const lastPeer = this.#peerByAddress.get(ip)
-    // Do this cheap check before calling `isOwnAddress`. `isOwnAddress` lists all interfaces, which blocks the event loop on a host
-    // with many containers.
+    // Do this cheap check before calling `isOwnAddress`. `isOwnAddress` lists all interfaces, which blocks the event
+    // loop on a host with many containers.
     if (lastPeer && !this.#deps.needsConnection(lastPeer))
       return { type: 'connected', peer: lastPeer }
     if (this.#deps.isOwnAddress(ip, port)) return { type: 'self' }

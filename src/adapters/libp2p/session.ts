@@ -271,8 +271,8 @@ export async function openTransportSession(
         // different address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // If we were already connected, the probe's new connection is redundant, so close one of the two. Otherwise
-        // keep it. The peer may be dialling us too, and if each side closed a different connection, none would remain.
+        // Close a redundant connection only if we were connected before the probe. When two nodes first dial each
+        // other at the same time, each might close a different connection, leaving none.
         else if (answer.type === 'connected' && hadLink) links.handleProbeConnection(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

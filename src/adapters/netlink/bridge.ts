@@ -270,8 +270,8 @@ function obsoleteAddresses(
 }
 
 /**
- * Computes which proxy NDP entries to add and remove, given the current entries in `current`. Other programs' entries are
- * never removed.
+ * Computes which proxy NDP entries to add and remove, given the current entries in `current`. Other programs' entries
+ * are never removed.
  */
 function proxyChanges(
   current: readonly DecodedNeighbourMessage[],

@@ -30,7 +30,10 @@ export interface LinkEditor
   /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
   readonly sysctls: SysctlAccess
-  /** Applies an edit. Rejects with a NetlinkError whose message starts with `errorPrefix`, or with a `MissingModuleError`. */
+  /**
+   * Applies an edit. Rejects with a NetlinkError whose message starts with `errorPrefix`, or with a
+   * `MissingModuleError`.
+   */
   write(errorPrefix: string, edit: LinkEdit): Promise<void>
 }
 

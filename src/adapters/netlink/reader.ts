@@ -240,8 +240,8 @@ export class KernelReader {
   }
 
   /**
-   * Sends a netlink dump request of the given `type` for IPv4 and then for IPv6, and joins the results. `headerWords` holds
-   * the 32-bit words that follow the address family in the request header.
+   * Sends a netlink dump request of the given `type` for IPv4 and then for IPv6, and joins the results. `headerWords`
+   * holds the 32-bit words that follow the address family in the request header.
    */
   async #dumpBothFamilies<T>(
     type: number,

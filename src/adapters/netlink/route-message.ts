@@ -63,7 +63,9 @@ export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage
   return decodeRouteFields(message, family)
 }
 
-/** Decodes the response to a route lookup. Unlike `decodeRouteMessage`, it accepts cloned routes and every route type. */
+/**
+ * Decodes the response to a route lookup. Unlike `decodeRouteMessage`, it accepts cloned routes and every route type.
+ */
 export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.netlinkHeaderLength

@@ -1,6 +1,6 @@
 /**
- * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `netfilterSocketProtocol`
- * socket.
+ * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a
+ * `netfilterSocketProtocol` socket.
  */
 
 import { dumpObjects } from './dump.ts'

@@ -90,8 +90,8 @@ export class NetlinkRequestSocket {
   }
 
   /**
-   * Sends one request. If the kernel returns an error, rejects with a NetlinkError. The `errorPrefix` argument becomes the
-   * start of the error message.
+   * Sends one request. If the kernel returns an error, rejects with a NetlinkError. The `errorPrefix` argument becomes
+   * the start of the error message.
    */
   async requestOrThrow(errorPrefix: string, write: NetlinkRequestEncoder): Promise<void> {
     let failure: string | undefined

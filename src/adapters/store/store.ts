@@ -82,8 +82,8 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const record = unframed.ok
       ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
       : undefined
-    // The node has never had containers if none of its subnets is marked `used`. That mark is reliable only if the
-    // agent managed the bridge, and only such an agent has a `probePort`.
+    // We know that the node never had containers if the agent managed its bridge (`probePort` is set), and none of its
+    // subnets is marked `used`.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !hasCachedPeers(directory)) ? [] : record.pools
   } catch {

@@ -10,8 +10,8 @@ import type { Telemetry, TimestampedLogNote } from '../../ports/telemetry.ts'
 export type LogNoteBroadcaster = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
- * Forwards each log event to all sinks and listeners. If a listener throws, the error goes to `onListenerError`, and the
- * other listeners still get the event.
+ * Forwards each log event to all sinks and listeners. If a listener throws, the error goes to `onListenerError`, and
+ * the other listeners still get the event.
  */
 export function createLogNoteBroadcaster(
   sinks: readonly Telemetry[],

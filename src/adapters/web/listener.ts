@@ -31,8 +31,8 @@ export class HttpListenError extends CodedError<'listener-unusable'> {
 }
 
 /**
- * Starts the server, which passes only GET and HEAD requests to `handleRequest`. `flag` is the setting to mention in errors.
- * Rejects with a HttpListenError if it cannot listen.
+ * Starts the server, which passes only GET and HEAD requests to `handleRequest`. `flag` is the setting to mention in
+ * errors. Rejects with a HttpListenError if it cannot listen.
  */
 export async function startHttpServer(
   { host, port, names, tls }: WebEndpoint,

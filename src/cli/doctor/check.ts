@@ -50,7 +50,8 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
 }
 
 /**
- * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gatherExtraFacts`.
+ * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of
+ * `gatherExtraFacts`.
  */
 export interface FeatureChecks {
   readonly checks?: readonly DoctorCheck[]

@@ -71,8 +71,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         { force: usesStarlingBridge(config) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
-      // `unconfirmed` means that no peer acknowledged the departure. Older agents never set it, so false must not
-      // overwrite our own finding.
+      // `unconfirmed` means that no peer acknowledged the departure. Use `||=`, because older agents always leave it
+      // false.
       isUnconfirmed ||= leaveResponse.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')

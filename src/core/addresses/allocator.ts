@@ -67,8 +67,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Reserves the addresses that a request still needs. `existingLeases` lists the leases that the container already has. A
-   * refused request reserves nothing.
+   * Reserves the addresses that a request still needs. `existingLeases` lists the leases that the container already
+   * has. A refused request reserves nothing.
    */
   reserveAddresses(
     request: LeaseRequest,

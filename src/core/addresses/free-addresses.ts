@@ -15,8 +15,8 @@ import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 const releasedAddressesMax = 65_536
 
 /**
- * An address that was chosen for a new lease. If the address was used before, `lastRelease` holds its previous lease and the
- * time of its release.
+ * An address that was chosen for a new lease. If the address was used before, `lastRelease` holds its previous lease
+ * and the time of its release.
  */
 export interface AllocatedAddress {
   readonly address: Address

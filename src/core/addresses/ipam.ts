@@ -38,8 +38,8 @@ import {
 } from './lease-writes.ts'
 
 /**
- * If an address goes to a different container within this time of its release, it is counted in `#earlyReuseCount`. Early
- * reuse is risky, because other hosts may still send packets meant for the previous container.
+ * If an address goes to a different container within this time of its release, it is counted in `#earlyReuseCount`.
+ * Early reuse is risky, because other hosts may still send packets meant for the previous container.
  */
 const earlyReuseWindowMs = 60_000
 /**
@@ -117,8 +117,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. Empty until the lease file has been written. Otherwise, after a
-   * crash, the missing file would look like data loss.
+   * The subnets that have at least one address in use. Empty until the lease file exists, because at startup, a used
+   * subnet without a lease file is treated as data loss.
    */
   get subnetsInUse(): readonly Prefix[] {
     if (!this.#hasStored) return []
@@ -149,8 +149,8 @@ export class Ipam {
   }
 
   /**
-   * Releases all addresses of a container's interface. If `onlyAddress` is set, releases just that address. Replies once any
-   * disk write has finished.
+   * Releases all addresses of a container's interface. If `onlyAddress` is set, releases just that address. Replies
+   * once any disk write has finished.
    */
   release(id: number, attachment: ContainerAttachment, onlyAddress: Address | undefined): void {
     const writes = this.#writes
@@ -170,8 +170,8 @@ export class Ipam {
   }
 
   /**
-   * Rebuilds the leases after they were lost. `addressesInUse` lists all addresses in use, and each gets a new lease. Addresses
-   * that cannot be granted are skipped.
+   * Rebuilds the leases after they were lost. `addressesInUse` lists all addresses in use, and each gets a new lease.
+   * Addresses that cannot be granted are skipped.
    */
   rebuildLeases(id: number, addressesInUse: readonly AddressInUse[]): void {
     if (this.allocator.activeSubnets.length === 0)

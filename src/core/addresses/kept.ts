@@ -162,8 +162,8 @@ export class FormerSubnetTracker {
       ? ipam.leasesInLostSubnets(this.#claimedSubnets)
       : []
     if (leasesInLostSubnets.length + before.leases.length + before.packedLists.length === 0) return
-    // Do not rebuild the address lists if the leases in subnets that this node has lost (`leasesInLostSubnets`) are unchanged. This
-    // is the common case, because most lease changes are in the current subnet.
+    // Do not rebuild the address lists if the leases in subnets that this node has lost (`leasesInLostSubnets`) are
+    // unchanged. This is the common case, because most lease changes are in the current subnet.
     if (!haveRecordsChanged && areSameLeases(leasesInLostSubnets, before.leases)) return
     const lists = packLeasesBySubnet(leasesInLostSubnets)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))

@@ -57,8 +57,8 @@ export class LeaseLeakDetector {
     this.#ipam = ipam
     this.#leakTimeoutMs = leakTimeoutMs
     this.#livenessProber = new LeaseLivenessProber(leakTimeoutMs, context.now)
-    // Wait a full `leakTimeoutMs` after startup before the first check for leaked addresses, so that the agent has time to
-    // observe the host.
+    // Wait a full `leakTimeoutMs` after startup before the first check for leaked addresses, so that the agent has
+    // time to observe the host.
     this.#nextCheckAt = context.now + leakTimeoutMs
     this.#timer = context.createTimer('leaks', () => context.wake('leases'))
   }
@@ -156,8 +156,8 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.leaseAt(address)
       if (!lease) return false
-      // We found the namespace's inode, but at a different path. The kernel reuses inodes. So if a live container has
-      // the same inode and interface name, this container must be gone.
+      // The namespace's inode exists at another path, so the kernel may have reused it. We know that it has if another
+      // live container has the same inode and interface name.
       if (life === 'elsewhere') return liveInterfaces.has(interfaceKeyOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }

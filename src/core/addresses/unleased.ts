@@ -69,8 +69,8 @@ export class UnleasedAddressScanner {
   }
 
   /**
-   * Starts looking for containers without a lease. `bridgeSubnets` lists the subnets that containers on the bridge may be
-   * using.
+   * Starts looking for containers without a lease. `bridgeSubnets` lists the subnets that containers on the bridge may
+   * be using.
    */
   start(bridgeSubnets: readonly Prefix[]): void {
     this.subnetsBeingSearched = bridgeSubnets.filter(

@@ -149,8 +149,8 @@ export class KeyRotation {
   isEntryLockedOut(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // A locked-out node must not be able to evict a member. Any other tombstone is harmless, whoever wrote it, and all
-    // nodes need it to agree on which prefixes are free.
+    // Check a tombstone's author only if it evicts a current member. Other tombstones are harmless, and all nodes need
+    // them to agree on which prefixes are free.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -196,8 +196,8 @@ export class KeyRotation {
   }
 
   /**
-   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record. `idOrName`
-   * is the node's id or name. Returns false if no absent node matches.
+   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record.
+   * `idOrName` is the node's id or name. Returns false if no absent node matches.
    */
   stopAwaitingAbsent(idOrName: string): boolean {
     const found = this.#absentAwaitedNodes.filter(
@@ -216,8 +216,8 @@ export class KeyRotation {
       this.#nodesWithoutNewKey.size > 0
     )
       return
-    // We know nothing about the remaining nodes, so rely on our peers. If any peer has finished the key rotation, then
-    // all nodes have switched.
+    // We have no records of the nodes that we are still waiting for. But if any peer has finished the key rotation,
+    // they must all have switched.
     const hasAnotherNodeFinished = this.#nodesDoneRotating.size > 0 && this.#context.isInSync
     if (this.#awaitedMembers.size > 0 && !hasAnotherNodeFinished) return
     this.#sharedKeyId = this.#keyring.key.id

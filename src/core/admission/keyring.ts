@@ -54,8 +54,8 @@ export interface NodeAwaitingNewKey {
 }
 
 /**
- * The length of a `keyedHashOfNodeId` in characters, which gives 48 bits. That is enough, because the hash depends on the
- * new cluster key: an attacker without the key cannot search offline for a node id with a matching hash.
+ * The length of a `keyedHashOfNodeId` in characters, which gives 48 bits. That is enough, because the hash depends on
+ * the new cluster key: an attacker without the key cannot search offline for a node id with a matching hash.
  */
 export const nodeIdHashLength = 8
 

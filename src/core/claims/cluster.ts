@@ -158,8 +158,8 @@ export class ClusterState implements PrefixOwnerLookup {
 
   /**
    * Re-evaluates the prefixes that several nodes claim. Time alone can change the winner, because a long-standing
-   * holder's protection against rival claims expires. Runs at most once per `contestCheckIntervalMs`, since many protections may
-   * expire close together.
+   * holder's protection against rival claims expires. Runs at most once per `contestCheckIntervalMs`, since many
+   * protections may expire close together.
    */
   recheckContestedPrefixes(): void {
     const { now } = this.#context

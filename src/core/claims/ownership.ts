@@ -220,8 +220,8 @@ export interface ClaimRankingRules {
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: ClaimWithOwner): boolean
   /**
-   * True if the node has held the prefix for a long time. A rival can then take the prefix only through a vote of the
-   * other nodes.
+   * True if the node has held the prefix for a long time. A rival then needs the other nodes' votes, or an assignment
+   * by the operator, to take the prefix.
    */
   isProtected(owned: ClaimWithOwner): boolean
   /**
@@ -232,12 +232,11 @@ export interface ClaimRankingRules {
 }
 
 /**
- * Ranks overlapping claims, and marks each as a winner or a loser.
+ * Ranks overlapping claims by the rules in `ClaimPrecedenceRule`, and marks each as a winner or a loser.
  *
- * Other nodes' votes count most. The claims' own fields, such as their timestamps, come next.
- *
- * One of those fields is a fencing token, which increases each time the prefix is released. A claim with a stale token
- * loses to a current one. An inflated token gives no advantage, so an attacker cannot exploit it.
+ * Each claim carries a fencing token, which increases whenever the prefix is released. A claim with a stale token
+ * ranks lower, but still wins if it has no rival. An inflated token gives no advantage, so an attacker cannot exploit
+ * it.
  *
  * `isTaken` tells whether a prefix already belongs to a claim outside `claims`.
  */

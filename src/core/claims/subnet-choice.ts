@@ -64,8 +64,8 @@ export class SubnetChooser {
    * Returns a free subnet, preferably one that was set aside for this node. Otherwise, leaves the first `skipCount`
    * free subnets to other nodes and takes the next.
    *
-   * Never picks a subnet that is reserved for another node. If possible, also avoids subnets that conflict with other
-   * nodes' networks or pools.
+   * Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that conflict
+   * with other nodes' networks or pools.
    */
   findFree(pool: Pool, skipCount: number): Prefix | undefined {
     for (const shareMax of exclusionShareLimits) {

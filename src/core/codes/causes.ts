@@ -4,8 +4,8 @@ import type { Problem, ProblemCode } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 
 /**
- * Rules that say which problem (`cause`) causes which other problems (`consequences`). If `mustShare` is set, both problems must
- * concern the same node. The broadest causes come first.
+ * Rules that say which problem (`cause`) causes which other problems (`consequences`). If `mustShare` is set, both
+ * problems must concern the same node. The broadest causes come first.
  */
 export const causalLinksBetweenProblems: readonly {
   readonly cause: ProblemCode

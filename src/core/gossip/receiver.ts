@@ -328,8 +328,8 @@ export function validateReceivedEntry(
   const ended = validateRecordClaims(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // Accept an eviction even if it is older than the node's current record. The node stays in the cluster. But the
-  // eviction also released the node's prefixes, and all nodes must learn of that.
+  // An eviction that is older than the node's current record cannot remove the node. Accept it anyway, because all
+  // nodes must learn which prefixes it released.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.

@@ -77,8 +77,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#buildSurveyRequest(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // `undecided` tells the reconciler to do nothing. That is right until the first check is requested, because checks
-    // only read the firewall and leave nothing to clean up.
+    // Until a check is requested, return `undecided`, which makes the reconciler skip this resource. A read-only check
+    // never needs cleaning up.
     return this.#wasDesired ? survey : 'undecided'
   }
 

@@ -112,8 +112,8 @@ export function createTunnelGuardResource(
     const sources = subnets()
     const announced = extraPrefixes()
     const untracked = survey.untrackedFamilies(tunnel.port)
-    // The tunnel's source NAT uses the bridge's addresses. Without a bridge, disable the NAT, because it would also
-    // hide spoofed addresses from containers.
+    // The tunnel's source NAT uses the bridge's addresses. Without a bridge, disable the NAT. We could not exempt
+    // containers from it, so their spoofed packets would get a valid source.
     const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
       const { allowedTunnelSenders } = paths
@@ -180,9 +180,9 @@ interface CacheInputs {
 }
 
 /**
- * Caches a computed value. It is recomputed immediately when local state (`localState`) changes. When other nodes' state
- * (`revision`) changes, it is recomputed at most once per `throttleMs`. That limit is lifted while a command is waiting
- * for the kernel to be updated.
+ * Caches a computed value. It is recomputed immediately when local state (`localState`) changes. When other nodes'
+ * state (`revision`) changes, it is recomputed at most once per `throttleMs`. That limit is lifted while a command is
+ * waiting for the kernel to be updated.
  */
 export function createThrottledCache<T>(
   context: AgentContext,

@@ -37,8 +37,8 @@ export class HostKernel {
   readonly #eventHandler: KernelEventHandler
   readonly #resyncTimer: Timer
   /**
-   * The revision of `router.reachablePrefixes` (the other nodes' prefixes that this host may route to) at the last firewall
-   * update.
+   * The revision of `router.reachablePrefixes` (the other nodes' prefixes that this host may route to) at the last
+   * firewall update.
    */
   #reachableRevision = 0
   #failedWrites = 0

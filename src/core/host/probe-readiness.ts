@@ -52,8 +52,8 @@ function canProbesPass(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // Just after a restart, we have not read WireGuard's `peers` yet. Assume that the peer is still configured. That
-    // cannot be so if we are trying a new endpoint.
+    // Just after a restart, we have not read WireGuard's `peers` yet. Assume that the peer is still configured, unless
+    // we are trying a new endpoint.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

@@ -266,8 +266,8 @@ export class Reconciler {
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     slot.wasPresent ||= slot.observed.state === 'present'
     resource.handleOutcome?.(value, outcome)
-    // The `handleOutcome` callback may have shortened the resource's check interval (`recheckMs`). If so, bring the next
-    // check forward.
+    // The `handleOutcome` callback may have shortened the resource's check interval (`recheckMs`). If so, bring the
+    // next check forward.
     if (value)
       slot.rewriteAt = Math.min(slot.rewriteAt, this.#context.now + (resource.recheckMs ?? never))
     this.#context.reportProblems(

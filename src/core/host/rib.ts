@@ -374,8 +374,8 @@ export class WantedFib {
    */
   reservedPrefixes: readonly Prefix[] = []
   /**
-   * True from startup until `reservedPrefixes` is first set, for example to the ranges used for service addresses. In the
-   * meantime, the agent keeps the routes that its previous run installed for reserved prefixes.
+   * True from startup until `reservedPrefixes` is first set, for example to the ranges used for service addresses. In
+   * the meantime, the agent keeps the routes that its previous run installed for reserved prefixes.
    */
   isAwaitingReserved = false
   readonly #config: CoreConfig

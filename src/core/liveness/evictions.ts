@@ -216,7 +216,7 @@ export class EvictionTracker {
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.ownFailureReports.length >= recordLimits.observed
-    // Only a node that is in sync may evict others. In particular, a node that has been purged may not.
+    // Only a node that is in sync may evict others. This also stops evictions after `starling purge`.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdueRecords() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),

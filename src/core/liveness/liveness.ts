@@ -2,9 +2,9 @@
  * Decides which nodes are alive, and updates routes and connections accordingly.
  *
  * This node probes its ring neighbours (watch.ts), and publishes failure reports in its record. The reports of all
- * nodes are combined into a state for each node (failure-reports.ts). A host that is reported as gone stays `suspect`, and
- * keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is reported itself,
- * it raises its incarnation, which cancels all reports about it.
+ * nodes are combined into a state for each node (failure-reports.ts). A host that is reported as gone stays `suspect`,
+ * and keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is reported
+ * itself, it raises its incarnation, which cancels all reports about it.
  */
 
 import { isLinkLocal } from '../ip/address.ts'

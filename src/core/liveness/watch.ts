@@ -68,7 +68,9 @@ interface ProbeTarget {
   dueAt: Millis
   isProbing: boolean
   failures: number
-  /** The kind of failure that the latest probe found. `matchingProbes` counts the consecutive probes with that result. */
+  /**
+   * The kind of failure that the latest probe found. `matchingProbes` counts the consecutive probes with that result.
+   */
   failureKind: NodeFailureState | undefined
   matchingProbes: number
   /**
@@ -338,7 +340,7 @@ export class RingFailureDetector {
       if (target.isProbing || target.dueAt > now) continue
       target.isProbing = true
       if (target.canDial) due.push(node)
-      // We cannot dial this node, so its host may well be up. Assume that only its agent has hung.
+      // We have no way to probe this node. Assume the milder failure: its host is up, but its agent has hung.
       else this.handleProbeResult(node, { type: 'hung' }, now)
     }
     return due
@@ -455,10 +457,11 @@ export class RingFailureDetector {
   }
 
   /**
-   * True if we should keep reporting a recovered node as down. The wait lasts `delayMs` from the first call.
+   * True if we should go on reporting a recovered or evicted node as down. We do so for `delayMs` after the first
+   * call.
    *
-   * A node that was cut off believes that the others have failed. The cluster ignores it while it counts as down,
-   * which gives it time to correct itself.
+   * A node that was cut off wrongly reports its neighbours as failed. Those reports are ignored while it counts as
+   * down.
    */
   #isTooSoonToWithdraw(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#withdrawReportAt.get(node) ?? now + delayMs

@@ -192,8 +192,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Sort the relays by both hosts' preference. On a tie, the higher node id wins: hosts normally prefer low ids, so a
-  // tie means that one of them has had trouble with the lower one.
+  // Sort the relays by their combined rank in both hosts' lists. Both lists start out in id order, so a tie means that
+  // one host has demoted the lower id as faulty. Prefer the higher id then.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

@@ -16,8 +16,8 @@ export class MtuSearch {
   largestAnswered: number
   readonly #ceiling: number
   /**
-   * How many more rounds of probes must confirm the MTU. A round confirms it if a probe of size `largestAnswered` is answered,
-   * but a probe one byte larger is not.
+   * How many more rounds of probes must confirm the MTU. A round confirms it if a probe of size `largestAnswered` is
+   * answered, but a probe one byte larger is not.
    */
   #confirmationsLeft = 1
   #isFirstRound = true

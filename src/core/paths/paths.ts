@@ -151,8 +151,8 @@ export class PathTable {
    * Chooses the source and destination addresses for probes. These are normally the addresses of the two hosts'
    * bridges.
    *
-   * During a subnet conflict, both bridges may have the same address. Probes then use each subnet's first address
-   * instead. That fallback works only through a tunnel or WireGuard.
+   * During a subnet conflict, both bridges may have the same address. Probes then use each subnet's network address
+   * instead, which requires a tunnel or WireGuard device.
    */
   chooseProbeAddresses(path: PathToPeer): void {
     const { host, underlayOf } = this.#deps
@@ -455,8 +455,8 @@ const acceptedTunnelEndpoints = ({ current, trial, previousCandidate }: PathToPe
   [current, trial, previousCandidate].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the address of the tunnel's remote end, or undefined if nothing is routed through the tunnel. (The route to
- * the remote end itself never is.)
+ * Returns the address of the tunnel's remote end, or undefined if no prefix is routed through the tunnel. A prefix
+ * that contains the remote end cannot be tunnelled.
  */
 function remoteEndpointOf({ current, prefixes }: PathToPeer): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

@@ -66,7 +66,7 @@ export interface PathTestMessage {
   readonly seenAt?: Address | undefined
   /**
    * True if both hosts' bridges have the same IP address, as can happen during a subnet conflict. Probes then use each
-   * subnet's first address instead.
+   * subnet's network address instead.
    */
   readonly sharesGateway?: boolean
   /** The original sender and the final receiver, if a relay forwards the message. */

@@ -3,8 +3,8 @@
  *
  * Each call of `flush` feeds changed paths into the schedule, starts the tests that are due, advances the running
  * tests, and passes their results to `PathTester`. A path has at most one test at a time, and scheduled tests start
- * only while fewer than `concurrentTestsMax` are running. While this agent is overloaded, no test starts and running tests are
- * postponed, so that local delays are not mistaken for packet loss.
+ * only while fewer than `concurrentTestsMax` are running. While this agent is overloaded, no test starts and running
+ * tests are postponed, so that local delays are not mistaken for packet loss.
  */
 
 import type { PeerProbeResult } from '../liveness/watch.ts'

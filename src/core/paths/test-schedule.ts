@@ -32,8 +32,8 @@ const activePathTestIntervalMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 const watchAfterUnansweredMs = 12_000
 const routineTestIntervalMs = 4_000
 /**
- * A change on one path triggers retests of others. Each path is retested at most this often, which limits the work
- * during a burst of changes.
+ * A change on one path triggers retests of others. During a burst of changes, the path to a connected peer is retested
+ * at most this often.
  */
 const retestIntervalMsMin = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }

@@ -155,8 +155,8 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one of the two hosts reports being behind NAT. The other may be on the same LAN without knowing it yet. Wait
-  // until the two are connected, which lets it find out.
+  // Only one of the two hosts reports being behind NAT. The other may be behind the same NAT, but not have detected it
+  // yet. So wait until the two are connected.
   return peers.has(record.origin) || noTunnelReason === 'behind-nat'
 }
 

@@ -98,8 +98,8 @@ export class ConnectedPeers {
   }
 
   /**
-   * Lets the peer go first in comparing digests. Returns true once we have waited for one anti-entropy round, that is,
-   * from the second call on.
+   * Lets the peer go first in comparing digests. Returns true once it is our turn, which is from the second call after
+   * the peer's latest digest.
    */
   waitOneRound(id: NodeId): boolean {
     const peer = this.#peers.get(id)

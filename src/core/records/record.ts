@@ -200,8 +200,8 @@ export interface NodeRecord {
    */
   readonly kept: readonly PackedAddressList[]
   /**
-   * The addresses in this node's subnets that it lets other nodes go on using. Usually empty. It is needed when a
-   * subnet's previous owner still has containers there.
+   * Says which node owns which address, in a subnet whose previous owner still has containers there. Usually empty.
+   * Has at most one entry for each pair of subnet and node.
    */
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean

@@ -12,8 +12,8 @@ const neighboursPerSide = 2
 const visitedPerSideMax = 256
 
 /**
- * Walks the ring from `self` in both directions, until it has passed `liveNodesPerSide` live nodes in each. Returns all nodes
- * visited, including failed ones.
+ * Walks the ring from `self` in both directions, until it has passed `liveNodesPerSide` live nodes in each. Returns
+ * all nodes visited, including failed ones.
  */
 export function ringNeighbours(
   self: NodeId,

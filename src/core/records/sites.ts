@@ -38,8 +38,8 @@ export function inferExternalAddress(
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const publicNodeAddresses = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // Decide whether a host behind NAT is across the internet from our public nodes. It is if its external address is
-  // public, and differs from theirs. It also is if a peer has observed the NAT (`isSeen`), as with a guest network.
+  // A host counts as remote if its NAT has a public address that is not one of our public nodes'. If the address does
+  // match, the host counts as remote only once a peer has observed the NAT (`isSeen`).
   const isRemote = ({ nat }: NetworkLocation) =>
     nat &&
     !isPrivate(nat.outside) &&

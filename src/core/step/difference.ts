@@ -1,4 +1,6 @@
-/** Finds what has changed between two versions of a long list, without looking at the items that have kept their place. */
+/**
+ * Finds what has changed between two versions of a long list, without looking at the items that have kept their place.
+ */
 
 export interface AddedAndRemovedItems<Item> {
   readonly added: readonly Item[]

@@ -27,8 +27,8 @@ export const missingModulesAdvice = ({ release, modules }: MissingModules): stri
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`
 
 /**
- * If `error` is about missing kernel modules, returns advice on getting them. `consequence` says what does not work until
- * then.
+ * If `error` is about missing kernel modules, returns advice on getting them. `consequence` says what does not work
+ * until then.
  */
 export function adviceIfModulesMissing(error: string, consequence?: string): string | undefined {
   const missing = parseMissingModules(error)

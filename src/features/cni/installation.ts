@@ -187,7 +187,10 @@ export interface CniInstallationState {
   /** The entries of `files` that define starling networks. */
   readonly starlingFiles: readonly string[]
   readonly unreadableFiles: readonly UnreadableFile[]
-  /** The CNI spec versions that all plugins support, in ascending order. If there are none, `noVersionsReason` explains why. */
+  /**
+   * The CNI spec versions that all plugins support, in ascending order. If there are none, `noVersionsReason` explains
+   * why.
+   */
   readonly versions: readonly CniVersion[]
   readonly noVersionsReason?: string
   /**

@@ -43,9 +43,11 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Returns the keys in Docker's daemon.json that make all containers use the agent for DNS:
- * - `dns`, if it has a cluster nameserver or one of this host's `gateways`;
- * - `dns-search`, if it has the cluster's domain. This catches a `dns` entry with an outdated gateway.
+ * Checks whether Docker's daemon.json makes all containers use the agent for DNS. If so, returns the names of the
+ * file's DNS options.
+ *
+ * It does if `dns` has a cluster nameserver or one of this host's `gateways`, or if `dns-search` has the cluster's
+ * domain.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -30,8 +30,8 @@ export class HostResolvers {
   #reportedFallbacks = ''
 
   /**
-   * `configuredResolvers` lists the upstream DNS servers from the agent's configuration. If it is undefined, the servers in
-   * resolv.conf are used.
+   * `configuredResolvers` lists the upstream DNS servers from the agent's configuration. If it is undefined, the
+   * servers in resolv.conf are used.
    */
   constructor(
     forwarder: Pick<DnsForwarder, 'updateResolvers' | 'usableResolvers'>,

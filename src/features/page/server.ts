@@ -181,7 +181,9 @@ export interface WebPageAsset {
   readonly gzip: Buffer
 }
 
-/** Reads the page's static files, keyed by URL path. Throws a HttpListenError if `npm run build` has not created them. */
+/**
+ * Reads the page's static files, keyed by URL path. Throws a HttpListenError if `npm run build` has not created them.
+ */
 export function readWebPageAssets(
   directory: string = builtPageDir,
 ): ReadonlyMap<string, WebPageAsset> {

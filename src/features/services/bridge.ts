@@ -43,9 +43,9 @@ export class BridgePortConfigurator {
   }
 
   /**
-   * Reads the bridge, and enables hairpin mode on the ports of the containers in `backendMacs`. A container that connects
-   * to its own service may be picked as the backend. The bridge must then send the packet back out of the same port,
-   * which requires hairpin mode.
+   * Reads the bridge, and enables hairpin mode on the ports of the containers in `backendMacs`. A container that
+   * connects to its own service may be picked as the backend. The bridge must then send the packet back out of the
+   * same port, which requires hairpin mode.
    */
   async readAndEnableHairpin(backendMacs: readonly string[]): Promise<ObservedBridgeState> {
     const leased = new Set(this.#leases().map(({ mac }) => mac))

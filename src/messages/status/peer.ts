@@ -13,8 +13,8 @@ export function formatPeerState(peer: PeerInfo): string {
 }
 
 /**
- * Like `formatPeerState`, but for an unresponsive node adds the duration and the nodes that report it: `host down 12 s (h2,
- * h5)`.
+ * Like `formatPeerState`, but for an unresponsive node adds the duration and the nodes that report it: `host down 12 s
+ * (h2, h5)`.
  */
 export function formatPeerStateInDetail(peer: PeerInfo, nowMs: number): string {
   if (!isUnresponsive(peer)) return formatPeerState(peer)

@@ -9,7 +9,7 @@ import type { Family } from '../../../core/ip/address.ts'
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
   'none',
-  /** starling has switched forwarding on. If Docker starts later, starling must still restrict forwarding for it. */
+  /** starling has switched forwarding on, and must set the DROP policy if Docker starts later. */
   'switched-on',
   /** starling has switched forwarding on, and has set the FORWARD policy to DROP. */
   'limited',

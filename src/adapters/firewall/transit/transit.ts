@@ -2,8 +2,9 @@
  * Sets the FORWARD policy to DROP on Docker's behalf.
  *
  * Docker sets that policy only when it enables IP forwarding itself. If starling enables forwarding first, Docker
- * would leave the host open. So starling sets the policy as soon as Docker starts, together with a chain that accepts
- * the cluster's traffic. Like Docker, it does so only once per boot, so the operator can still change the policy.
+ * would leave the host open. So starling sets the policy once Docker is running or about to start. In the same atomic
+ * update, it adds a chain that accepts the cluster's traffic. Like Docker, it does so only once per boot, so the
+ * operator can still change the policy.
  */
 
 import type { Family } from '../../../core/ip/address.ts'

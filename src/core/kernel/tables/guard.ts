@@ -83,8 +83,8 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
       rules: rulesForTunnelPort([
-        // Drop tunnel packets that a container (`@sources`) sends to a cluster host (`@hosts`). After masquerading,
-        // they would appear to come from this host. `@hosts` is matched first because it is the faster set.
+        // Stop containers (`@sources`) from forging tunnel packets to cluster hosts (`@hosts`). After masquerading,
+        // the receiver would trust them as ours. `@hosts` is matched first because it is the faster set.
         ...families.map(
           (v) =>
             `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,

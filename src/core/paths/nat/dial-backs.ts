@@ -125,8 +125,8 @@ export class DialBackProber {
 
   /**
    * Returns when we should next dial the peer to test whether it accepts inbound connections. The first few failed
-   * dials are retried quickly, bypassing the rate limit (`isQuickRetry`). Quick retries stop once the peer's record says
-   * that it is behind NAT.
+   * dials are retried quickly, bypassing the rate limit (`isQuickRetry`). Quick retries stop once the peer's record
+   * says that it is behind NAT.
    */
   #nextDialTime(
     peer: NodeId,

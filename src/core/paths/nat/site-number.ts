@@ -84,10 +84,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Picks a new site number if a node behind a different NAT happens to have ours. Only hosts behind the same NAT may
-   * share a number.
+   * Hosts that reach each other directly share a site number. Picks a new number if a node on the other side of a NAT
+   * happens to have ours.
    *
-   * A failed dial would not always reveal the clash: if the node also has our private address, we never dial it.
+   * We check records rather than wait for a dial to fail, because we never dial a node that has our own private
+   * address.
    */
   resolveSiteNumberClash(there: NodeRecord): void {
     const { own } = this.#deps
@@ -129,8 +130,8 @@ export class NatSiteIdAllocator {
   /**
    * Updates the list of ids that our site (the hosts behind our NAT) used in the past.
    *
-   * A host that is down may still show an old id, and the list lets us recognize it as one of ours. If a live node
-   * shows an old id, the id now belongs to another site, so we forget it.
+   * A host that is down cannot update its site id, and the list lets us recognize it as one of ours. A live neighbour
+   * would have adopted the new id. So if a live node uses an old id, we drop that id from the list.
    */
   #updateFormerSiteIds(): void {
     const { own, records, liveness } = this.#deps

@@ -39,8 +39,8 @@ export const formatCniResultWithDns = (result: JsonObject, agentDns: CniDns | un
   `${JSON.stringify({ ...result, dns: mergeDnsSettings(asObject(result.dns) ?? {}, agentDns) })}\n`
 
 /**
- * Merges the CNI network's DNS settings (`networkDns`) over the agent's (`agentDns`). If the network sets nameservers, the
- * agent's settings are ignored entirely.
+ * Merges the CNI network's DNS settings (`networkDns`) over the agent's (`agentDns`). If the network sets nameservers,
+ * the agent's settings are ignored entirely.
  */
 const mergeDnsSettings = (networkDns: CniDns | JsonObject, agentDns: CniDns | undefined): object =>
   networkDns.nameservers ? networkDns : { ...agentDns, ...networkDns }

@@ -48,8 +48,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       makeNftSet('trusted', 'ifname', others),
       ...families.flatMap((v) => secondaryAddressSets(layout, v)),
-      // The destinations that trust a container's address on another Docker network. Packets to these destinations
-      // must be checked for spoofing of such addresses.
+      // A container may also have an address on another Docker network. `remote` lists the destinations for which we
+      // check that no other container spoofs that address.
       ...buildNftPrefixSets({
         remote:
           serviceRanges.length > 0

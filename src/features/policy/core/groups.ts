@@ -24,8 +24,8 @@ export class AddressGroups {
 
   /**
    * Returns the address group whose key is `text`, creating it if needed, and increments its reference count. The
-   * group exists until every `acquire` has been matched by a `release`. Do not combine this method with `dropUnused`, which
-   * drops groups regardless of their reference counts.
+   * group exists until every `acquire` has been matched by a `release`. Do not combine this method with `dropUnused`,
+   * which drops groups regardless of their reference counts.
    */
   acquire(text: string): AddressGroup {
     const group = this.#byKey.get(text) ?? this.#create(text, { hasPorts: false })

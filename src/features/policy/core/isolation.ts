@@ -68,7 +68,7 @@ export type PolicyPort =
 export interface ConnectionToEvaluate {
   /** The other end of the connection, as seen from the container. */
   readonly peer: Address
-  /** If the peer is another host rather than a container, this is that host's main address. */
+  /** If `peer` is another host's bridge address, this is that host's main address. */
   readonly node?: Address | undefined
   readonly server: Address
   /** The destination port. Omit it to ask about any port. */

@@ -5,7 +5,7 @@
  *
  * - The line starts with the container's addresses.
  * - `@shop` is its project and `db.shop` is its name, both spelled as in DNS.
- * - `=@Shop` is the project's original spelling. It appears only if it differs, and then takes precedence.
+ * - `=` marks an original spelling, as in `=@Shop`. It appears only if it differs, and then takes precedence.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'

@@ -61,8 +61,8 @@ const needsNoUnescaping = (word: string): boolean =>
   !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /**
- * Compares `name`, from a `starling.allow` label, with `encodedName`, a project or container name as nodes publish it. The
- * comparison is case-sensitive.
+ * Compares `name`, from a `starling.allow` label, with `encodedName`, a project or container name as nodes publish it.
+ * The comparison is case-sensitive.
  */
 export const matchesCaseSensitively = (encodedName: string, name: string): boolean =>
   encodedName.replace(/^@/, '').replace('/', '.') === name

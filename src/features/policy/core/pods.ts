@@ -76,19 +76,19 @@ export class PodPolicySource implements PolicySource {
   /** The policies that are too large to be included in the rules, each with the limit that it exceeds. */
   #oversizedPolicies: ReadonlyMap<string, string> = new Map()
   /**
-   * The number of changes to Kubernetes objects since `#oversizedPolicies` was computed. Once it reaches `changesBeforeRecount`, the
-   * policies' sizes are measured again.
+   * The number of changes to Kubernetes objects since `#oversizedPolicies` was computed. Once it reaches
+   * `changesBeforeRecount`, the policies' sizes are measured again.
    */
   #changesSinceRecount = 0
   /**
-   * Caches the compiled rules during one `computePolicies` call, so that Pods can share them. Keyed by policy rule, and then
-   * by the Pod's named ports.
+   * Caches the compiled rules during one `computePolicies` call, so that Pods can share them. Keyed by policy rule,
+   * and then by the Pod's named ports.
    */
   #compiledRules = new Map<PolicyRule, Map<string, AllowRule>>()
 
   /**
-   * If `createPublisher` is given, it creates a publisher that lets nodes exchange Pod addresses directly. Otherwise this node
-   * learns about other nodes' Pods only from the API server.
+   * If `createPublisher` is given, it creates a publisher that lets nodes exchange Pod addresses directly. Otherwise
+   * this node learns about other nodes' Pods only from the API server.
    */
   constructor(createPublisher?: (index: PodIndex) => PodAddressPublisher) {
     this.#publisher = createPublisher?.(this.#groups.index)

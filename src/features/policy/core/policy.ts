@@ -83,7 +83,8 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
   /** Handles an event. Returns true if `computePolicies` must be called again. */
   handle?(event: FeatureEvent): boolean
   /**
-   * Handles a changed node record. Returns true if `computePolicies` must be called to recompute the containers' policies.
+   * Handles a changed node record. Returns true if `computePolicies` must be called to recompute the containers'
+   * policies.
    */
   handleRecordChange(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the network policy that applies to each. */

@@ -14,8 +14,8 @@ export interface ObservedBridgeState {
 
 export class ContainerObservations {
   /**
-   * The latest health check results of the containers. Each update creates a new object, so callers can use it as a
-   * cache key.
+   * The latest results of checking each container's TCP port and its presence on the bridge. Each update creates a new
+   * object, so callers can use it as a cache key.
    */
   checkResults = this.#createCheckResults()
   bridge: ObservedBridgeState

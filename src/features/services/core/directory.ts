@@ -50,7 +50,10 @@ export class ServiceDirectory {
   /** What each node has published about each service, indexed by node and then by service. */
   readonly #byNode = new Map<NodeId, Map<string, ParsedServiceLines>>()
   readonly #byService = new Map<string, Map<NodeId, ServiceListing>>()
-  /** Maps each service IP address to the services that claim it. May contain outdated entries until `reevaluateStale` runs. */
+  /**
+   * Maps each service IP address to the services that claim it. May contain outdated entries until `reevaluateStale`
+   * runs.
+   */
   readonly #claimants = new Map<string, Set<string>>()
   readonly #addressesByService = new Map<string, Set<string>>()
   readonly #services = new Map<string, Service>()

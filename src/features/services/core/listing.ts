@@ -59,14 +59,17 @@ export interface OfferToHoldLanAddress {
 }
 
 /**
- * A service's request for a LAN address. It exists while a container's label names the address, and for `serviceRestartGraceSeconds`
- * afterwards.
+ * A service's request for a LAN address. It exists while a container's label names the address, and for
+ * `serviceRestartGraceSeconds` afterwards.
  */
 export interface LanAddressRequest {
   readonly address: Address
   /** When the service first requested this LAN address, on any node. */
   readonly since: number
-  /** The time of the earliest request for this address, whether by this service or by a competitor ahead of it. */
+  /**
+   * When the queue for this address began: the time of the oldest request that this one is behind, or else its own
+   * time.
+   */
   readonly behind: number
   readonly ports: readonly PortRange[]
   /** The node's MAC address on the LAN that contains `address`, or an empty string. */

@@ -40,8 +40,9 @@ export class LocalLoadBalancingRules {
   }
 
   /**
-   * Recomputes which connections must go to a local backend, because network policy would block them at a remote one.
-   * Only `changedServices` are recomputed.
+   * Recomputes which connections must go to a local backend, because network policy may block them at a remote one.
+   * Normally only `changedServices` are recomputed. If this host's subnets or addresses have changed, all local
+   * services are.
    */
   update(
     containersByService: ReadonlyMap<string, readonly LocalServiceContainer[]>,

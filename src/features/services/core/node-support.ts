@@ -1,4 +1,6 @@
-/** Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list. */
+/**
+ * Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list.
+ */
 
 import type { Base } from '../../../core/feature-state-machine.ts'
 import { publishesContainerList } from '../../../core/lists/list-kind.ts'

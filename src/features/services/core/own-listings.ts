@@ -222,9 +222,9 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgetCutoff > now && forgetCutoff < now + 2 * retentionSeconds ? old : undefined
     const { directory } = this.#deps
-    // Choose how long to reserve the stopped service's address. The reservation must end after any that `starling
-    // services --forget` has cancelled. An implausibly late expiry is replaced, because the clock may have been set
-    // back.
+    // Choose when the stopped service's address is released. That must be after the cutoff from any earlier
+    // `--forget`, or other nodes would ignore our entry. An implausibly late time is replaced, because the clock may
+    // have been set back.
     const fresh = Math.max(now + retentionSeconds, directory.forgetCutoffOf(service) + 1)
     const expiresAt =
       hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + serviceRestartGraceSeconds

@@ -91,8 +91,8 @@ export class CniRuntimeForPolicyTests {
 }
 
 /**
- * Tries each of `testedPorts` over TCP and UDP in each address family, and asserts that exactly those in `openPorts` get
- * through. `openPorts` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
+ * Tries each of `testedPorts` over TCP and UDP in each address family, and asserts that exactly those in `openPorts`
+ * get through. `openPorts` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
 export async function assertOpenPorts(
   from: Pick<ContainerForPolicyTests, 'tester'>,

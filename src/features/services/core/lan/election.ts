@@ -9,7 +9,7 @@
  * cases:
  * - Another holder with higher priority answers.
  * - A machine outside the cluster answers.
- * - Another node runs more of the services that use the address.
+ * - Another node runs a higher-priority service that uses the address.
  *
  * A host never takes an address that it sees in use. If the LAN splits, each part can have its own holder. If the
  * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
@@ -35,10 +35,7 @@ export interface CandidateForLanAddress {
   /** This host's place in the queue of hosts that could take over the service's LAN address. 0 is first. */
   readonly rank: number
   readonly rivals: readonly RivalForLanAddress[]
-  /**
-   * True if this host should hand the LAN address over to another node, because that node could serve more of the
-   * services that share the address.
-   */
+  /** True if this host should hand the address over, because another node runs a higher-priority service on it. */
   readonly hasSuccessor: boolean
   /**
    * True if this host may take the address: the firewall rules for the address are installed, and no machine outside
@@ -57,8 +54,8 @@ export interface RivalForLanAddress {
   /** The services for which the rival node has a ready container. */
   readonly served: readonly string[]
   /**
-   * True if the node can no longer be holding the floating IP address: either its host is down, or its agent has
-   * stopped renewing the address.
+   * True if the node can no longer be holding the floating IP address. Either its host is down, or its agent is down
+   * and the address has expired.
    */
   readonly isAway: boolean
 }
@@ -158,7 +155,7 @@ export class LanAddressElection {
   #handovers = { count: 0, retryAt: never }
 
   /**
-   * Resumes the election from its outcome before the agent restarted. Set `previousOutcome.ownership` only if the
+   * Resumes the election from its outcome before the agent restarted. Set `previousOutcome.tenure` only if the
    * address is still assigned to this host's interface.
    */
   constructor(
@@ -233,8 +230,7 @@ export class LanAddressElection {
     const foreignMac = this.#foreignMachines.findForeignMac(claimingMacs, candidacy, now)
     if (foreignMac) this.#foreignMachines.recordSighting(foreignMac, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasForeignMachine(now)
-    // `#silentSince` starts the countdown to taking the address. Hold the countdown at its start for as long as this
-    // host is barred.
+    // Keep restarting the takeover countdown (`#silentSince`) while this host is not allowed to take the address.
     if (isBarred) this.#silentSince = now
     if (claimingMacs.length > 0) this.#silentSince = undefined
     if (claimingMacs.length > 0 || isBarred) this.#burstProbes = 0

@@ -152,8 +152,8 @@ function buildOwnRequests(
 ): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Start with all nodes' published requests for this address. Our own may be outdated, so assume that their services
-  // have stopped. The loop below adds the ones that are running.
+  // Start with all nodes' published requests for this address. Mark this node's services as stopped for now. The loop
+  // below adds the ones that are really running.
   const requesters: LanAddressRequester[] = publishedRequests
     .filter(({ node }) => all.keepsPriority(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
