@@ -53,9 +53,8 @@ export class ConnectivityTester {
   }
 
   /**
-   * Attempts the connections, and returns which were answered. It waits up to several seconds for those that are
-   * expected to succeed. The others get another 100 ms, which is enough on a virtual network to show that they are
-   * blocked.
+   * Attempts each connection, and returns whether it was answered. Waits up to several seconds for the connections
+   * that should succeed. Connections that should be blocked get another 100 ms, which is ample on a virtual network.
    */
   testConnections(calls: BatchOfTestConnections['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1

@@ -227,7 +227,8 @@ export function checkClaimWasLostFairly(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // The other claim wins if it has more votes, or if it is up to date and `compareClaims` ranks it first.
+    // `owned` beats `claim` if it has more votes than `claim`, or if its fencing token is current and `compareClaims`
+    // ranks it first.
     (countVotes(owned) > countVotes({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))

@@ -244,8 +244,8 @@ export class SimulatedCluster {
   markStolen(host: SimulatedHost): void {
     this.addTimelineMark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
-    // A new host's address is derived from `hosts.length + #addressOffset`. Keep that sum from shrinking, so that no
-    // address is reused.
+    // Make up for the removed host, so that no address is reused. A new host's address is derived from `hosts.length +
+    // #addressOffset`.
     this.#addressOffset += 1
     this.monitor.expectedRunning.delete(host)
     this.monitor.allocations.leaseChecker.forgetHost(host)

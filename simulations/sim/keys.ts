@@ -59,8 +59,8 @@ export function switchClusterKey(
   invariant(keyHistory !== undefined, 'the host has a key')
   const classification = classifyKeyChange(change, keyHistory)
   if (classification !== 'next' && classification !== 'winning-rival') return classification
-  // Ignore the agent's key ids if it has not loaded the current key files yet. (The real `starling key` command waits
-  // until it has.)
+  // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
+  // the agent to load the key.)
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === createClusterKey(keyHistory.key).id
   const { key, changes } = applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined)

@@ -29,7 +29,7 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // None of the reachable hosts owns this address. That is fine if its owner could be an unreachable host.
+    // It is no violation that every reachable host has lost the address, as long as an unreachable host may own it.
     if (
       !only &&
       records.some((record) => isUnreachable(record.origin) && mayOwnAddress(record, all))

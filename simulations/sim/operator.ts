@@ -16,8 +16,8 @@ export class SimulatedCertificateIssuer {
   readonly #certificatesByNode = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
   /**
-   * The ids of the nodes whose certificates reserve subnets, and the reserved subnets. The checkers tolerate a subnet
-   * change that involves either.
+   * The subnets that certificates reserve, and the ids of the nodes that they are reserved for. The checkers tolerate
+   * a subnet change if the node or the subnet is in this set.
    */
   readonly #pinnedNodesAndSubnets = new Set<string>()
   #serial = 0

@@ -126,7 +126,8 @@ export class InvariantMonitor implements HostObserver {
    */
   handleAgentStarting(host: SimulatedHost): void {
     this.#inSync.delete(host)
-    // Make sure that the host's network partition is tracked. Otherwise the convergence checks would skip it.
+    // Create the entry log of the host's network partition if it is missing. The convergence checks skip a partition
+    // that has no log.
     this.#entryLogOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#recordsAtStartup.set(host, entry)

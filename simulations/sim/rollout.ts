@@ -63,8 +63,8 @@ class Rollout implements FaultStormHooks {
     const count = 1 + this.#random.below(2)
     for (const host of this.#random.sample(this.#cluster.hosts, count)) {
       this.#rotateKey(host, [])
-      // A key rotation's serial number comes from the clock. Advance it slightly, so that concurrent rotations get
-      // different numbers.
+      // Advance the clock slightly, so that the next key rotation gets a different serial number. Serial numbers come
+      // from the clock.
       this.#cluster.world.runFor(0.01)
     }
     for (const keyChange of this.#keyChanges)

@@ -182,11 +182,11 @@ function runStorm(
 }
 
 /**
- * Acts as an operator who evicts removed nodes that have reappeared. A removed node reappears when a long-isolated
- * host reconnects and spreads the node's old record.
+ * Simulates an operator who evicts a removed node again, after a long-isolated host has brought back the node's old
+ * record.
  *
- * Automatic eviction is not enough, because it requires a majority of all nodes to be alive. An attacker's fake nodes
- * can inflate the total and prevent that majority.
+ * Automatic eviction may never happen, because it requires a majority of the known nodes to be alive, and an
+ * attacker's fake nodes count as known.
  */
 function evictReappearedNodes(cluster: SimulatedCluster): void {
   const seed = cluster.host(0)

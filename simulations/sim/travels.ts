@@ -92,8 +92,8 @@ export const faultsThatMoveHosts = {
           ?.location,
     ),
   'guest-network': (cluster, hosts) => {
-    // This fault moves hosts to a separate "guest" LAN behind the same NAT. From there, a host keeps retesting direct
-    // paths to its peers through temporary routes. `hasBlockedPaths` tells the checkers to ignore those routes.
+    // Move the hosts to a separate "guest" LAN behind the same NAT. A moved host keeps adding temporary routes to
+    // retest direct paths to its peers, so set `hasBlockedPaths` to make the checkers ignore temporary routes.
     cluster.hasBlockedPaths = true
     return relocateTemporarily(
       cluster,

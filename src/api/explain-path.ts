@@ -23,8 +23,8 @@ export type FlowInspector = (node: NodeRecord, flow: InspectedFlow) => Promise<I
 const maxTracedBackends = 4
 
 /**
- * Traces a flow in both directions. The destination may be a service address that DNAT maps to several backends. In
- * that case, returns the first faulty path, or the path to the first backend if none is faulty.
+ * Traces a flow in both directions. For a service address with several backends, returns the first faulty path to a
+ * backend. If no path is faulty, returns the path to the first backend.
  */
 export async function explainPath(
   view: AgentView,

@@ -16,8 +16,10 @@ export function toLeaseInfoList(
 }
 
 /**
- * Converts a lease to its API message. `lostTo` is set only if the lease's subnet no longer belongs to this node. It
- * names the node that has taken over the address, or is empty if the local container may keep it.
+ * Converts a lease to its API message. `lostTo` is:
+ * - undefined if this node still owns the lease's subnet;
+ * - empty if the subnet is lost, but the container may keep its address;
+ * - the name of the address's new owner, if another node has taken the address.
  */
 const toLeaseInfo = (lease: Lease, lostTo: string | undefined): LeaseInfo => ({
   address: lease.address.text,

@@ -71,7 +71,8 @@ function resolveReleaseTarget(
   if (address === '') return { attachment: manualAttachment(id), address: undefined }
   const requested = parseAddressFromRequest(address)
   const lease = agentControl.view().ipam.at(requested)
-  // Releasing an unused address must succeed. The command needs a container, so give it a dummy one.
+  // If the address has no lease, use a dummy attachment. The release command requires an attachment, and releasing an
+  // unused address must succeed.
   return { attachment: lease?.attachment ?? manualAttachment('nobody'), address: requested }
 }
 

@@ -21,8 +21,8 @@ export type LinkNamesByIndex = ReadonlyMap<number, string>
 /**
  * Takes a snapshot of the agent's live state for a status response.
  *
- * The long lists of routes and nodes are copied asynchronously, so that they do not block the event loop. All other
- * fields are copied immediately. A caller that has just waited for convergence therefore sees the converged state.
+ * Most fields are copied immediately, so a caller that has just waited for convergence sees the converged state. Only
+ * the long lists of routes and nodes are copied asynchronously, to avoid blocking the event loop.
  */
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))

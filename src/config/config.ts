@@ -92,8 +92,8 @@ export function loadConfig(input: {
   const config = deepFreeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, previousPools),
-    // `staged` lists the settings that wait until all hosts are ready. A `staged` list in the settings file applies
-    // only to values in that file. The same goes for flags and for the environment.
+    // `staged` lists the settings that take effect only once all hosts are ready. Keep a setting in the list only if
+    // its value comes from the same source as the list: the settings file, the flags or the environment.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

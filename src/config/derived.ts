@@ -104,8 +104,8 @@ export const hasUndersizedSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   addressBits(prefix.family) - subnetLength <= 4
 
 /**
- * Returns the pools whose subnets are needlessly small, as can happen after a pool is widened. That means at most an
- * eighth of the default size. A size that the operator chose explicitly is never reported.
+ * Returns the pools whose subnets are undersized, and at most an eighth of the default size. Widening a pool can leave
+ * its subnets this small. Skips pools for which the operator has set `prefixLength`.
  */
 export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Pool[] =>
   pools

@@ -261,8 +261,8 @@ export class Agent {
     admission.handlePeerAdmitted(peer, address, certificate)
     this.#components.rotation.handleConnect(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
-    // Suggest free subnets to the peer first. A joining node chooses its subnet as soon as the record exchange below
-    // ends.
+    // Offer free subnets to the peer before anti-entropy starts, because a joining peer chooses its subnet as soon as
+    // anti-entropy ends.
     sponsor.handleConnect(peer)
     antiEntropy.handleConnect(peer)
     this.#components.lists.handlePeerConnected()

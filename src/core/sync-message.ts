@@ -14,10 +14,7 @@ export interface VersionStamp {
   readonly id: string
   /** `[incarnation, seqno]` for a node's record or tombstone, or `[token, 0]` for a prefix's fencing token. */
   readonly version: readonly [number, number]
-  /**
-   * The first 16 hex digits of the hash of the node's record or tombstone. Empty if the id is a prefix rather than a
-   * node.
-   */
+  /** The first 16 hex digits of the hash of the node's record or tombstone. Empty if `id` names a prefix. */
   readonly hash: string
 }
 
@@ -63,8 +60,8 @@ export type SyncMessage =
       readonly want: readonly string[]
       readonly last: boolean
       /**
-       * True if the sender is relaying records because some node is joining. The receiver then gets all news from the
-       * sender, so it need not hurry to connect to more peers.
+       * True if the sender is relaying records to help a node join. Because the sender relays every update, the
+       * receiver need not hurry to connect to more peers.
        */
       readonly isSponsored?: true
     }

@@ -24,8 +24,9 @@ declare module '../core/view.ts' {
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
-     * Returns the ports on which network policy lets `peer` connect to the local container `server`. If the peer is a
-     * host rather than a container, pass the host's main address as `node`.
+     * Returns the ports on which network policy allows connections from the source address `peer` to the local
+     * container `server`. For a connection from a host, `peer` is the host's bridge address and `node` is the host's
+     * main address.
      */
     readonly admittedPorts?: (connection: {
       readonly server: Address

@@ -39,8 +39,8 @@ export interface RoutesOfInterest {
   /** The route protocol number that marks our routes. No other route is ever changed. */
   readonly protocol: number
   /**
-   * Other programs' routes are reported only if they fall within these prefixes, in any routing table that is in use.
-   * The rest are just counted, which keeps unrelated route churn cheap.
+   * The prefixes within which other programs' routes are reported, from every routing table in use. Routes outside
+   * these prefixes are only counted, which keeps unrelated route churn cheap.
    */
   readonly interest: readonly Prefix[]
 }

@@ -351,8 +351,8 @@ function decodeClaim(value: unknown, parseCache: AddressParseCache): SubnetClaim
 }
 
 /**
- * Decodes the record's `witnessed` field. When several nodes claim the same prefix, this field says which of them the
- * record's author saw holding it first. The field is omitted if no prefix is contested.
+ * Decodes the votes in a record's `witnessed` field. Each vote names a contested prefix, and the node that the
+ * record's author first saw holding the prefix. A record without votes omits the field.
  */
 function decodeVotes(value: unknown, parseCache: AddressParseCache): OwnershipVote[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>

@@ -39,8 +39,8 @@ export function createKeyChange(
   request: KeyRotationRequest,
 ): ClusterKeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
-  // Repeat the list of nodes that unfinished earlier rotations have expelled, in case some host missed those
-  // rotations.
+  // Carry over the locked-out nodes from rotations that are still in progress, because some host may have missed a
+  // rotation.
   const earlier = keyRotationsInProgress(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,

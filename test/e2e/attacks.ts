@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers the attack tests for one `component` of the agent. Attacks that share a test cluster stay together, under
- * the component of the first one.
+ * Registers tests for the attacks that `component` defends against. Attacks that share a test cluster form a group,
+ * and the whole group is registered under the component of its first attack.
  */
 export function registerAttackTests(component: AttackCase['defendedBy']): void {
   suite(`an attacker, and the ${component}`, () => {

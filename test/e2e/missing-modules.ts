@@ -98,7 +98,8 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   )
   const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
   const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
-  // `starling doctor` need not list nfnetlink, because installing nf_tables also installs it. Add it before comparing.
+  // Add nfnetlink before comparing. `starling doctor` may omit nfnetlink, because it is installed together with
+  // nf_tables.
   assert.deepEqual(named.add('nfnetlink'), new Set(all))
   for (const { mend } of faults)
     assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)

@@ -22,8 +22,8 @@ export interface UnderlayScripts {
 export interface UnderlayScenario extends UnderlayScripts {
   readonly name: string
   /**
-   * The LAN of the far host; the near host is on LAN 1. Alternatively, a function that builds a custom topology, and
-   * adds the near and far hosts last.
+   * The number of the LAN that the host `far` is on. The other tested host, `near`, is on LAN 1. For a custom
+   * topology, pass a function that builds the topology and adds `near` and `far` last.
    */
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string

@@ -8,9 +8,10 @@ export const commandToIdentifyWebServer = (name: string): string =>
   `busybox wget -qO- http://${name}/cgi-bin/who | cut -d " " -f 1`
 
 /**
- * Asserts that the container `db` is reachable by name within 2 s of starting, and returns the delay in ms. `start`
- * starts `db` and resolves with its host name. Meanwhile, a client container on `machine` keeps trying to reach `db`.
- * `execPrefix` is the command prefix that runs a program in that client.
+ * Asserts that a client container on `machine` can reach the container `db` by name within 2 s of `db` starting.
+ * Returns the delay in ms.
+ * - `execPrefix` is the command prefix that runs a program in the client.
+ * - `start` starts `db`, and resolves with its host name.
  */
 export async function assertNameResolvesQuickly(
   machine: IsolatedMachine,

@@ -80,8 +80,8 @@ function mayBeRateLimited(
 }
 
 /**
- * Returns the faults because of which these probes should have got an ICMP error, instead of timing out. A fault
- * counts if it killed the target host, and the sender had time to learn of that.
+ * Returns the faults that kept the probes' target host powered off for long enough that the sender should have known.
+ * During such a fault, a probe should get an ICMP error instead of timing out.
  */
 function faultsKeepingTargetDead(
   { from, to, firstMs, lastMs, count }: LostProbeLine,

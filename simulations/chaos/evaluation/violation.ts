@@ -12,10 +12,9 @@ export type CheckerName =
   // `leak`: packets for pool addresses reached the LAN's gateway. `plaintext`: the switch saw a packet that should have
   // been encrypted.
   | ('leak' | 'plaintext')
-  // Violations of these expectations:
-  // - `right`: the cluster reaches the right state in time.
-  // - `observed`: the right state is observed at all.
-  // - `quiet`: routes do not change unless a fault is injected.
+  // `right`: the cluster did not reach the right state in time.
+  // `observed`: the right state was never observed.
+  // `quiet`: routes changed although no fault was injected.
   | ('right' | 'observed' | 'quiet')
   // Nothing witnessed the injected fault: it had no observable effect.
   | 'witness'

@@ -128,8 +128,8 @@ function runListCommand(command: string): Promise<string | ProgramError> {
 }
 
 /**
- * True if any table in nft's JSON listing has flags. The caller must then poll for changes, because the flag may be
- * `owner`. The kernel deletes an `owner` table without a notification when its program exits.
+ * True if any table in nft's JSON listing has flags. If so, the caller must poll for changes: a table with the `owner`
+ * flag vanishes without a notification when its program exits.
  */
 const hasTableFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 

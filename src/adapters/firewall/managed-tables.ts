@@ -30,7 +30,10 @@ interface Entry {
   readonly table: ManagedNftTable
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isAwaitingOwnCommit: boolean
-  /** The sets changed by the commit that we assume was ours: the first one reported after our write began. */
+  /**
+   * The nftables sets that our own commit changed. We presume that the first commit reported after our write began is
+   * ours.
+   */
   presumedOwnSets: readonly string[]
   /**
    * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
@@ -117,8 +120,8 @@ export class ManagedNftTables {
         entry.presumedOwnSets = sets
         continue
       }
-      // Another program has changed the table, so mark the affected sets as altered. If it did so during our own
-      // write, we cannot tell the two commits apart, so mark the sets of both.
+      // Another program has changed the table, so mark the changed sets as altered. Mark `presumedOwnSets` too,
+      // because the commit that we took for ours may really have been the other program's.
       entry.table.markAltered([...sets, ...entry.presumedOwnSets])
       this.#deps.onRepairNeeded()
     }
@@ -153,8 +156,8 @@ export class ManagedNftTables {
     entry.isAwaitingOwnCommit = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // `#unexplainedCommits` counts the nftables commits whose notifications were lost. If our write succeeded without
-    // a notification, one of those commits is now explained.
+    // Our write succeeded, but no notification of its commit arrived. So one of the lost notifications that
+    // `#unexplainedCommits` counts must have been for our own commit.
     if (outcome.status === 'fulfilled' && entry.isAwaitingOwnCommit && this.#unexplainedCommits > 0)
       this.#unexplainedCommits -= 1
     // Our write failed, yet the kernel reported a commit. So another program may have changed the table.

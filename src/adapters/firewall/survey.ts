@@ -73,10 +73,10 @@ export function findRuleBlockingInbound(
 }
 
 /**
- * Finds a chain that accidentally drops all new connections to containers, or all from them.
+ * Finds a chain that accidentally drops all new connections in one direction, either to or from containers.
  *
- * A chain that has rules for specific ports or addresses in the opposite direction looks deliberate, and is not
- * reported. Only TCP and UDP are tested, because ufw lets pings through by default.
+ * If the chain filters the other direction by port or address, the drop looks deliberate and is not reported. Only TCP
+ * and UDP are tested, because ufw lets pings through by default.
  */
 export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],
@@ -91,9 +91,8 @@ export function findRuleBlockingForwarding(
   const out = { iif: bridge, oif: link }
   const back = { iif: link, oif: bridge }
   for (const whole of chains.filter(isOnForwardingPath)) {
-    // Ignore the accept rules that container runtimes add, so that they are not mistaken for the operator's deliberate
-    // allow-list. Docker accepts packets to each published port, and the CNI `firewall` plugin accepts packets from
-    // each local container.
+    // Ignore the accept rules that Docker and the CNI `firewall` plugin add automatically. They would look like an
+    // operator's allow-list, and make an accidental drop seem deliberate.
     const chain = omitRules(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
     const bare = omitRules(chain, 'CNI-FORWARD', / -j ACCEPT$/)
     const arriving = verdictOf(bare, back)

@@ -24,8 +24,8 @@ const initialPidNamespace = 'pid:[4026531836]'
 let canInspectAllProcesses = false
 
 /**
- * The agent needs privileges to detect when the containers that hold `leases` exit. Returns the privileges that it
- * lacks. None are needed for a lease without a network namespace path, such as one from the Docker driver.
+ * Returns the privileges that the agent is missing for detecting container exits. Only leases with a network namespace
+ * path need privileges. Leases from the Docker driver, for example, have no such path.
  */
 export async function findMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,

@@ -36,9 +36,11 @@ export const gossipService =
 /** Configures gossipsub. Several default limits are overridden, because they could stop gossip in the whole cluster. */
 const configureGossipsub = (topic: string) =>
   gossipsub({
-    // Entries are already signed by their authors, so gossipsub's signatures are disabled, which saves a third of a
-    // message's cost. Unsigned messages are identified by a hash of their content. Identical messages are therefore
-    // dropped as duplicates for two minutes (`seenTTL`).
+    // Disable gossipsub's signatures, because entries are already signed by their authors. This saves a third of a
+    // message's cost.
+    //
+    // An unsigned message's id is the hash of its content, so an identical message within two minutes (`seenTTL`) is
+    // dropped as a duplicate.
     globalSignaturePolicy: 'StrictNoSign',
     msgIdFn: ({ data }) => hash('sha256', data, 'buffer').subarray(0, 20),
     ignoreDuplicatePublishError: true,

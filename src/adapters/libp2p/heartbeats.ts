@@ -49,8 +49,8 @@ const intervalFactors = {
    */
   alarm: 4,
   /**
-   * During an alarm, this host monitors all its peers closely. After a false alarm, it raises no new one for this many
-   * heartbeat intervals, because the extra load could cause more false alarms.
+   * How many heartbeat intervals must pass after a false alarm before the next alarm. An alarm makes this host monitor
+   * all its peers closely, and the extra load could cause more false alarms.
    */
   alarmPause: 15,
   /**
@@ -222,8 +222,8 @@ export class HeartbeatMonitor {
   }
 
   /**
-   * Called when we begin to monitor a peer closely. Resets a long idle time, so that the peer gets a ping before it
-   * can time out.
+   * Caps the recorded idle time of a peer's connections when we begin to monitor the peer. Without the cap, a
+   * long-idle peer could time out before we have pinged it.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * intervalFactors.firstPing

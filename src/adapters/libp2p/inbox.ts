@@ -20,8 +20,8 @@ export type MessageProcessingSteps = Iterator<number, void>
  */
 export const entriesPerEventLoopTurn = 4
 /**
- * The inbox earns the right to process one record per this interval of waiting. After a wait of 100 ms, for example,
- * it processes 50. This lets a busy host catch up.
+ * For every `pauseMsPerEntry` that the inbox had to wait for its turn, it may process one entry: 50 entries after 100
+ * ms, for example. This lets a busy host catch up.
  */
 const pauseMsPerEntry = 2
 /**

@@ -22,8 +22,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // Publish nothing. Once the agent tries to publish its own record, also disconnect, so that no peer can fetch
-      // the record either.
+      // Never publish anything. When the agent tries to publish its own record, stop the transport, so that peers
+      // cannot fetch the record from us.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()

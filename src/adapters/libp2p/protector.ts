@@ -91,8 +91,8 @@ export function clusterKeyProtector(
 }
 
 /**
- * Handles an outbound connection when this node has no cluster key. Aborts it if the peer opens with a nonce, which
- * means that the peer requires a key. Without the abort, that peer would wait for our nonce until it timed out.
+ * Aborts an outbound connection if the peer requires a cluster key. Used when this node has no key. A peer that
+ * requires a key opens with a nonce, and would wait for our nonce until it timed out.
  */
 function abortIfPeerRequiresKey(
   connection: MultiaddrConnection,

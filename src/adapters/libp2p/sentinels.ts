@@ -63,9 +63,9 @@ export class HungPeerMonitor {
   }
 
   /**
-   * Checks whether the agent at `address` is still hung. We keep an idle connection to a hung agent, which the agent
-   * closes as soon as it resumes. Resolves with true if the connection stays open for a whole handshake timeout.
-   * Returns undefined if we have no idle connection to `address`.
+   * Checks whether the agent at `address` is still hung, by watching the idle connection that we keep to it. An agent
+   * that resumes closes the connection. So the result is true if the connection stays open for a whole handshake
+   * timeout. Returns undefined if we have no idle connection to `address`.
    */
   checkStillHung(address: Multiaddr): Promise<boolean> | undefined {
     const sentinel = this.#sentinels.get(`${address}`)

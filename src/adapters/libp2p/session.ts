@@ -266,9 +266,8 @@ export async function openTransportSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
-        // Disconnect if the probe shows that the peer is gone. A hung agent does not count as gone, because it may
-        // just be slow. Do not disconnect if a new connection was opened during the probe, since it may lead to a
-        // different address.
+        // Disconnect if the probe shows that the peer is gone, rather than just hung or slow. Keep a connection that
+        // was opened during the probe, because it may use an address that we did not probe.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // Close a redundant connection only if we were connected before the probe. When two nodes first dial each

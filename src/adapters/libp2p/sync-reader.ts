@@ -42,8 +42,8 @@ export function* readSyncFrame(
   const { link, connection } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // While joining, process the whole frame in one go. If we yielded halfway, we would ask other peers for entries that
-  // we have already received.
+  // While joining, process the whole frame without yielding to the event loop. During a pause, we would ask other
+  // peers for entries that are waiting in the rest of the frame.
   const shouldYield = !deps.isJoining()
   for (const [at, part] of (shouldYield
     ? splitDeltaMessage(frame, entriesPerEventLoopTurn)

@@ -25,8 +25,8 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Gossip does not reach newly connected peers yet, so send them the record directly. Otherwise they could miss a
-      // subnet claim. `last: false` tells a joining peer that its initial sync is not over.
+      // Send the record directly to newly connected peers that gossip does not reach yet, so that they do not miss a
+      // subnet claim. `last: false` keeps a joining peer from taking this message for the end of its initial sync.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.peersAwaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

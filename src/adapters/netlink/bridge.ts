@@ -85,8 +85,8 @@ export class BridgeConfigurator {
     if (await disableIpv6Autoconfig(name, this.#editor.sysctls))
       await this.#removeAutoconfigured(ifindex)
     if (this.#fixedMacIfindex === ifindex) return
-    // Set the bridge's current MAC address explicitly, so that the kernel does not change it as ports come and go. If
-    // the bridge has lost all its ports, the address is all zeros, so derive one from the node id.
+    // Pin the bridge's MAC address, so that the kernel does not change it as ports come and go. A bridge that has lost
+    // all its ports has an all-zero MAC address, which we replace with an address derived from the node id.
     const mac = found.some((byte) => byte !== 0) ? found : deriveMac(this.#node)
     await this.#changeLink(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixedMacIfindex = ifindex

@@ -261,8 +261,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Called when the monitor is receiving notifications again. It may have missed those for our own writes up to
-   * sequence number `seq`.
+   * Called when the monitor is receiving notifications again. Notifications of our own writes up to sequence number
+   * `seq` may have been lost.
    */
   #onMonitorReady(seq: number, lossReason: string | undefined): void {
     this.#ownWrites.acknowledgeUpTo(seq)
@@ -276,9 +276,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * If another program's route blocked one of our writes, starts watching that route for changes. Routes inside the
-   * cluster's address pools are skipped, because their changes are always reported. Each newly watched route is read
-   * again, in case it was removed before the watch began.
+   * Starts watching each foreign route that blocked one of our writes. Skips routes inside the cluster's address
+   * pools, which are always watched. Rereads each newly watched route, in case it was removed before the watch began.
    */
   #watchAliens({ results, errorsByIndex }: RouteWriteOutcome): void {
     let isNew = false

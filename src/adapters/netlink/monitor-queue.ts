@@ -14,8 +14,8 @@ const queueSizeMax = 16_384
 
 export interface KernelNotification {
   /**
-   * The sequence number of the agent's last route write before this notification. It tells us which of the agent's
-   * writes are newer.
+   * The sequence number of the agent's last route write before this notification. A write with a later sequence number
+   * happened after the notification.
    */
   readonly seq: number
   readonly bytes: Buffer
@@ -112,8 +112,8 @@ export class KernelNotificationQueue {
   }
 
   #offerRoute(message: NetlinkMessage): void {
-    // The monitor process shortens notifications of our own route writes to just the header. We need only their
-    // sequence number.
+    // A header-only message is the notification of one of our own route writes. The monitor process strips the body,
+    // because we need only the sequence number.
     if (message.end - message.start === netlinkHeaderLength) {
       this.#seq = message.seq
       return

@@ -48,8 +48,8 @@ export class NftablesListener implements NftListener {
   /** The nftables generation number of the last transaction that was reported to `#handlers`. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * Set while we have lost notifications to catch up on. Each loss stores a new object, so that `catchUp` can tell
-   * whether another loss happened while it ran.
+   * Set when notifications are lost, until we have caught up. Each loss stores a new object, so that `catchUp` can
+   * detect a further loss while it runs.
    */
   #lossMarker: object | undefined = {}
   #hasAnswered = false
@@ -171,11 +171,11 @@ export class NftablesListener implements NftListener {
    */
   #advanceGeneration(generation: number): void {
     const last = this.#generation
-    // Each nftables transaction increments the generation number, so the difference is the number of missed
-    // transactions (`| 0` handles wraparound).
+    // Count the missed transactions. Each nftables transaction increments the generation number, and `| 0` handles
+    // wraparound.
     //
-    // The difference can be zero or negative. The kernel increments the number before it sends the notification, so a
-    // direct query may already have given us this generation or a later one.
+    // The count is zero or negative if a direct query has already advanced `#generation`. A query can overtake a
+    // notification, because the kernel increments the number before it notifies.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation

@@ -45,9 +45,8 @@ function decodeChange(
 ): KernelChange | undefined {
   const facts = decodeRouteMessage(message)
   if (facts) {
-    // If the route is irrelevant to us, only count the change. The monitor process cannot filter out all irrelevant
-    // routes itself. It does not know which routing tables the policy rules use, so it passes on routes from every
-    // table.
+    // If the route is irrelevant to us, only count the change. Irrelevant routes get this far because the monitor
+    // process does not know which routing tables are in use, and so forwards routes from every table.
     if (!filter.isRelevant(facts)) return { type: 'foreign-routes-changed', count: 1 }
     const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }

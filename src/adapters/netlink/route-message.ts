@@ -157,8 +157,8 @@ export interface RouterAdvertisedRoute {
 }
 
 /**
- * Decodes a route that was learned from a router advertisement, or returns undefined for any other route. We assume
- * that every IPv6 route with an expiry time was learned that way.
+ * Decodes a route that came from a router advertisement, or returns undefined for any other route. Every IPv6 route
+ * with an expiry time is assumed to come from a router advertisement.
  */
 export function decodeRouterAdvertisedRoute(
   message: NetlinkMessage,

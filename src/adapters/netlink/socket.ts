@@ -240,8 +240,8 @@ export class NetlinkRequestSocket {
   }
 
   /**
-   * Starts the response timeout. The request fails only after two timeout periods without a response. One is not
-   * enough: if this process was suspended, the first timer can fire before a waiting response is read.
+   * Starts the response timeout. The request fails only after two timeouts in a row. If this process was suspended,
+   * the first timer can fire while the response is still waiting to be read.
    */
   #startResponseTimeout(): void {
     this.#hasReceivedResponse = false

@@ -85,8 +85,8 @@ async function updateDeviceAddresses(
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted)
     if (!includesAddress(currentAddresses, address)) await write('add', address)
-  // The agent sends some probes from the first address of its subnet (`trialAddresses`). Linux before 5.14 treats that
-  // address as a broadcast address, so delete the broadcast route that it creates.
+  // Delete the broadcast route that Linux before 5.14 creates for a subnet's first address. The agent uses these first
+  // addresses (`trialAddresses`) as the source of some probes.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

@@ -15,8 +15,9 @@ import {
 import { invalidContentError, StoreError, unwritableFileError } from './store-error.ts'
 
 /**
- * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
- * creates it and all get the same. `generateSeed` returns 32 bytes for a new key. Rejects with a StoreError on failure.
+ * Loads the node's identity, or creates an identity if the directory has no state at all. Processes that start
+ * together all get the same identity. `generateSeed` must return 32 bytes for the new key. Rejects with a StoreError
+ * on failure.
  */
 export async function loadOrCreateIdentity(
   directory: string,

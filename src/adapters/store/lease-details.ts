@@ -25,10 +25,10 @@ export type SerializedLeaseDetails = Readonly<
 >
 
 /**
- * Serializes a lease's details, tagged with the lease's start time.
+ * Serializes a lease's details, together with the lease's start time (`sinceMs`).
  *
- * Older versions of starling replace a lease without updating its details. The tag lets us detect such stale details
- * after a downgrade and upgrade.
+ * After a downgrade, an older agent may replace the lease but leave the old details behind. A start time that differs
+ * from the lease's shows that the details are stale.
  */
 export function serializeLeaseDetails({
   sinceMs,

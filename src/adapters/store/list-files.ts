@@ -40,9 +40,10 @@ export async function writeContainerLists(
 }
 
 /**
- * Reads the stored container lists of all nodes. A file counts as empty if it is damaged, or was written by a newer
- * version or under another node identity. That is safe, because the lists can be rebuilt from the leases and from
- * peers. On any other error, rejects with a StoreError.
+ * Reads the stored container lists of all nodes.
+ *
+ * A file counts as empty if it is damaged, or was written by a newer version or under another node id. No data is
+ * lost, because the lists can be rebuilt from the leases and from peers. Any other failure rejects with a StoreError.
  */
 export async function readContainerLists(
   stateDirectory: string,

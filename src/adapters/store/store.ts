@@ -82,8 +82,8 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const record = unframed.ok
       ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
       : undefined
-    // We know that the node never had containers if the agent managed its bridge (`probePort` is set), and none of its
-    // subnets is marked `used`.
+    // If no subnet is marked `used`, the node never had containers. We can rely on `used` only if the agent managed
+    // the bridge, which a non-zero `probePort` shows.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !hasCachedPeers(directory)) ? [] : record.pools
   } catch {

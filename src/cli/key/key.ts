@@ -198,8 +198,8 @@ function assertReadyToRotate(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // Normally we refuse to rotate while another node claims to have a newer key. But if this rotation expels nodes,
-  // only warn. Otherwise a compromised node could lie about its key to avoid being expelled.
+  // Another node claims to have a newer key than ours. Refuse to rotate, unless this rotation expels nodes. A
+  // compromised node must not be able to prevent its own expulsion by lying about its key.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

@@ -123,8 +123,7 @@ export function isNetworkUp({
 }: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => connectivityProblemCodes.has(code)))
     return false
-  // If no routes are installed, containers on other hosts are unreachable, even if probes succeed. That is acceptable
-  // only in a single-node cluster.
+  // With no routes installed, containers on other hosts are unreachable, so only a single-node cluster counts as up.
   if (routes.installed === 0) return nodes === 1
   // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
   // accept an untested path, provided that the status lists no problems.

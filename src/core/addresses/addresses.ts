@@ -64,8 +64,9 @@ export class IpamSubsystem {
   }
 
   /**
-   * True if this node may allocate addresses from the prefix. Its claim must be confirmed, published and saved, and no
-   * other node may hold the prefix. Being evicted by mistake does not stop allocation.
+   * True if this node may allocate addresses from the prefix. Our claim must be confirmed in both our published record
+   * and our saved record, and no other node may hold the prefix. A mistaken eviction of this node does not stop
+   * allocation.
    */
   #mayAllocateFrom(prefix: Prefix): boolean {
     const { self } = this.#context.config

@@ -231,8 +231,8 @@ export class FormerSubnetTracker {
     const { isInSync, config } = this.#context
     if (cluster.keptAddressOwners.isEmpty && this.#ownershipDecisions.length === 0) return
     const before = ownersByAddress(this.#ownershipDecisions)
-    // We cannot assign addresses without current records and readable leases. Until then, keep our earlier assignments
-    // in force.
+    // While we are out of sync or cannot read the leases, make no new assignments, but keep honouring our earlier
+    // assignments.
     if (!isInSync || ipam.isUnreadable)
       return ipam.allocator.excludeFromAllocation(this.#addressesAssignedToOthers())
     const awards: AddressOwnershipDecision[] = []
@@ -331,8 +331,8 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Logs each previous owner of our subnets that still has containers in them, once per node. `keptByOthers` lists
-   * those containers' addresses.
+   * Logs each other node that still has containers in a subnet that we now own. Each node is logged once.
+   * `keptByOthers` lists the containers' addresses.
    */
   #logAddressesKeptByOthers(keptByOthers: readonly AssignedAddress[]): void {
     const before = this.#nodesKeepingAddresses

@@ -46,8 +46,8 @@ export class LeaseLeakDetector {
   /** When each leased address's container was first found to be missing, keyed by address. */
   #missingSince = new Map<string, Millis>()
   /**
-   * Leases that look leaked but were not freed. Too many appeared at once, which suggests a fault other than a leak.
-   * The key is the reason for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
+   * Leases that look leaked, but that we did not free because implausibly many appeared at once. The key is the reason
+   * for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
    */
   readonly #unfreedSuspects = new Map<string, readonly Lease[]>()
 
@@ -156,8 +156,9 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.leaseAt(address)
       if (!lease) return false
-      // The namespace's inode exists at another path, so the kernel may have reused it. We know that it has if another
-      // live container has the same inode and interface name.
+      // `elsewhere` means that the inode of the container's network namespace was found at another path. If a live
+      // container has the same inode and interface name, the kernel has reused the inode, so this lease's container is
+      // gone.
       if (life === 'elsewhere') return liveInterfaces.has(interfaceKeyOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }
@@ -189,8 +190,8 @@ export class LeaseLeakDetector {
   }
 
   /**
-   * Checks by ARP or NDP whether the containers of possibly leaked leases still exist. From time to time, also probes
-   * the containers that cannot be checked in any other way.
+   * Sends ARP or NDP probes to check whether containers still exist. Probes the `candidates`, which are leases that
+   * may have leaked. Occasionally also probes the containers that cannot be checked in any other way.
    */
   #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()

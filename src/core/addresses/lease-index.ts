@@ -150,7 +150,7 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#releasing.delete(lease.address.text)
-    // Undo the release, unless the lease itself was never saved. In that case, `cancelGrant` removes it.
+    // Reactivate the lease, unless its grant was never saved. `cancelGrant` removes a lease whose grant was not saved.
     if (!this.#granting.has(lease.address.text)) this.activate(lease)
   }
 

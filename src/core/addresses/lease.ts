@@ -47,8 +47,9 @@ export interface Lease {
   readonly sinceMs: number
   readonly witness: NamespaceIdentity
   /**
-   * Where the agent has seen the container's network namespace, such as /run/netns or /proc. Empty if it never has. An
-   * agent that cannot see that location must not conclude that the container is gone.
+   * The directory in which the agent has seen the container's network namespace, such as /run/netns or /proc. Empty if
+   * the namespace was never seen. An agent without access to this directory must not conclude that the container is
+   * gone.
    */
   readonly seenBy: string
   /** MAC address of the container's interface. Empty if unknown. */

@@ -25,9 +25,8 @@ const probesPerScanMax = 400
  */
 const scannedSubnetSizeMax = 4_096n
 /**
- * At startup, lease requests wait while the agent searches for containers without a lease. If the search is still
- * running this long after startup, the requests are refused. Even the largest subnet takes only a third of this time
- * to search.
+ * How long after startup lease requests may wait for the scan that finds containers without a lease. If the scan is
+ * still running at the deadline, the requests are refused. Even the largest subnet is scanned in a third of this time.
  */
 const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }

@@ -87,9 +87,9 @@ export function nomadWorkload(jobInfo: Record<'namespace' | 'job' | 'group', str
 }
 
 /**
- * Extracts the Compose project and service from a container's name. Compose names a container PROJECT-SERVICE-1 and
- * adds the service as an alias; `podman-compose run` puts `tmp` before the number. The project is lower-cased, because
- * old versions of podman-compose do not enforce that.
+ * Extracts the Compose project and service from a container name such as `shop-db-1`, or `shop_db_tmp1` for
+ * `podman-compose run`. The service (`db`) must also appear in `aliases`. The project is lower-cased, because old
+ * versions of podman-compose allow upper case.
  */
 export function parseComposeName(
   name: string,
@@ -119,8 +119,8 @@ export function userDefinedAliases(
 }
 
 /**
- * Extracts the container's hostname from `aliases` if they are exactly `[short id, hostname]`. Podman and older Docker
- * versions add those two automatically, so this pattern means that the operator set no aliases.
+ * Returns the container's hostname if `aliases` is exactly `[short id, hostname]`. Podman and older Docker versions
+ * add both aliases automatically, so neither alias came from the operator.
  */
 export const hostnameAddedByRuntime = (
   aliases: readonly string[],

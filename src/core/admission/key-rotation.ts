@@ -149,8 +149,8 @@ export class KeyRotation {
   isEntryLockedOut(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Check a tombstone's author only if it evicts a current member. Other tombstones are harmless, and all nodes need
-    // them to agree on which prefixes are free.
+    // Check the author only if the tombstone evicts a current member. Accept every other tombstone, because all nodes
+    // need the same tombstones to agree on which prefixes are free.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -270,8 +270,8 @@ export class KeyRotation {
     this.#awaitedMembers = indexByTag(
       [...(this.#unfinishedRotations.at(-1)?.roster ?? [])].map(placeholderForUnseenNode),
     )
-    // Do not wait for this node itself, or for nodes that have been locked out of the cluster. The latter will never
-    // switch to the new key.
+    // Do not wait for this node itself. Do not wait for locked-out nodes either, because they will never switch to the
+    // new key.
     const lockedOut = this.#unfinishedRotations.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaitedMembers.delete(keyedHashOfNodeId(key, node))

@@ -209,9 +209,8 @@ export class TrustStore {
     const recordFault = this.#reasonToRefuseRecord(body.ended.body, wallMs)
     if (recordFault && !wasOnceAdmitted(recordFault)) return recordFault
     const reason = this.reasonToDistrust(body.author, body.certificate, wallMs)
-    // Accept two kinds of tombstone even if their author is no longer admitted: one that announces the author's own
-    // departure, and one that has expired. Some nodes may already have them, so refusing them would keep the cluster
-    // from converging.
+    // Accept a tombstone from a former member if the tombstone has expired, or announces the member's own departure.
+    // Other nodes may already have stored the tombstone, so refusing it would keep the cluster from converging.
     return reason && wasOnceAdmitted(reason) && (body.reason === 'left' || remainMs <= 0)
       ? undefined
       : reason

@@ -122,8 +122,8 @@ export class SubnetClaimant {
   }
 
   get #dueAt(): Millis {
-    // If this node is about to choose a different subnet, that is the next deadline. Claims are not confirmed until
-    // then.
+    // If this node is scheduled to choose a different subnet, ignore the confirmation deadlines below. No claim is
+    // confirmed before `#rechooseAt`.
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
     if (!this.#deps.store.isStored) return next
@@ -372,8 +372,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Waits longer for rival claims before confirming ours, if many nodes are competing or this host is starved of CPU.
-   * In both cases, claims may arrive late. Returns true if confirmation was postponed.
+   * Postpones confirming our claim if rival claims may arrive late, because other nodes are racing for subnets or this
+   * host is starved of CPU. Returns true if confirmation was postponed.
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context

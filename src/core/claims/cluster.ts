@@ -125,8 +125,8 @@ export class ClusterState implements PrefixOwnerLookup {
       const witnessed = this.#votes.update(node, published)
       this.reevaluateHolders(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
-    // A change of name, address or tunnel settings affects all of the node's prefixes. Otherwise, only the changed
-    // prefixes need re-evaluation.
+    // If the node's name, addresses or tunnel settings have changed, re-evaluate all of its prefixes, not just the
+    // changed prefixes.
     const hasNameOrUnderlayChanged =
       !oldRecord ||
       !newRecord ||

@@ -30,9 +30,8 @@ export type ReasonToRejectAnnouncedPrefix =
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
 
 /**
- * Checks whether the node `announcer` may announce a route to the prefix `extra`. Returns the reason if it may not.
- * For example, the prefix must not lie inside another node's subnet. Nor may it lie inside a prefix announced by a
- * node with a lower id.
+ * Returns the reason why the node `announcer` may not announce a route to the prefix `extra`, or undefined if it may.
+ * For example, `extra` must not lie inside another node's subnet.
  */
 export function validateAnnouncedPrefix(
   extra: Prefix,

@@ -29,9 +29,9 @@ const emptyAddressLists: NodeAddressLists = { kept: [], awarded: [] }
 export class AddressOwnerIndex {
   readonly #isPoolSubnet: (prefix: Prefix) => boolean
   /**
-   * The addresses that each node publishes after a subnet has changed owner:
-   * - `kept`: the previous owner lists the addresses that its containers still use.
-   * - `awarded`: the new owner lists who gets each of those addresses.
+   * For each node, the addresses that it publishes after a subnet has changed owner:
+   * - `kept`: addresses that the node's containers still use in a subnet that the node has lost.
+   * - `awarded`: the node's decisions, as the new owner of a subnet, on who gets each kept address.
    */
   readonly #addressListsByNode = new Map<NodeId, NodeAddressLists>()
   /**

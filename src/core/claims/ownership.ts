@@ -132,8 +132,8 @@ export class PrefixOwnership {
     const wasClaimed = this.#resolvedByPrefix.has(prefix.text)
     const slot = this.#poolClaims.get(prefix)
     this.#resolveClaimsOn(slot ? [slot] : [], evaluated)
-    // Stop here unless the subnet has gone from free to claimed, or back. Only that can change the outcome of the
-    // overlapping claims below, which lose to any claim on the subnet.
+    // Re-evaluate the overlapping foreign claims only if the subnet has gone from free to claimed, or back. A foreign
+    // claim loses to any claim on the subnet, so it makes no difference who holds the subnet.
     if (wasClaimed === (slot !== undefined)) return
     for (const other of [...this.#foreignClaims.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -189,8 +189,10 @@ export interface ClaimWithOwner {
 
 export interface ResolvedClaim extends ClaimWithOwner {
   /**
-   * `winner` owns the prefix. `yielding` lost to another claim. `fenced` lost, and is stale: the cluster has released
-   * the prefix since the claim was made.
+   * The claim's outcome:
+   * - `winner`: the claim owns the prefix.
+   * - `yielding`: the claim lost to another claim.
+   * - `fenced`: the claim lost, and was made before the cluster last released the prefix.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
@@ -213,15 +215,16 @@ export type ClaimPrecedenceRule =
 export interface ClaimRankingRules {
   fenceOf(prefix: Prefix): number
   /**
-   * True if `prefix` is a subnet of one of this node's pools. Claims to any other prefix rank lower. Otherwise a node
-   * could take over our subnets by declaring a different pool and claiming an overlapping prefix.
+   * True if `prefix` is a subnet of one of this node's pools. A claim to such a subnet outranks a claim to any other
+   * prefix. This stops a node from taking over our subnets by declaring a different pool and claiming an overlapping
+   * prefix.
    */
   isPoolSubnet(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: ClaimWithOwner): boolean
   /**
-   * True if the node has held the prefix for a long time. A rival then needs the other nodes' votes, or an assignment
-   * by the operator, to take the prefix.
+   * True if the claim's node has held the prefix for a long time. To take a protected prefix, a rival needs the other
+   * nodes' votes or an assignment by the operator.
    */
   isProtected(owned: ClaimWithOwner): boolean
   /**
@@ -232,13 +235,11 @@ export interface ClaimRankingRules {
 }
 
 /**
- * Ranks overlapping claims by the rules in `ClaimPrecedenceRule`, and marks each as a winner or a loser.
+ * Ranks overlapping claims by the rules in `ClaimPrecedenceRule`, and marks each as a winner or a loser. `isTaken`
+ * tells whether a prefix already belongs to a claim outside `claims`.
  *
- * Each claim carries a fencing token, which increases whenever the prefix is released. A claim with a stale token
- * ranks lower, but still wins if it has no rival. An inflated token gives no advantage, so an attacker cannot exploit
- * it.
- *
- * `isTaken` tells whether a prefix already belongs to a claim outside `claims`.
+ * Each claim carries its prefix's fencing token, a counter that increases whenever the prefix is released. A stale
+ * token lowers a claim's rank, but an attacker cannot raise the rank by inflating the token.
  */
 export function resolveClaims(
   claims: Iterable<ClaimWithOwner>,

@@ -89,8 +89,8 @@ export class SubnetChooser {
   }
 
   /**
-   * True if this node should drop its unconfirmed claim to `prefix`, because a host uses that range for something
-   * else. A conflict on this host always counts. A conflict on another host counts only if there is a free subnet to
+   * True if this node should drop its unconfirmed claim to `prefix`, because some host uses the range for another
+   * purpose. This host's own exclusions always apply. Another host's exclusions apply only if we have a free subnet to
    * move to.
    */
   isExcluded(pool: Pool, prefix: Prefix): boolean {

@@ -55,8 +55,8 @@ export function buildTrieOfExcludedPrefixes(exclusions: Iterable<Prefix>): Prefi
 }
 
 /**
- * Filters a node's exclusions (prefixes that it asks others not to claim) to those that overlap the pool. Returns an
- * empty list if together they cover the whole pool, or more than the fraction `shareMax` of it.
+ * Returns the exclusions that overlap the pool. An exclusion is a prefix that a node asks other nodes not to claim.
+ * Returns an empty list if the exclusions cover the whole pool, or more than the fraction `shareMax` of the pool.
  */
 export function exclusionsThatApplyToPool(
   exclusions: readonly Prefix[],

@@ -2,10 +2,11 @@
  * Stops an attacker from stealing a prefix with a backdated claim.
  *
  * Each node observes for itself who holds each prefix. A holder becomes established after `tenureMs`. If a rival claim
- * would displace an established holder, the node publishes a vote for the holder.
+ * would displace an established holder, the node publishes a vote for the holder. The claim with the most votes wins
+ * on every node.
  *
- * While the votes come in, the node keeps treating the holder as the winner. That lasts for another `tenureMs`, or
- * until a majority votes otherwise. In the end, the claim with the most votes wins on every node.
+ * Votes take time to arrive, so the node treats the holder as the winner for another `tenureMs`, or until a majority
+ * votes for a rival.
  */
 
 import type { Prefix } from '../ip/prefix.ts'
@@ -100,8 +101,8 @@ export class OwnershipTracker {
       this.#observedHolders.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#observedHolders) {
-      // After a restart, treat undisputed holders as long-established. For a disputed prefix, rely instead on our
-      // earlier vote, which the loop above has restored.
+      // After a restart, treat a prefix's only claimant as its long-time holder. Skip the prefixes that we voted on,
+      // because the loop above has restored their holders from our votes.
       if (this.#ownVotes.has(text) || !this.#isSoleClaimant(text, holder)) continue
       this.#observedHolders.set(text, { holder, since, isRestored: true })
     }
@@ -210,10 +211,10 @@ export class OwnershipTracker {
   }
 
   /**
-   * True if `holder` has rivals for the prefix, and all of them are about to be evicted.
+   * True if other nodes claim `holder`'s prefix, but all of these rivals are about to be evicted.
    *
-   * We must keep protecting the holder until the evictions take effect here. Peers that are ahead of us already see no
-   * conflict, and have withdrawn their support.
+   * Peers that have already applied the evictions see no conflict, so they stop voting for `holder`. Despite the lost
+   * votes, we must protect `holder` until we apply the evictions too.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)

@@ -148,8 +148,8 @@ export class AntiEntropy {
     const { records, peers, rotation } = this.#deps
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
-    // During a key rotation, a peer with a different cluster key is expected to have different records, so count it as
-    // agreeing. The rotation is reported separately, and periodic anti-entropy repairs any other difference.
+    // During a key rotation, count a peer with a different cluster key as agreeing, because its records are expected
+    // to differ from ours. If this hides a real difference, periodic anti-entropy still repairs it.
     if (rotation.usesDifferentKey(peer)) return true
     return (
       root === records.root || this.#mayDifferOnlyByLists(peer, listChurnTolerance.countsAsInSyncMs)
@@ -195,9 +195,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares records with every peer whose records may differ from ours, and repeats until all agree. This tells the
-   * node within seconds whether it is in sync, in a cluster of any size. Both sides learn the result of a comparison,
-   * so only the node with the lower id starts one.
+   * Compares records with every peer whose digest differs from ours, and repeats until all peers agree. Both sides
+   * learn the result of a comparison, so normally only the side with the lower node id starts it.
    */
   #compareWithDifferingPeers(): void {
     const { records, peers, rotation } = this.#deps
@@ -248,8 +247,8 @@ export class AntiEntropy {
       case 'buckets':
         return this.#sendReplies(peer, buildReplyToBucketDigests(records, message.buckets))
       case 'summary':
-        // Just answer. An exchange that the peer started does not count as our initial sync, because only the
-        // initiator is told when it ends.
+        // Reply, but do not count this exchange as our initial sync. The peer started the exchange, so only the peer
+        // learns when it is complete.
         return this.#sendReplies(peer, buildReplyToSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)

@@ -32,8 +32,8 @@ export class PeerClockOffsets {
   /**
    * Records a peer's clock offset. Returns true if we should reply with our own time.
    *
-   * A delayed message makes a clock look slow. So if either side's first reading is far behind, the two exchange their
-   * times once more.
+   * Our reply prompts the peer to send its time again. We need a second reading if the first shows the peer's clock
+   * far behind ours, because the first message may just have been delayed.
    */
   recordOffset(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#readings.get(peer)

@@ -27,8 +27,9 @@ const slowProbeIntervalMs = 10_000
  */
 const suspectedCloneProbes = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
- * How many probes must fail before a confirmed clone (another host seen running with this node's identity) counts as
- * absent. This is higher than `suspectedCloneProbes`, because the clone may just be rebooting.
+ * How many probes must fail before a confirmed clone counts as gone. A confirmed clone is another host that we have
+ * seen running with this node's identity. It gets more probes than a suspected clone, because it may just be
+ * rebooting.
  */
 const confirmedCloneProbes = 6
 /**
@@ -37,8 +38,9 @@ const confirmedCloneProbes = 6
  */
 const cloneTimeoutMs = 3 * slowProbeIntervalMs
 /**
- * A host that starts with new IP addresses may have moved, or may be a clone. For this many `tenureMs` periods (ten
- * minutes by default), it yields to any host that has its identity at the old addresses.
+ * How long a host that starts with new IP addresses suspects that it is a clone, in multiples of `tenureMs` (ten
+ * minutes in all, by default). During this time, the host gives up its identity if the original host answers at the
+ * old addresses.
  */
 const tenuresUntilMoved = 10
 
@@ -236,8 +238,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Takes over the node's identity from a clone that has disappeared. Of two clones, the one with the higher
-   * `addressChangeCount` wins, so we inherit the count too.
+   * Takes over the node's identity from a clone that has disappeared. Also inherits the clone's `addressChangeCount`,
+   * because a conflict between clones goes to the host with the highest count.
    */
   #takeOverFrom({ moves: addressChangeCount = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps

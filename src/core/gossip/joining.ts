@@ -213,9 +213,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Dials the discovered hosts that are not cluster members. Members are recognized by the addresses that they
-   * publish. An IPv6 link-local address cannot be recognized that way, so it is dialled once to learn which node it
-   * belongs to.
+   * Dials each discovered address that no cluster member has published. A member's IPv6 link-local address is not
+   * published, so we dial it once to learn which node it belongs to.
    */
   #dialNonMembers(): void {
     const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))
@@ -303,8 +302,8 @@ export class ClusterJoiner {
    */
   #tryStartingAlone(): void {
     const { config } = this.#context
-    // A failed handshake normally keeps this node from starting alone. Make an exception for hosts found by LAN
-    // discovery (`heard`). Otherwise any stranger on the LAN could block our startup by answering discovery queries.
+    // A seed that fails the handshake keeps this node from starting alone. Ignore hosts found by LAN discovery
+    // (`heard`), so that a stranger on the LAN cannot block our startup by answering discovery queries.
     const failing = this.#deps.reports.activeWithCodes('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],

@@ -55,17 +55,16 @@ const pairHash = (a: NodeId, b: NodeId): number =>
  */
 const closeUnneededDelayMs = 20_000
 /**
- * A joining node postpones dialling its overlay neighbours, because handshakes are the most expensive part of a join.
- * Meanwhile, the peer that it joined through relays records for it.
- * - `quietMs`: dialling starts once that peer has been quiet for this long.
- * - `waitMsMax`: the longest delay. It is shorter than the failure detection time.
- * - `immediateDialsMax`: if there are no more neighbours than this, they are dialled without delay.
+ * How long a joining node delays dialling its gossip neighbours, because handshakes are the most expensive part of a
+ * join. During the delay, its sponsor (the peer that it joined through) relays records for it.
+ * - `quietMs`: dialling starts once the sponsor has been quiet for this long.
+ * - `waitMsMax`: the longest delay, which is shorter than the failure detection time.
+ * - `immediateDialsMax`: a node with at most this many neighbours dials them without delay.
  */
 const dialDelay = { quietMs: 1_000, waitMsMax: 3_000, immediateDialsMax: 4 }
 /**
- * Limits connections while the cluster is growing. Above `meshMax` nodes, a full mesh is built only once no node has
- * joined for `quietMs`. The cluster may soon be too large for a full mesh, and most of those connections would be
- * wasted.
+ * A cluster of more than `meshMax` nodes builds a full mesh only once no node has joined for `quietMs`. A growing
+ * cluster may soon be too large for a full mesh, so building the mesh early would waste connections.
  */
 const growthLimits = { meshMax: 16, quietMs: 30_000 }
 
@@ -211,8 +210,8 @@ export class PeerOverlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isBehindNat(node) === sites.isBehindNat(self) ? 'alike' : 'others',
     )
-    // Two nodes may share a public address, yet be on separate LANs. If that applies to us, stay connected to a relay,
-    // so that the two agents can still talk.
+    // If we cannot connect directly to some other node behind NAT, stay connected to our relays, so that we can still
+    // exchange messages. For example, the node may share our public address but be on a separate LAN.
     const isSplit = alike.some((node) => sites.isBehindNat(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => monitoredNodes.has(node) || relays.includes(node)
@@ -270,9 +269,8 @@ export class PeerOverlay {
     if (!sites.canDial(node)) return false
     if (!record || monitoredNodes.has(node) || this.#deps.liveness.stateOf(node) !== 'alive')
       return false
-    // Keep the connection if the peer may be monitoring this node for failure. Each node monitors its nearest
-    // neighbours on the ring of node ids, and looks past those that it reports as down. Compute the peer's neighbours
-    // the same way, and check whether this node is among them.
+    // Keep the connection if the peer may be monitoring us for failure. The peer monitors its nearest neighbours on
+    // the ring of node ids, so it may reach us by skipping the nodes that it reports as down.
     const reportedDown = new Set(record.observed.map((each) => each.node))
     if (reportedDown.size === 0) return true
     const monitoredByPeer = ringNeighbours(

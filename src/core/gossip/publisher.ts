@@ -22,9 +22,8 @@ const publishIntervalMsMin = 20
 const voteIntervalMsMin = 10_000
 const voteJitterMs = 500
 /**
- * When a running node learns that it is being evicted, it publishes a new record to prove that it is alive. This is
- * the minimum interval between those records. The delay is safe, because other nodes wait longer than this before they
- * apply an eviction.
+ * The minimum interval between the records that this node publishes to prove that it is alive after an eviction. The
+ * delay is safe, because other nodes wait longer than this interval before they apply an eviction.
  */
 const refuteIntervalMsMin = 1_000
 
@@ -136,10 +135,10 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's votes in disputes over prefixes.
+   * Publishes this node's votes on who holds each disputed prefix.
    *
-   * All nodes vote at the same time, so gossiping the votes could flood a large cluster. Large clusters leave them to
-   * the periodic anti-entropy instead.
+   * In a large cluster, the votes spread by periodic anti-entropy instead of gossip. All nodes vote at the same time,
+   * so gossiping the votes could flood the cluster.
    */
   #publishVotes(): void {
     this.#votesPublishedAt = this.#context.now

@@ -227,7 +227,8 @@ export class GossipEntryReceiver {
       return { verdict: 'ignore', hasChangedState: false }
     }
     const known = records.get(config.self)
-    // Merge even an outdated entry. An old eviction still tells us that the evicted node's prefixes were released.
+    // Merge the entry even if it is outdated. An old eviction of this node still tells us which of our prefixes the
+    // cluster has released.
     const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handleForeignEntry(body)
@@ -258,8 +259,8 @@ export class GossipEntryReceiver {
       via,
     })
     if (this.#evictionsSent.get(node) === hash) return
-    // Another node has evicted `node`, but `node` is alive and connected to us. Send it the eviction, so that it
-    // announces that it is alive. Otherwise nodes without a connection to it would believe that it is gone.
+    // `node` has been evicted, but is alive and connected to us. Send the eviction to `node`, so that it can tell the
+    // rest of the cluster that it is still alive.
     this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })

@@ -53,10 +53,7 @@ export class JoinSponsor {
   readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
-  /**
-   * Our digest when we last polled our peers, and when we last told joining peers that all nodes agree. We repeat
-   * neither message until the digest changes.
-   */
+  /** The digest of our records when we last polled our peers. We do not poll again until the digest changes. */
   #lastPolledDigest = ''
   #lastAgreedDigest = ''
   #lastRelayedAt: Millis = Number.NEGATIVE_INFINITY
@@ -99,8 +96,8 @@ export class JoinSponsor {
     const { config, currentSender, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offeredSubnets.delete(node)
-    // A new peer that already has a confirmed subnet is not joining: it comes from another partition. It does not need
-    // us to relay records.
+    // Stop relaying records for a new peer that already has a confirmed subnet. Such a peer is not joining, but comes
+    // from the other side of a network partition.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#stopSponsoring(node)
     this.#timer.dueBy(Math.max(now, this.#lastRelayedAt + relayIntervalMs))
     // Relay other nodes' records to the joining peers. In a small cluster, also relay a joining peer's record to all

@@ -77,8 +77,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#buildSurveyRequest(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // Until a check is requested, return `undecided`, which makes the reconciler skip this resource. A read-only check
-    // never needs cleaning up.
+    // Until the first firewall survey is requested, return `undecided`, so that the reconciler skips this resource.
+    // Skipping is safe, because a survey only reads and leaves nothing to clean up.
     return this.#wasDesired ? survey : 'undecided'
   }
 

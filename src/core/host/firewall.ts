@@ -37,8 +37,8 @@ export interface FirewallDeps {
 }
 
 /**
- * Creates the rules that masquerade traffic leaving the cluster. That includes traffic to unclaimed addresses in the
- * pool: those may belong to LAN hosts, which have no route back to containers.
+ * Creates the rules that masquerade traffic leaving the cluster. Traffic to an unclaimed pool address is masqueraded
+ * too, because the address may belong to a LAN host that has no route back to containers.
  */
 export function createMasqueradeResource(
   context: AgentContext,
@@ -112,8 +112,9 @@ export function createTunnelGuardResource(
     const sources = subnets()
     const announced = extraPrefixes()
     const untracked = survey.untrackedFamilies(tunnel.port)
-    // The tunnel's source NAT uses the bridge's addresses. Without a bridge, disable the NAT. We could not exempt
-    // containers from it, so their spoofed packets would get a valid source.
+    // Without a bridge, disable the tunnel's source NAT by passing no gateways. The NAT rules need the bridge to
+    // exempt containers' packets. Without the exemption, NAT would give a container's spoofed packet a valid source
+    // address.
     const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
       const { allowedTunnelSenders } = paths
@@ -180,9 +181,9 @@ interface CacheInputs {
 }
 
 /**
- * Caches a computed value. It is recomputed immediately when local state (`localState`) changes. When other nodes'
- * state (`revision`) changes, it is recomputed at most once per `throttleMs`. That limit is lifted while a command is
- * waiting for the kernel to be updated.
+ * Caches a computed value. A change to `localState` recomputes the value immediately. A change to `revision`, which
+ * tracks other nodes' state, recomputes it at most once per `throttleMs`. Throttling is off while a command is waiting
+ * for the kernel to be updated.
  */
 export function createThrottledCache<T>(
   context: AgentContext,

@@ -42,8 +42,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the route lookups that check this host's own prefixes. Skips a prefix that lies behind a router, because
-   * only the operator knows the correct route for it.
+   * Returns the route lookups that check this host's own prefixes. Checks only prefixes that are attached to a local
+   * interface. For a prefix behind a router, only the operator knows the correct route.
    */
   takeDueLookups(): EffectiveRouteQuery[] {
     if (!this.isStale) return []

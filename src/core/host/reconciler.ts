@@ -165,8 +165,8 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // Another program has changed the firewall, so recheck our nftables tables if we have any. Include the disabled
-    // tables, because restoring a saved ruleset may have brought them back.
+    // If any of our nftables tables is enabled, recheck them all. Even a disabled table needs a check, because the
+    // other program may have recreated the table by restoring a saved ruleset.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }

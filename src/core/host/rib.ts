@@ -410,8 +410,8 @@ export class WantedFib {
   }
 
   /**
-   * True if the route should exist. That holds for routes to other nodes' prefixes, temporary routes for testing a
-   * path, and catch-all routes for the cluster's address ranges.
+   * True if the route should exist. We want routes to other nodes' prefixes, temporary routes for testing a path, and
+   * catch-all routes for the cluster's address ranges.
    */
   isWanted(key: RouteKey): boolean {
     if (this.isCatchAll(key)) return true

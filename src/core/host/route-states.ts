@@ -137,8 +137,8 @@ export class RouteStateTracker {
     }
     if (this.#blockingAlienRoute(key)) return 'alien'
     const failure = kernel.writeFailureOf(key)
-    // `alien` means that another program's route blocked ours. We cannot name that route until the next kernel dump,
-    // so just report ours as missing.
+    // If another program's route blocked our write (`alien`), report our route as missing for now. We cannot identify
+    // the blocking route until the next kernel dump.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
 

@@ -91,8 +91,8 @@ export class RouteChangePlanner {
     const wanted = this.#wanted.routeFor(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
-      // Report that another program removed our route, but only if we had installed it or are writing it now. During a
-      // write, the notification of the removal can arrive before the kernel acknowledges the write.
+      // Report the removal only if our route was installed, or its write is still in flight. An in-flight write counts
+      // because the removal's notification can arrive before the write's acknowledgement.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
     } else if (before && !isSameRouteTarget(route.target, wanted.target)) {

@@ -180,8 +180,8 @@ export class Router {
   }
 
   /**
-   * Called when the addresses through which a node is reached (its next hops) have changed. None of our routes may
-   * cover such an address, so the routes that cover the old or new addresses are re-evaluated.
+   * Re-evaluates the routes that cover a node's old or new next hops, because none of our routes may cover a next hop.
+   * A next hop is an address through which we reach the node.
    */
   handleNextHopsChange(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1

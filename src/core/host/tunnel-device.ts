@@ -55,8 +55,8 @@ export function createTunnelResource(
       recheck.dueBy(unusedSince + unusedDeviceLingerMs)
       return 'undecided'
     },
-    // We can compare the tunnel device with its settings only if tunnels are enabled. If they are disabled, the kernel
-    // adapter removes any leftover device.
+    // Provide `isInKernel` only if tunnels are enabled, because the check needs the tunnel settings. With tunnels
+    // disabled, the kernel adapter removes any leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired

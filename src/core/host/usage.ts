@@ -153,8 +153,8 @@ export class EffectiveRouteCache {
       if (innerPrefixes.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && hasHostRoute(sample)) continue
       found.push(sample)
-      // Other programs' routes may divert part of the prefix. Inside our pools we track all such routes, so one sample
-      // address is enough. Elsewhere, sample several.
+      // Inside our pools, one sample address is enough, because we track every foreign route that could divert part of
+      // the prefix. Outside our pools, keep sampling.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstUsableAddress(prefix))

@@ -50,7 +50,7 @@ export class KernelRoutes {
 
   /**
    * True if a route write has failed, or another program has a route that may block ours. The kernel may not notify us
-   * when such an obstacle goes away, so other routing changes are taken as a cue to check again.
+   * when the obstacle goes away, so while this is true, unrelated routing changes trigger a recheck.
    */
   get hasObstacle(): boolean {
     return this.#failures.size > 0 || !this.#fib.allAliens().next().done
@@ -313,8 +313,9 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !oldTarget) return changes
   const targets = [oldTarget, add.target]
-  // If the old route still carries traffic, we add a temporary backup route while replacing it. That is likely when a
-  // tunnel or an MTU is involved. A plain route changes only when its next hop has moved, and is then already dead.
+  // Add a temporary backup route during the replacement if the old route probably still carries traffic. We assume so
+  // if either route has a tunnel or an MTU. A plain route is replaced only after its next hop has moved, so it already
+  // carries nothing.
   const carriesTraffic =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -56,8 +56,9 @@ export type RouteTarget =
       readonly ifindex: number | undefined
       readonly text: string
       /**
-       * Set if the route has several next hops. They may come from different programs: the kernel merges IPv6 routes
-       * with the same prefix and metric into one, and attributes it to the program that added the first.
+       * Set if the route has several next hops. Different programs may have added the hops, because the kernel merges
+       * IPv6 routes that have the same prefix and metric. The merged route names only the program that added the first
+       * hop.
        */
       readonly nextHops?: readonly Address[]
     }

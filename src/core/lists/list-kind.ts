@@ -12,8 +12,8 @@ import {
 import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
 /**
- * Converts a list to and from the legacy form that agents before 0.3.0 need. Those agents cannot fetch lists in pages.
- * They read each list from a single string in the node's record, truncated at `bytesMax`.
+ * Converts a container list to and from the format that agents before 0.3.0 read: a single string in the node's
+ * record, truncated at `bytesMax`.
  */
 export interface ContainerListDefinition extends LegacyRecordField {
   /**

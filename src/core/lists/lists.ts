@@ -123,8 +123,8 @@ export class ContainerListReplicator {
       onReplicaChanged,
     })
     const others = stored.filter(({ node }) => node !== self)
-    // If our stored record has no `lists` field, an old version of starling ran last. It did not update the cached
-    // container lists, so ignore them.
+    // Ignore the cached container lists if our stored record has no `lists` field. Such a record was written by an old
+    // version of starling, which did not keep the cache up to date.
     const former = recordUnlessTombstone(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)

@@ -95,8 +95,8 @@ export class PublishedContainerList {
   }
 
   /**
-   * How many items did not fit into the published list. If the current format and the legacy format omit different
-   * numbers, this is the larger one.
+   * How many items did not fit into the published list. The list is published in a current and a legacy format, and
+   * this is the larger of their two counts.
    */
   get omittedCount(): number {
     return Math.max(this.#droppedLineCount, this.legacyOmittedCount)

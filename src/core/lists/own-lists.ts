@@ -79,9 +79,8 @@ export class ContainerListPublisher {
   }
 
   /**
-   * Tracks which nodes run an older agent. Older agents cannot fetch container lists, and can only read a copy
-   * embedded in the node record. This node embeds its lists as soon as an older agent appears. Once all older agents
-   * are gone, its next record omits the copies.
+   * Tracks which nodes run an older agent. Older agents cannot fetch container lists, so while any older agent is in
+   * the cluster, we embed a copy of our lists in our node record.
    */
   trackOlderAgents({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return
@@ -95,8 +94,8 @@ export class ContainerListPublisher {
   }
 
   /**
-   * Adds the container lists to the record and signs it. If the record is too large, optional data is dropped until it
-   * fits: first the lists' diffs, and then their legacy encodings.
+   * Adds the container lists to the record and signs it. If the record is too large, first drops the lists' diffs of
+   * recent changes, and next the copies of the lists that older agents read.
    */
   signWithLists(record: NodeRecord): SignedEntry {
     const { config, now } = this.#context
@@ -155,8 +154,8 @@ export class ContainerListPublisher {
   }
 
   /**
-   * Restores one of this node's container lists from disk. The node's record is saved separately and includes the
-   * latest changes, so apply those if the record is newer.
+   * Restores one of this node's container lists from disk. The stored list may lag behind the node's record, which is
+   * saved separately. If their hashes differ, the diff of recent changes in the record is applied to the list.
    */
   #restoreList(kind: ContainerListDefinition): PagedList {
     const { hash } = this.#context.config

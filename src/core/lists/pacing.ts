@@ -46,7 +46,7 @@ export const rateLimitCostOf = (envelope: Uint8Array): number =>
 
 /**
  * Returns how long each node waits between list updates when the cluster is at its busiest. The interval grows with
- * the number of nodes, so that together they publish slightly fewer than `load.max` updates per second.
+ * the number of nodes, to keep the whole cluster just under `loadThresholds.max` updates per second.
  */
 export const longestPublishIntervalMs = (nodeCount: number): Millis =>
   Math.max(publishIntervalMsMin, (1_250 * nodeCount) / loadThresholds.max)

@@ -1,9 +1,9 @@
 /**
- * Fetches other nodes' container lists from peers, page by page, and serves the peers' requests.
+ * Fetches other nodes' container lists from peers in pages (chunks), and serves the peers' requests.
  *
- * A request carries the hashes of the pages that the sender already has, and gets a single reply. The exchange is
- * therefore stateless: a lost message does no harm, and any peer can answer the next request. Nor can a large list hog
- * the connection.
+ * The exchange is stateless, because each request carries the hashes of the pages that the sender already has. So a
+ * lost message does no harm, and any peer can answer the next request. Each request gets only one reply, so a large
+ * list cannot hog the connection.
  */
 
 import type { ConnectedPeers } from '../records/peers.ts'

@@ -45,8 +45,8 @@ const fetchRateLimit = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  */
 const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * For rate limiting, even the smallest change counts as this fraction of the whole list, because applying it may mean
- * reading the whole list.
+ * The rate limiter charges each change to a list at least this fraction of the list's size, because even a tiny change
+ * may require reading the whole list.
  */
 const chargedFractionMin = 1 / 16
 const draftsMax = 32
@@ -132,8 +132,8 @@ export class ContainerListCache {
   }
 
   /**
-   * True if we are making do with the list's legacy encoding, which may be truncated, until the complete list has been
-   * fetched.
+   * True if our copy of the list came from the possibly truncated string that the node publishes for older agents. We
+   * use this copy until we have fetched the complete list.
    */
   isUsingFallbackCopy({ node, name }: PendingListFetch): boolean {
     return (
@@ -243,8 +243,8 @@ export class ContainerListCache {
   }
 
   /**
-   * Brings a slightly outdated list up to date. The header `head` carries a diff of recent changes, and the expected
-   * hash. Returns undefined if the hash does not match.
+   * Brings `list` up to date by applying the diff of recent changes in `head`. Returns undefined if the result does
+   * not have the expected hash, `head.root`.
    */
   #catchUpToHeader(list: PagedList, head: ContainerListHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList

@@ -86,8 +86,9 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns how much time an evicted node has left to prove that it is alive. By default, it gets a minute from when
-   * contact was lost. Returns 0 while this agent is joining, so that it accepts the cluster's evictions immediately.
+   * Returns how much time the evicted `node` has left to prove that it is alive. The deadline is `tenureMs` (a minute
+   * by default) after contact was lost. Returns 0 while we are joining, so that we accept the cluster's evictions
+   * immediately.
    */
   timeLeftToRefuteMs(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
@@ -100,8 +101,8 @@ export class EvictionTracker {
     const missedAt = isNodeDown(liveness.stateOf(node))
       ? liveness.outages.get(node)?.since
       : undefined
-    // Find out when contact with the node was lost. In a full mesh, use the time its connection closed. In a larger
-    // cluster, use the time it was marked as down, because connections to healthy nodes get closed too.
+    // In a full mesh, contact was lost when the node's connection closed. A cluster too large for a full mesh also
+    // closes connections to healthy nodes, so use the time when the node was marked as down.
     const lostAt = records.size <= fullMeshNodeLimit ? peers.disconnectedAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
@@ -257,9 +258,11 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns the time until a failed node may be evicted automatically. If only the agent is down, the host may still
-   * be running containers, so the result is infinite unless Kubernetes has deleted the host. Uses the monotonic clock,
-   * so that a clock change cannot trigger an eviction.
+   * Returns the time until a failed node may be evicted automatically. Uses the monotonic clock, so that a clock
+   * change cannot trigger an eviction.
+   *
+   * Returns Infinity if only the node's agent is down, because its containers may still be running. The exception is a
+   * node that Kubernetes has deleted.
    */
   #timeUntilEvictionMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
     const { config, now } = this.#context
@@ -313,8 +316,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.stateOf(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
-    // Decide which nodes count as alive for the majority. Nodes behind another NAT count only while some public node
-    // is alive, because nobody else could tell us that they have failed.
+    // Count a node that NAT keeps us from connecting to only while some public node is alive. Without a public node,
+    // nobody could tell us that the node behind NAT has failed.
     const hasLivePublicNode = standing.some((node) => !sites.isBehindNat(node))
     const living = standing.filter((node) => hasLivePublicNode || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length

@@ -94,9 +94,9 @@ export class FailureReportStore {
   }
 
   /**
-   * Returns the failure reports about `node` that count as votes. A report does not count if its author:
-   * - is itself reported as down, because both sides of a partition report each other;
-   * - wrote it under an earlier incarnation, because the author may have been cut off at the time.
+   * Returns the failure reports about `node` that count as votes. Two kinds of report are ignored:
+   * - Reports whose author is itself reported as down. In a partition, each side reports the other.
+   * - Reports from an earlier incarnation of the author, which may have been cut off from the cluster.
    */
   reportsThatCount(node: NodeId): FailureReportWithAuthor[] {
     return this.reportsAbout(node).filter(

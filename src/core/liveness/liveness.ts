@@ -324,8 +324,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Re-evaluates the nodes that we cannot reach, after a connection has opened or closed. If we have no peers left, we
-   * mark those nodes as down without a second opinion.
+   * Re-evaluates the nodes that we cannot reach, after a connection has opened or closed. Connections matter because,
+   * with no peer left to confirm a failure, our own observation is enough to mark a node as down.
    */
   #handleConnectionChange(): void {
     this.#evaluateAll(this.#failureDetector.ownFailureReports.map(({ node }) => node))
@@ -400,9 +400,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if the node has sent us a message so recently that any reports of its failure must be outdated. When a
-   * network partition heals, outdated reports arrive from nodes that were cut off from it. We ignore them for a while,
-   * so that the node has time to refute them.
+   * True if the node has sent us a message so recently that any report of its failure must be outdated. Outdated
+   * reports arrive when a network partition heals. Ignoring them for a while gives the node time to refute them.
    */
   #wasHeardRecently(node: NodeId): boolean {
     const { peers } = this.#deps

@@ -20,8 +20,8 @@ export class PossiblyStaleFailureReports {
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
   /**
-   * The nodes that this node knew when it reconnected to the cluster after an outage. A report that one of them is
-   * down may date from the outage, so it is not trusted yet. A node leaves the set once we have dialled it and failed.
+   * The nodes whose failure reports we do not trust yet, because the reports may date from our own outage. When we
+   * reconnect to the cluster, we add every node that we know. We remove a node once our own dial to it fails.
    */
   #nodesKnownAtReconnect = new Set<NodeId>()
   /** The nodes whose failure reports we do not trust yet, each with the latest incarnation that was reported down. */

@@ -457,11 +457,11 @@ export class RingFailureDetector {
   }
 
   /**
-   * True if we should go on reporting a recovered or evicted node as down. We do so for `delayMs` after the first
-   * call.
+   * True if it is too soon to withdraw our failure report about a recovered or evicted node. The wait lasts `delayMs`
+   * from the first call.
    *
-   * A node that was cut off wrongly reports its neighbours as failed. Those reports are ignored while it counts as
-   * down.
+   * While the node was cut off, it may have wrongly reported its neighbours as failed. The cluster ignores the node's
+   * reports only as long as the node itself counts as down.
    */
   #isTooSoonToWithdraw(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#withdrawReportAt.get(node) ?? now + delayMs
@@ -476,8 +476,8 @@ export class RingFailureDetector {
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
     this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
-    // Flag the node as unreachable from this host once it has refuted two of our failure reports: other nodes can
-    // evidently reach it. One refutation is not enough, because that is normal for a node that has just recovered.
+    // A node that has refuted two of our failure reports is evidently alive, but unreachable from this host. A single
+    // refutation proves nothing, because the node may just have recovered.
     if (count === 2) this.#deps.onUnreachableFromHere(node)
     const target = this.#targets.get(node)
     if (!target) return

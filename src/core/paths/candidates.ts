@@ -113,8 +113,8 @@ export interface WireguardPathContext {
 /**
  * Returns the encrypted paths between two hosts, best first.
  *
- * Hosts behind different NATs communicate through a relay node. A relay sees the plaintext, so hosts that are both
- * public and share an address family never use one.
+ * Hosts behind different NATs communicate through a relay node. Two public hosts with a common address family never
+ * use a relay, because a relay sees the plaintext.
  */
 export function encryptedPathCandidates(
   family: Family,

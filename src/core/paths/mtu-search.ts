@@ -36,8 +36,8 @@ export class MtuSearch {
   }
 
   /**
-   * Returns the probe sizes for the next round, in descending order. Starting from the largest size that has worked,
-   * it adds 1, 2, 4 and so on, up to the ceiling. Each round therefore at least halves the range left to search.
+   * Returns the probe sizes for the next round, in descending order. The new sizes are `largestAnswered` plus 1, 2, 4
+   * and so on, up to the ceiling. Each round therefore at least halves the range left to search.
    */
   nextProbeSizes(): number[] {
     const { largestAnswered } = this

@@ -13,8 +13,8 @@ import { kernelRequestBatchSize } from '../step/backlog.ts'
 export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
- * A next hop as announced by its node. An IPv6 link-local address does not say which interface leads to it. For those
- * addresses, `ipv4NextHop` holds the same node's IPv4 next hop, which is used to find the interface.
+ * A next hop as announced by its node. If `address` is IPv6 link-local, it does not tell us which interface to use, so
+ * we use the interface that reaches the node's `ipv4NextHop`.
  */
 export interface AnnouncedNextHop {
   readonly address: Address
@@ -42,8 +42,8 @@ export class NextHopCache {
    */
   readonly #pendingLookups = new Set<string>()
   /**
-   * Maps a node's IPv4 address to its IPv6 link-local addresses. We assume that they are all on the same interface, so
-   * a change to the IPv4 entry invalidates the others.
+   * Maps a node's IPv4 address to the node's IPv6 link-local addresses. We assume that one interface reaches them all.
+   * So when the interface for the IPv4 address changes, we look up the link-local addresses again.
    */
   readonly #linkLocalHopsByIpv4 = new Map<string, Set<string>>()
   /**

@@ -61,8 +61,8 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && reason === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // Avoid sending the request through a relay node, because the remote agent may not be connected to it. Allow that
-    // only if the path involves a relay anyway, or if we cannot dial the agent.
+    // Relay the request only if the path uses a relay anyway, or if we cannot dial the peer. Relaying is unreliable,
+    // because the peer may not be connected to the relay node.
     const mayRelay = isOfRelay || test.dialState === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')

@@ -56,8 +56,8 @@ const firewallUpdateMsMax = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000
 /**
- * How many rounds of probes may go unanswered. We first probe alone, and then ask the remote agent to probe at the
- * same time. If that fails too, the path is down.
+ * How many rounds of probes may go unanswered in each phase of a test. We first probe `alone`, and next `together`
+ * with the remote agent. If both phases fail, the path is down.
  */
 const unansweredRoundsMax = { alone: 3, together: 10 }
 /** How many probes must be answered on a candidate path before traffic moves to it. */
@@ -127,8 +127,8 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#requestPauseMs
-      // While the path is losing traffic, repeat our test request sooner. The remote host should be ready shortly,
-      // because it only has to update its firewall.
+      // While the path is losing traffic, wait at most `askAgainMs` before repeating our test request. The peer should
+      // be ready soon, because it only has to update its firewall.
       if (path.isSilent && this.#waitedMs < firewallUpdateMsMax)
         this.#requestPauseMs = Math.min(this.#requestPauseMs, askAgainMs)
       if (!isLate) return

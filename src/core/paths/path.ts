@@ -99,8 +99,8 @@ export class PathToPeer {
   }
 
   /**
-   * The relay that this path uses because its first choice has failed. Undefined in all other cases, even if the first
-   * choice is itself a relay.
+   * The relay that this path has fallen back to. Undefined if the path uses no relay, or if the relay is the path's
+   * first choice.
    */
   get fallbackRelay(): NodeId | undefined {
     const { current, candidates } = this

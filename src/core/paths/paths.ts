@@ -148,11 +148,11 @@ export class PathTable {
   }
 
   /**
-   * Chooses the source and destination addresses for probes. These are normally the addresses of the two hosts'
-   * bridges.
+   * Updates `path.sharesGateway`, which selects the addresses that probes use.
    *
-   * During a subnet conflict, both bridges may have the same address. Probes then use each subnet's network address
-   * instead, which requires a tunnel or WireGuard device.
+   * Probes normally go between the two hosts' bridge addresses. During a subnet conflict, both bridges may have the
+   * same address, so probes use each subnet's network address instead. Network addresses work only over a tunnel or
+   * WireGuard.
    */
   chooseProbeAddresses(path: PathToPeer): void {
     const { host, underlayOf } = this.#deps

@@ -77,8 +77,9 @@ export class PathTestResponder {
     const last = this.#lastUnreadyReplies.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#lastUnreadyReplies.set(path, { test: message.test, since })
-    // If we keep replying "not ready", the peer will conclude that we have no route to it. That would be wrong if we
-    // are merely busy or unable to probe. In those cases, cancel the test after `kernelSetupMsMax`.
+    // Repeated `unready` replies make the peer conclude that we have no route to it. But the route may be fine if we
+    // are just busy, or if both hosts have the same gateway address. To avoid a false verdict, decline the test after
+    // `kernelSetupMsMax`.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + kernelSetupMsMax ? this.#declineAndReschedule(path) : reply
   }
@@ -97,10 +98,11 @@ export class PathTestResponder {
   }
 
   /**
-   * Answers a peer's test request before this host has chosen a path to that peer.
+   * Answers a peer's test request before we have chosen a path to the peer.
    *
-   * `unready` asks the peer to retry, and eventually makes it report a missing route. `unable` cancels the test
-   * without a verdict. We send `unable` if, after `kernelSetupMsMax`, we still cannot tell whether we have a route.
+   * The usual answer is `unready`: the peer retries, and eventually reports that we have no route. If we still cannot
+   * tell whether we have a route `kernelSetupMsMax` after startup, the answer is `unable`, which cancels the test
+   * without a verdict.
    */
   #replyWithoutChosenPath(path: PathToPeer | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context
@@ -163,8 +165,8 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.queueTest(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // The two hosts disagree on which path to use, so their firewalls will soon drop each other's traffic.
-        // Schedule another test, and tell the peer when it succeeds.
+        // The peer uses a different path than we do, so each side's firewall will soon drop the other side's traffic.
+        // Schedule another test, and tell the peer when the test succeeds.
         this.#tester.pathsOwedSuccessMessage.add(path)
         return this.#tester.scheduleExpiry(path, 'doubted', kernelSetupMsMax)
       case 'dropped':

@@ -136,10 +136,10 @@ export class PathTestSchedule {
   }
 
   /**
-   * Given a path with a problem, picks others to test for the same problem. Among the paths that pass `isAlike` and
-   * have no test due, it picks:
-   * - all paths whose remote agent we are connected to, unless they were just tested;
-   * - a few paths to hosts with nearby IP addresses.
+   * Picks other paths to test, because they may have the same problem as the path `to`. A path qualifies if it passes
+   * `isAlike` and has no test queued. The result holds:
+   * - every qualifying path to a connected peer, unless the path was just tested;
+   * - a few qualifying paths to hosts with nearby IP addresses.
    */
   pickSimilarPaths(to: PathToPeer, isAlike: (path: PathToPeer) => boolean): PathToPeer[] {
     const { now } = this.#context
@@ -172,8 +172,8 @@ export class PathTestSchedule {
     // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
     // eighth retry, so that the other paths get a turn.
     const isCheap = ({ node }: PathToPeer) => this.#retries % 8 === 7 || this.#peers.has(node)
-    // Broken paths and merely degraded paths have separate queues, so that the broken ones never wait behind the
-    // others. Retest one path from each queue.
+    // Retest one broken path (`isSilent`) and one merely degraded path. With separate queues, a broken path never
+    // waits behind degraded paths.
     const queues = Map.groupBy(this.#degradedPaths, ({ isSilent }) => isSilent)
     for (const path of [...queues.values()].flatMap(
       (queue) => queue.find(isCheap) ?? queue[0] ?? [],
@@ -202,8 +202,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Picks the least recently tested path that is not already queued. Every second pick is limited to paths to
-   * connected peers, which are cheaper to test.
+   * Picks the least recently tested path that is not already queued. Every second call prefers a path to a connected
+   * peer, because testing it needs no new connection.
    */
   #pickForRoutineTest(): PathToPeer | undefined {
     const oldest = this.#oldestUnqueuedPath()

@@ -155,8 +155,8 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one of the two hosts reports being behind NAT. The other may be behind the same NAT, but not have detected it
-  // yet. So wait until the two are connected.
+  // Only one host reports being behind NAT, but the other host may be behind the same NAT without knowing it yet. So
+  // do not assume separate networks until the hosts are connected, or the path is already marked `behind-nat`.
   return peers.has(record.origin) || noTunnelReason === 'behind-nat'
 }
 

@@ -32,8 +32,8 @@ import {
 const incarnationsToReserve = 16
 
 /**
- * When a clone (another agent with this node's identity) publishes records, this node overrides them at most once per
- * this interval. Otherwise the two agents would keep raising their incarnation numbers in a tight loop.
+ * The minimum interval between our overrides of a clone's records. A clone is another agent with this node's identity.
+ * Without a limit, the two agents would outbid each other's incarnation numbers in a tight loop.
  */
 const cloneOverrideIntervalMs = 10_000
 
@@ -240,8 +240,8 @@ export class OwnRecord {
   }
 
   /**
-   * True if the given record proves that another agent is still running under our node id. We override that agent's
-   * records by raising our incarnation number. If this record's number is higher still, the other agent has responded.
+   * True if the record's incarnation number is higher than the number that we used in our last refutation. Such a
+   * record proves that another agent is still running under our node id, and has outbid us.
    */
   isOverriddenBy({ version }: NodeRecord): boolean {
     return version.incarnation > this.#lastRefutationIncarnation

@@ -82,8 +82,8 @@ export class RecordCache {
   }
 
   /**
-   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. If this node
-   * was once evicted, that tombstone is included, because it released the node's earlier prefixes.
+   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. A tombstone
+   * from an earlier eviction of this node is written too, because it shows which prefixes were released.
    */
   #store(): void {
     const { config, now } = this.#context

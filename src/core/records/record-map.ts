@@ -1,9 +1,9 @@
 /**
- * The replicated state: each node's latest record, or its tombstone if it has gone. Merging entries gives the same
+ * The replicated state: each node's latest record, or a tombstone if the node has gone. Merging entries gives the same
  * result in any order (a join-semilattice).
  *
- * Each prefix also has a fencing token, called its fence. It increases when the prefix's owner leaves, which makes
- * older claims recognizable as stale.
+ * Each prefix also has a fencing token (its fence), which increases when the prefix's owner leaves. A claim that
+ * carries an outdated token is stale.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -39,8 +39,8 @@ export interface RecordChange {
   readonly node: NodeId
   readonly before: SignedEntry | undefined
   /**
-   * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if only
-   * `fences` changed.
+   * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if the change
+   * only released prefixes (listed in `fences`).
    */
   readonly after: SignedEntry | undefined
   readonly fences: readonly Prefix[]
@@ -188,9 +188,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns how many times this exact prefix has been freed. This counter is called the prefix's fence. Each claim
-   * records the fence at the time of claiming, so a claim made before the prefix was freed ranks below one made
-   * afterwards.
+   * Returns the prefix's fence: the number of times that this exact prefix has been freed. Each claim stores the fence
+   * from when it was made. A claim with an outdated fence ranks below a claim with the current fence.
    */
   fenceOf(prefix: Prefix): number {
     return this.#fences.get(prefix.text)?.fence ?? 0
@@ -225,8 +224,8 @@ export class RecordMap {
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raiseFences(entry, entry.body) : []
     const hasFreedPrefixes = fences.length > 0
-    // Do not store an expired or superseded tombstone. But if it has released the departed node's prefixes, report
-    // that change.
+    // Do not store an expired or superseded entry. A tombstone that is not stored can still free prefixes, so report
+    // any freed prefixes.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
       if (hasFreedPrefixes) this.#onChange({ node, before, after: before, fences })
       return { isNew: false, hasFreedPrefixes, isFromClone: areFromClones(before, entry) }
@@ -273,8 +272,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id, or a prefix to get the
-   * tombstone of that prefix's last owner.
+   * Returns an entry with its remaining lifetime, ready to send to a peer. If `id` is a node id, the entry is the
+   * node's own. If `id` is a prefix, the entry is the tombstone of the prefix's last owner.
    */
   entryWithTtl(id: string, now: Millis): SignedEntryWithTtl | undefined {
     const fence = this.#fences.get(id)

@@ -200,8 +200,8 @@ export interface NodeRecord {
    */
   readonly kept: readonly PackedAddressList[]
   /**
-   * Says which node owns which address, in a subnet whose previous owner still has containers there. Usually empty.
-   * Has at most one entry for each pair of subnet and node.
+   * This node's decisions on who may use each address that a previous owner of its subnet still has a container on.
+   * Usually empty. Has at most one entry for each pair of subnet and node.
    */
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean

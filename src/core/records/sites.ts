@@ -140,10 +140,10 @@ export class NatSites {
   }
 
   /**
-   * Returns the addresses and NAT state of both nodes.
+   * Returns the addresses and NAT state of `node` and `from`.
    *
-   * Hosts behind the same NAT share a site number, which can change. If `node` still shows an old number of `from`'s
-   * site, the result has the current number instead.
+   * Nodes behind the same NAT share a site number, which can change. If `node` still has a former site number of
+   * `from`, the result gives both nodes the current number.
    */
   #locationsOf(
     ...nodes: readonly [node: NodeId, from: NodeId]

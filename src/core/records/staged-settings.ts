@@ -37,8 +37,8 @@ export interface SettingsRolloutDeps {
 }
 
 /**
- * Some settings take effect only once all nodes are ready for them. This is how often readiness is checked in the
- * meantime. Polling is simpler than subscribing to every lease, device and path that affects readiness.
+ * How often to check whether all nodes are ready for a setting that is being rolled out. Polling is simpler than
+ * subscribing to every lease, device and path that affects readiness.
  */
 const readinessPollMs = 500
 
@@ -85,8 +85,8 @@ export class SettingsRollout {
   }
 
   /**
-   * Starts to enforce the settings whose completed rollout has been saved to disk. Saving comes first, so that a
-   * restart cannot undo a rollout.
+   * Starts to enforce each pending setting that the state on disk lists as `inEffect`. Waiting for the disk write
+   * ensures that a restart cannot turn an enforced setting off again.
    */
   applySavedSettings(): void {
     const { inEffect = [] } = this.#deps.store.stored

@@ -111,8 +111,10 @@ interface DryRunPlan {
   /** Name of the node. */
   readonly name: string
   /**
-   * Whether other nodes sent the cluster's state: `peers` if any did, or `nobody`. It is `not-asked` if the cluster
-   * requires a certificate, because a dry run has none.
+   * Who sent us the cluster's state:
+   * - `peers`: at least one other node.
+   * - `nobody`: no node.
+   * - `not-asked`: we did not ask, because the cluster requires a certificate and a dry run has none.
    */
   readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */

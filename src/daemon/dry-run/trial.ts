@@ -141,8 +141,8 @@ export async function simulateAgentStart(
     const { convergence } = agent.view()
     const join = agent.joinProgress
     if (ended || failure !== undefined || stop.aborted) return true
-    // Keep waiting while the agent joins the cluster. But give up in the state `held`, in which it cannot reach the
-    // cluster and would wait forever.
+    // Keep waiting while the agent joins the cluster, unless the join is `held`. A held agent cannot reach the
+    // cluster, so the wait would never end.
     if (join.state !== 'in-sync') return join.state === 'held'
     if (now - join.at >= claimTimeoutMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= quietPeriodMs

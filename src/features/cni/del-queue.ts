@@ -49,8 +49,8 @@ export class QueuedCniDelCalls {
   }
 
   /**
-   * Executes one queued DEL. Renames its file first, because the plugin may meanwhile queue a newer DEL under the same
-   * name. Without the rename, removing the finished DEL's file would delete the newer one.
+   * Executes one queued DEL. The file is renamed first, because the plugin may queue another DEL under the original
+   * name while we work. Deleting our file at the end must not delete the new DEL.
    */
   async #executeQueuedFile(name: string): Promise<string | undefined> {
     const taken = name.endsWith(inProgressSuffix) ? name : `${name}${inProgressSuffix}`

@@ -14,8 +14,8 @@ import { CniFailure } from './wire/failure.ts'
 type ContainerDetails = Pick<ContainerDescription, 'workload' | 'naming'>
 
 /**
- * Adds a container's labels from podman's database. If network policy is on (`isolates`), the labels are needed before
- * the container starts, so an unreadable database fails the CNI call. Otherwise they can be read later.
+ * Adds a container's labels from podman's database. An unreadable database fails the CNI call only if network policy
+ * is on (`isolates`), because policy needs the labels before the container starts.
  */
 export async function withPodmanLabels<T extends ContainerDescription>(
   description: T,

@@ -52,8 +52,8 @@ export function decodePacket(
   names: readonly string[],
 ): DiscoveryPacket | undefined {
   const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength)
-  // Most mDNS packets concern other services. Skip them cheaply, by searching the raw bytes for the first label of our
-  // names. Even a compressed packet spells out each label once.
+  // Skip other services' packets without decoding them, by searching the raw bytes for the first DNS label of each of
+  // our names. DNS name compression cannot hide a label, because every label appears in full at least once.
   if (!names.some((name) => bytes.includes(name.slice(0, name.indexOf('.'))))) return undefined
   if (bytes.length < headerBytes) return undefined
   const records = [4, 6, 8, 10].reduce((sum, offset) => sum + bytes.readUInt16BE(offset), 0)

@@ -123,8 +123,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const address = parseAddress(text)
     if (address && agentControl.view().ipam.at(address))
       return now < (this.#awaitingMetadata.get(text) ?? 0)
-    // An unknown address may belong to a container that is just starting. So treat it as pending for as long as we are
-    // waiting for Docker to describe any container.
+    // An unknown address may belong to a container that is just starting. Treat the address as pending while Docker
+    // still owes us the metadata of any container.
     const deadlines = [
       ...this.#awaitingMetadata.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),
@@ -145,9 +145,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const lease = this.#deps.agentControl.view().ipam.at(address)
     if (lease) this.#holdDnsQueries(lease)
     if (attachment.door === 'docker') this.#isContainerExpected ||= !this.#isConnected
-    // Docker did not request this lease: the agent merely found the address in use on its bridge. No Docker event will
-    // therefore tell us which container has the address. To find out, force a reconnection to Docker, which lists all
-    // containers again.
+    // Force a reconnection to Docker, which lists all containers again, to learn which container has the address. No
+    // Docker event will tell us, because Docker did not request this lease: the agent found the address in use on its
+    // bridge.
     else if (this.#isConnected) this.#connection?.abort()
     this.#lastAttempt.retryAt = 0
     void this.#poll()

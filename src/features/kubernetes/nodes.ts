@@ -90,8 +90,10 @@ export class KubernetesNodes {
   }
 
   /**
-   * Marks a Node's network as ready (NetworkUnavailable=False) if `isReady` returns true. Patches each resource version
-   * only once. Our cached Node lags behind the API server, so we would otherwise send the same patch repeatedly.
+   * Marks a Node's network as ready (NetworkUnavailable=False) if `isReady` returns true.
+   *
+   * Our cached Node still looks unready for a while after the patch. To avoid repeating the patch, we patch each
+   * resource version only once.
    */
   async markNetworkReady(name: string, isReady: () => boolean): Promise<void> {
     const own = this.#cachedNodes.find(({ facts }) => facts.name === name)

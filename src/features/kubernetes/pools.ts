@@ -79,8 +79,9 @@ export function chooseUnusedPodNetwork(
 }
 
 /**
- * Chooses the size of each node's subnet in a pool. It is the size of the Nodes' podCIDRs if they are in the pool, or
- * else at least 256 addresses. Either way, it is enlarged to fit kubelet's maximum number of Pods.
+ * Chooses the size of each node's subnet in a pool. If the Nodes' podCIDRs are in the pool, subnets match their size.
+ * If not, subnets have at least 256 addresses. A subnet that is too small for kubelet's maximum number of Pods is
+ * enlarged.
  */
 export function choosePodSubnetSize(
   { prefix: pool, subnetLength: defaultLength }: Pool,

@@ -58,8 +58,8 @@ type Step =
   /** List all objects from the API server's cache. The list must be at least as new as our resource version. */
   | 'list'
   /**
-   * A full listing that is compared with our cache. It finds objects that vanished without a deletion event, as
-   * happens when etcd is restored from a backup.
+   * List all objects and compare them with our cache, to find objects that vanished without a deletion event.
+   * Restoring etcd from a backup can make objects vanish.
    */
   | 'audit'
   /**
@@ -158,8 +158,9 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 
   /**
-   * Checks that the server is not behind our resource version, as it would be after an etcd restore. A list request
-   * fails in that case, whereas a watch just stays silent. The request selects no objects, so it is cheap.
+   * Checks that the server has reached our resource version, which may not be so after an etcd restore. Uses a list
+   * request, because a server that is behind fails a list but leaves a watch silent. The request selects no objects,
+   * so it is cheap.
    */
   async #verifyResourceVersion(): Promise<void> {
     const query = `${notOlderThan(this.#version)}&fieldSelector=metadata.name%3D-`
@@ -193,8 +194,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < minWatchDurationMs) throw new Error('the server ends each watch at once')
-    // If the watch ended early, the server may have been restored from a backup. Return now, so that the checks for
-    // that stay scheduled.
+    // A watch that ended early may mean that etcd was restored from a backup. Return now, because the lines below
+    // would cancel the checks that detect a restore.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#nextStep = 'audit'

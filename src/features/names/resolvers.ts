@@ -57,8 +57,8 @@ export class HostResolvers {
   }
 
   /**
-   * Rereads resolv.conf and updates the upstream DNS servers. The file may list the agent itself, so that the host can
-   * resolve container names. `isAgentAddress` identifies those entries, and they are skipped.
+   * Rereads resolv.conf and updates the upstream DNS servers. Skips the agent's own addresses (`isAgentAddress`),
+   * which the file may list so that the host can resolve container names.
    */
   async refresh(isAgentAddress: (address: Address) => boolean): Promise<void> {
     // Keep the previous contents if the file is missing, as it briefly is while some programs replace it.

@@ -36,10 +36,7 @@ interface PassChainContext {
  */
 export interface ForwardingExemptionRules {
   readonly pass: readonly string[]
-  /**
-   * The rules that connect the cluster with the networks that this host announces. `from` accepts packets from the
-   * cluster, and `to` accepts packets to it.
-   */
+  /** The rules that accept packets from the cluster to the networks that this host announces. */
   readonly from: readonly string[]
   readonly to: readonly string[]
 }

@@ -255,9 +255,9 @@ const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * True if starling is responsible for the FORWARD chain's DROP policy. That is so in two cases:
- * - The policy is still ACCEPT, only because starling enabled forwarding before Docker could. Routers are exempt.
- * - The policy is DROP, and starling set it earlier.
+ * True if starling should set the FORWARD chain's policy to DROP. The answer depends on the current policy:
+ * - ACCEPT: true if Docker would have set DROP, had starling not enabled forwarding first. False on a router.
+ * - DROP: true if starling's exemption chain exists, which shows that starling set the policy.
  */
 const shouldSetDropPolicy = (filter: FilterTable): boolean =>
   hasAcceptPolicy(filter)

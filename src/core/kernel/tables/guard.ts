@@ -34,8 +34,8 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
 }
 
 function buildGuardTable(wanted: TunnelGuardConfig): NftTableContents {
-  // The SNAT rules need the bridge's name. If nft cannot express that name, pass no gateways, which disables SNAT. The
-  // tunnel still works without it.
+  // If the bridge's name cannot be written in an nft rule, disable SNAT by passing no gateways. The SNAT rules need
+  // the name, but the tunnel works without SNAT.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => senderChainName(address))

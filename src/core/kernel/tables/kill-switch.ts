@@ -137,9 +137,10 @@ const unownedPrefixDropRules = (device: string): string[] => [
 ]
 
 /**
- * Drops plaintext packets that containers send to unclaimed addresses: pool addresses that belong to no known node.
- * The pool may overlap the operator's network, so the host's own packets and replies from published ports are let
- * through.
+ * Drops plaintext packets from containers to pool addresses that belong to no known node.
+ *
+ * The pool may overlap the operator's network, so a real machine may have such an address. The rules therefore let
+ * through the host's own packets, and replies from published ports.
  */
 const unclaimedAddressDropRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',

@@ -57,8 +57,8 @@ export class WireguardHandshakeMonitor {
   }
 
   /**
-   * True if the path cannot be probed, and is checked by watching WireGuard's received-byte counter instead. The
-   * WireGuard peer then needs a keepalive, which triggers handshakes even when the path is idle.
+   * True if we check the path by watching WireGuard's received-byte counter, because the path cannot be probed. A
+   * monitored path needs a WireGuard keepalive, so that handshakes advance the counter even when the path is idle.
    */
   isMonitored(path: PathToPeer): boolean {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)

@@ -23,16 +23,17 @@ export interface DialBackProberDeps {
 }
 
 /**
- * A dial-back tests whether a peer accepts inbound connections. The first few retries use this short delay. A new node
- * must learn within 5 s that it is behind NAT, or other nodes will fail to dial it and think that it is down.
+ * The delay before the first few retries of a dial-back, the test dial that tells a peer whether it is behind NAT. A
+ * new peer behind NAT must find out within 5 s, before other nodes fail to dial it and conclude that it is down.
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
 /** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
 const backoffAfterFailure: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * We dial peers back to tell them whether they are behind NAT. If a reachable peer still believes that it is, it may
- * have missed our message, so we repeat the test with this backoff. Other reachable peers are retested every `maxMs`.
+ * Backoff for repeating a successful dial-back, the test dial that tells a peer whether it is behind NAT. The backoff
+ * applies while the peer still reports being behind NAT, because the peer may have missed our result. Any other
+ * reachable peer is retested every `maxMs`.
  */
 const backoffAfterSuccess: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /**
@@ -124,9 +125,8 @@ export class DialBackProber {
   }
 
   /**
-   * Returns when we should next dial the peer to test whether it accepts inbound connections. The first few failed
-   * dials are retried quickly, bypassing the rate limit (`isQuickRetry`). Quick retries stop once the peer's record
-   * says that it is behind NAT.
+   * Returns when we should next dial the peer, to test whether it accepts inbound connections. The first few failures
+   * get a quick retry that bypasses the rate limit, unless the peer already knows that it is behind NAT.
    */
   #nextDialTime(
     peer: NodeId,

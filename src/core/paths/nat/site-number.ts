@@ -43,8 +43,8 @@ export class NatSiteIdAllocator {
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /**
-   * The ids that this host recently used for its site (the hosts behind its NAT). They wait here until
-   * `#updateFormerSiteIds` publishes them.
+   * Site ids that this host has stopped using, and that `#updateFormerSiteIds` has yet to publish. A site is a group
+   * of hosts behind the same NAT.
    */
   #abandonedNumbers: number[] = []
   /**
@@ -84,11 +84,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Hosts that reach each other directly share a site number. Picks a new number if a node on the other side of a NAT
-   * happens to have ours.
+   * Picks a new site number if the node `there` has our number, although NAT separates it from us. Only nodes that can
+   * reach each other directly may share a site number.
    *
-   * We check records rather than wait for a dial to fail, because we never dial a node that has our own private
-   * address.
+   * We cannot rely on a failed dial to reveal the clash, because we never dial a node whose private address equals
+   * ours.
    */
   resolveSiteNumberClash(there: NodeRecord): void {
     const { own } = this.#deps
@@ -128,10 +128,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Updates the list of ids that our site (the hosts behind our NAT) used in the past.
+   * Updates the list of ids that our site (the nodes behind our NAT) used in the past. The list lets us recognize
+   * nodes of our site that are down, and so still show an old id.
    *
-   * A host that is down cannot update its site id, and the list lets us recognize it as one of ours. A live neighbour
-   * would have adopted the new id. So if a live node uses an old id, we drop that id from the list.
+   * An old id is dropped if a live node uses it. A live node of our site would have switched to the new id, so the old
+   * id must now belong to another site.
    */
   #updateFormerSiteIds(): void {
     const { own, records, liveness } = this.#deps

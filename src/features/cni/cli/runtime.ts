@@ -106,8 +106,8 @@ export const uninstallAdvice = (command: string): string =>
   `; if no other agent uses that, run starling ${command} uninstall`
 
 /**
- * True if the installed CNI files belong to this agent, meaning that every installed plugin calls this agent's socket.
- * A host can run several agents. If no plugin is installed, the files belong to the main one.
+ * True if the installed CNI files belong to this agent, rather than to another agent on the host. The files belong to
+ * the agent whose socket every installed plugin calls, or to the main agent if no plugin is installed.
  */
 export const ownsInstalledCniFiles = (
   { config, isMainAgent }: Pick<InstalledAgent, 'config' | 'isMainAgent'>,

@@ -50,11 +50,9 @@ export function parseContainerDescription(
 }
 
 /**
- * Extracts the container's Nomad job, if any. The job id is used as the container's project. (Network policy isolates
- * projects from each other.)
+ * Extracts the container's Nomad job, if any. Network policy isolates containers by job id.
  *
- * Nomad does not pass a job id that contains a semicolon. In that case the allocation id is used, so that the
- * container is still isolated.
+ * Nomad omits a job id that contains a semicolon. Falling back to the allocation id keeps such a container isolated.
  */
 function parseNomadJob(cniArgs: CniArguments): Workload | undefined {
   const job = cniArgs.get('NOMAD_JOB_ID') || cniArgs.get('NOMAD_ALLOC_ID')

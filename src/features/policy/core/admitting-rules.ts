@@ -124,8 +124,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: NftSetWithHash
   /**
-   * True if the policy's IP blocks match some host's main address but not its bridge address, or the reverse. The two
-   * must be treated alike, so bridge addresses then need a rule of their own.
+   * True if bridge addresses need a rule of their own. A host's bridge address must get the same verdict as its main
+   * address, so the rule is needed when the policy's IP blocks contain only one of the two addresses.
    */
   readonly hasMismatch: boolean
 }

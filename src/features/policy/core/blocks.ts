@@ -1,6 +1,6 @@
 /**
- * Matches addresses against a policy's IP blocks. A block that contains a host's main address also matches the host's
- * bridge address, which is the source of its tunnelled packets.
+ * Matches addresses against a policy's IP blocks. A host sends tunnelled packets from its bridge address, so a block
+ * that contains the host's main address matches the bridge address too.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -19,10 +19,10 @@ export interface Interval<T> {
 }
 
 /**
- * True if any IP block allows the address `peer`.
+ * True if any IP block allows the source address `peer`.
  *
- * If `peer` is a host's bridge address, pass the host's main address as `node`. A block then matches if it contains
- * the main address, or if it is exactly the bridge address.
+ * For traffic from a host, `peer` is the host's bridge address and `node` is the host's main address. A block allows a
+ * host if the block contains the main address, or consists of just the bridge address.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

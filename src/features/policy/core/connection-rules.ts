@@ -192,9 +192,9 @@ function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
       base: 'type filter hook prerouting priority -199',
       rules: [
         `iifname "${bridge}" goto from_bridge`,
-        // Drop a packet from a bridge if its source address is in a container pool, but is not routed back through
-        // that bridge (a reverse path check). Replies are exempt, because a container on two networks may receive a
-        // request on one and reply on the other.
+        // Reverse path check: drop a packet with a container source address if it arrives on a bridge that does not
+        // lead back to the address. Replies are exempt, because a container on two networks may receive a request on
+        // one network and reply on the other.
         ...pools.map(
           ({ family, text }) =>
             `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
@@ -309,8 +309,8 @@ function unleasedAddressDropRules({ bridge, subnets, containers }: PolicyRuleInp
 }
 
 /**
- * Cuts a local container off from other hosts if its address was just reused. Those hosts may still mistake it for the
- * container that had the address before.
+ * Returns rules that cut a local container off from other hosts just after it gets a reused address. Other hosts may
+ * still mistake the container for the address's previous holder.
  *
  * In `projects` mode, only remote addresses in the container pool are blocked. In Kubernetes mode, all remote
  * addresses are blocked, because Pods can also be reached through host ports.

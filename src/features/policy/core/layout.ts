@@ -23,14 +23,11 @@ export interface PolicyRuleInputs {
   readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */
   readonly trustedPorts: readonly string[]
-  /**
-   * The subnets of other hosts. Only the SNAT rules for containers on several networks need them, so this is otherwise
-   * empty.
-   */
+  /** The subnets of other hosts. Filled in only for the rules that handle containers attached to several networks. */
   readonly remoteSubnets: readonly Prefix[]
   /**
-   * The address ranges reserved for services. Only the rules for containers on several networks need them, so this is
-   * otherwise empty.
+   * The address ranges reserved for services. Filled in only for the rules that handle containers attached to several
+   * networks.
    */
   readonly serviceRanges: readonly Prefix[]
   /** The addresses of the host itself that lie within the cluster's container address pools. */

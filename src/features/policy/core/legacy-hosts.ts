@@ -22,8 +22,8 @@ export class HostsRunningLegacyAgent {
   #rules: readonly AllowRule[] | undefined
 
   /**
-   * Records whether a node runs an older agent that needs the workaround in this file. Returns true if the firewall
-   * rules must be rebuilt as a result.
+   * Records whether `node` runs an older agent that omits some project names. Returns true if the firewall rules must
+   * be rebuilt.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = readLegacyContainerList(record, legacyMembersField)
@@ -36,8 +36,8 @@ export class HostsRunningLegacyAgent {
   }
 
   /**
-   * Rules that admit all projectless containers on hosts with an older agent. Those agents omit a project whose name
-   * is not valid in DNS, so its members look projectless.
+   * Rules that allow traffic from every container that an older agent lists without a project. Such a container may
+   * well belong to a project, because older agents omit project names that are not valid in DNS.
    */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules

@@ -28,7 +28,7 @@ export interface ProjectMember {
   readonly isExact: boolean
   /**
    * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
-   * the exact one is unknown. In the published list an exact spelling starts with `=`, which is removed here.
+   * the exact spelling is unknown.
    */
   readonly exactNames: readonly string[]
   /** The container's names, normalized for DNS. Its project is included with an `@` prefix, such as `@shop`. */
@@ -117,7 +117,7 @@ function encodeNameSpellings({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // List the original spellings, marked with `=`, and then the DNS spellings. There must be at least one `=`, or
-  // readers would take the DNS spellings for the originals.
+  // List the exact spellings, each marked with `=`, followed by the DNS spellings. If `exact` is empty, write a lone
+  // `=`, because a parser that sees no `=` treats the DNS spellings as exact.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

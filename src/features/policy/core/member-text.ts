@@ -121,8 +121,8 @@ function formatLegacyLines(
 }
 
 /**
- * Returns the sort rank of a project or container name. Original spellings (marked with `=`) come before DNS
- * spellings. They are more precise, so they should survive if the list is truncated.
+ * Returns the sort rank of a project or container name. An exact spelling (marked with `=`) sorts before the less
+ * precise DNS spelling, so that a truncated list keeps the exact spelling.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

@@ -34,8 +34,8 @@ export function encodeContainerNames(workload: Workload): string[] {
   const shortNames = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const qualifiedWith = (place: string) =>
     shortNames.map((each) => (place ? `${each}.${place}` : each))
-  // Nomad names a child job `JOB_ID/SUFFIX`. Use a hyphen instead, as DNS does, so that we need to publish only one
-  // spelling.
+  // Turn a Nomad child job's name `JOB_ID/SUFFIX` into `JOB_ID-SUFFIX`. The job's DNS name has the hyphen too, so we
+  // need to publish only one spelling.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? qualifiedWith(own) : []), own, ...qualifiedWith(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
@@ -54,8 +54,8 @@ export const toAllowlistName = (encodedName: string): string =>
     : replaceDisallowed(decodeNameParts(encodedName).join('.'))
 
 /**
- * True if a published container or project name needs no unescaping, which is nearly always the case. Callers then
- * skip the decoder, which would otherwise dominate the time spent reading a node's list of containers.
+ * True if a published container or project name needs no unescaping. Nearly all names take this fast path. Unescaping
+ * every name would dominate the time spent reading the list of containers from a node.
  */
 const needsNoUnescaping = (word: string): boolean =>
   !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)

@@ -22,8 +22,8 @@ export class NameCollisionDetector {
   /** Counts this host's containers: DNS name → project that uses the name → number of containers. */
   readonly #localNameCounts = new Map<string, Map<string, number>>()
   /**
-   * The projects on other hosts that use the same DNS name as a local project. They are grouped by the index page
-   * where they were found, so that pages can be rechecked one at a time.
+   * The remote projects that use the same DNS name as a local project, keyed by the page (chunk) of the container list
+   * that mentions them. When a page changes, only its own entry is recomputed.
    */
   readonly #collisionsByPage = new Map<PageId, readonly DnsNameUse[]>()
 
@@ -83,8 +83,8 @@ export class NameCollisionDetector {
 }
 
 /**
- * Parses a line that describes one container, and returns the DNS names that its project uses. That is normally just
- * the project's domain. If the project's name cannot be written in DNS, it is the service's name instead.
+ * Parses a line that describes one container, and returns `[DNS name, project]` pairs. Normally the only pair is for
+ * the project's own DNS name. If the project has no DNS name, there is a pair for each of the container's DNS names.
  */
 function dnsNameUsesInLine(line: string): DnsNameUse[] {
   const { exactNames, dnsNames } = parseProjectMember(line)

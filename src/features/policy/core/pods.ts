@@ -166,8 +166,8 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * A Pod's identity depends on its labels, which a lease does not store. So this returns "unknown" for Pods, and
-   * undefined for other containers.
+   * Returns `unknownContainerIdentity` for a Pod's lease, and undefined for any other lease. A Pod's identity depends
+   * on its labels, which the lease does not store.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

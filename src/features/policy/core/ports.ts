@@ -82,8 +82,8 @@ const portNamesOf = memoized(
 )
 
 /**
- * True if two leases may use the same bridge port. Normally they must belong to the same container. The exception is
- * when both were granted manually or through gRPC, because those leases do not identify their container.
+ * True if two leases may use the same bridge port, because they belong to the same container. Also true if both are
+ * manual or gRPC leases, which do not identify their container.
  */
 const maySharePort = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||

@@ -190,7 +190,8 @@ class ProjectPolicySource implements PolicySource {
     )
       this.#initialLeaseFingerprint = undefined
     const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
-    // A stopped container is urgent news, because other hosts trust its address until they hear of it.
+    // Publish removals urgently, because other hosts keep trusting a stopped container's address until they get the
+    // update.
     this.#list.publish(change.removed.length > 0 ? 'urgent' : 'normal')
     this.#updateMemberList(this.#context.config.self, this.#list.current)
     this.#collisions.applyLocalChanges(change)

@@ -142,8 +142,8 @@ export class AddressReuseGuard {
     }
     if (!known && releasedAtMs + this.#propagationMs < this.#lastActivityBeforeRestart())
       return undefined
-    // If the address changed hands twice in quick succession, other hosts may still associate it with the first of
-    // those containers. So consider both previous containers.
+    // Also consider the container that had the address before this lease (`lease.former`), if other hosts may not have
+    // heard yet that it released the address.
     const earlier =
       lease.former && !this.#hasPropagated(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
@@ -158,9 +158,9 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns the time by which other hosts will know that an address was released. This takes `#propagationMs`. After a
-   * restart, the time counts only from our first sync with the cluster, because the release may not have been
-   * published before.
+   * Returns the time by which other hosts will know that an address was released: `#propagationMs` after the release.
+   * If the release came before this agent's first sync with the cluster, the delay counts from the sync, because the
+   * release may have been unpublished until the sync.
    */
   #propagatedAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context

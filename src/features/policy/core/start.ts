@@ -39,8 +39,8 @@ export function decideContainerStart(
   if (obstacle && !isUnrestricted) {
     const cause = formatEnforcementObstacle(obstacle.why, obstacle.error)
     const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
-    // Refuse to start the container. If a Pod's metadata is still missing, the caller should retry, because the Pod
-    // may turn out to need no isolation.
+    // Refuse to start the container. The refusal is not final while a Pod's metadata (`identity`) is missing, because
+    // the metadata may show that the Pod needs no isolation.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
   if (conntrackError && !isUnrestricted)

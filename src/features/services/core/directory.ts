@@ -241,9 +241,10 @@ export class ServiceDirectory {
 }
 
 /**
- * Decides which service gets an address that several claim. Normally the oldest claim wins. But if one service
- * explicitly requests the address in a label, rivals without containers are ignored. This lets a renamed service take
- * over the address from its old name.
+ * Picks the service that gets a contested address. The oldest eligible claim wins.
+ *
+ * If a service pins the address with a label, its rivals are eligible only if they have containers. This lets a
+ * renamed service take over the address from its old name.
  */
 function winnerOf(rivals: readonly CompetingClaim[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))

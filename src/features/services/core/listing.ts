@@ -24,8 +24,8 @@ export interface ServiceListing {
    */
   readonly expiresAt: number
   /**
-   * Set by `starling services --forget`, to release a stopped service's address early. It cancels every reservation of
-   * that service that would expire by this time.
+   * Reservations of this service's address are cancelled if they expire at or before this time. `starling services
+   * --forget` sets the cutoff, to release a stopped service's address early.
    */
   readonly forgetCutoff: number
 }
@@ -67,8 +67,8 @@ export interface LanAddressRequest {
   /** When the service first requested this LAN address, on any node. */
   readonly since: number
   /**
-   * When the queue for this address began: the time of the oldest request that this one is behind, or else its own
-   * time.
+   * The `since` of the oldest request for this address that this request has queued behind. Equal to this request's
+   * own `since` if it was first in line.
    */
   readonly behind: number
   readonly ports: readonly PortRange[]
@@ -86,17 +86,17 @@ export interface LanAddressOwnership {
   /** The host's own, permanent IP address on that LAN. */
   readonly host: Address
   /**
-   * True if the node has been cut off from most of the cluster while it held the address. Clients probably could not
-   * reach it then either.
+   * True if the node was cut off from most of the cluster while it held the address. A node that is cut off is
+   * probably unreachable for clients too.
    */
   readonly wasCutOff: boolean
 }
 
 /**
- * True if a node's ownership of a LAN address is confirmed, rather than provisional.
+ * True if a node's ownership of a LAN address is confirmed, which happens once a machine on the LAN uses the address.
  *
- * A host that is cut off from the LAN may take the address by mistake. So a new owner only announces the address, and
- * yields to any rival. It is confirmed, and starts to answer ARP and NDP, once a machine on the LAN uses the address.
+ * Ownership starts as provisional, because a node that is cut off from the LAN may take the address by mistake. A
+ * provisional owner announces the address, but does not answer ARP or NDP, and yields to any rival.
  */
 export const isConfirmedOwnerOfLanAddress = ({ since }: LanAddressOwnership): boolean => since > 0
 

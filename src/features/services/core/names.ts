@@ -23,11 +23,11 @@ export class ServiceNameResolver {
   }
 
   /**
-   * Resolves a name to the first of these that exists:
+   * Resolves a name such as `db.shop` to the first match in this order:
    * 1. a service that has containers;
-   * 2. containers with that name;
+   * 2. containers with the name;
    * 3. a service without containers;
-   * 4. a service that is literally called `db.shop`, say, rather than `db` in the project `shop`.
+   * 4. a lookalike service, which is literally named `db.shop` but is not the service `db` of the project `shop`.
    */
   answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
     const services = this.#backends.findByDnsName(name)

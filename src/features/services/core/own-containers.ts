@@ -38,8 +38,8 @@ export interface TcpReadinessCheck {
 export interface PoolAndIsolationSettings {
   readonly pools: readonly Prefix[]
   /**
-   * True if network policy is enabled. The policy feature then reports misspelled labels for us. It may also block a
-   * new container briefly, which delays the container's readiness.
+   * True if network policy is enabled. If so, the services feature leaves misspelled labels for the policy feature to
+   * report.
    */
   readonly isPolicyEnabled: boolean
 }

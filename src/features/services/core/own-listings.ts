@@ -197,8 +197,8 @@ export class LocalServicePublisher {
   /**
    * Forgets the oldest stopped services, to bound memory.
    *
-   * The limit is `maxEmptyServices` plus the recent peak of `runningCount`. That leaves room for all running services
-   * to stop at once.
+   * We keep up to `maxEmptyServices` plus the recent peak of `runningCount`. Adding the peak leaves room for all
+   * running services to stop at once.
    */
   #forgetOldest(runningCount: number): void {
     const { now } = this.#context
@@ -222,9 +222,9 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgetCutoff > now && forgetCutoff < now + 2 * retentionSeconds ? old : undefined
     const { directory } = this.#deps
-    // Choose when the stopped service's address is released. That must be after the cutoff from any earlier
-    // `--forget`, or other nodes would ignore our entry. An implausibly late time is replaced, because the clock may
-    // have been set back.
+    // Choose when the stopped service's address expires. The expiry must be later than the cutoff of any earlier
+    // `--forget`, because other nodes ignore entries that expire by the cutoff. Replace `old.expiresAt` if it is
+    // implausibly far ahead, as happens when the clock is set back.
     const fresh = Math.max(now + retentionSeconds, directory.forgetCutoffOf(service) + 1)
     const expiresAt =
       hadContainers || old.expiresAt === 0 || old.expiresAt > fresh + serviceRestartGraceSeconds
@@ -272,10 +272,10 @@ export class LocalServicePublisher {
   }
 
   /**
-   * True if the address still belongs to another service.
+   * True if `service` must wait for the address, because another service still owns it.
    *
-   * A service that has just stopped keeps its address for a while, in case it is restarting. Only a newly created
-   * service may take the address early, because that is probably the same service after a rename.
+   * An owner that has just stopped keeps the address for a while, in case it is restarting. A newly created service
+   * need not wait for a stopped owner, because the new service is probably the owner under a new name.
    */
   #mustWaitForOwner(service: string, address: Address): boolean {
     const { directory } = this.#deps

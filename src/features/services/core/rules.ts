@@ -147,8 +147,8 @@ function buildFamilyRules(
     ],
     refusal: [`${to} @ranges${v} goto refuse`],
     source: [
-      // Masquerade connections from this host to a service's LAN address that the host itself holds. Otherwise their
-      // source would be the service's address, because the kernel uses a local destination as the source too.
+      // Masquerade this host's own connections to a service's LAN address. When the host holds the LAN address, the
+      // kernel also picks it as the source, so the connection would seem to come from the service.
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((destinationSet) => [
         `ct original ${to} ${destinationSet} ${from} . ${to} @hairpin${v} masquerade`,

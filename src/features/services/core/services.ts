@@ -233,8 +233,8 @@ class Services implements FeatureStateMachine {
   }
 
   /**
-   * Publishes a departed node's services in its place, so that they keep their addresses. Only the live node with the
-   * lowest id does this, and only for services that nobody else publishes.
+   * Takes over publishing a departed node's services, so that the services keep their addresses. Runs only on the live
+   * node with the lowest id, and skips services that another node still publishes.
    */
   #inherit(listings: readonly ServiceListing[]): void {
     if (!this.#nodeSupport.hasLowestId) return

@@ -35,7 +35,10 @@ export interface CandidateForLanAddress {
   /** This host's place in the queue of hosts that could take over the service's LAN address. 0 is first. */
   readonly rank: number
   readonly rivals: readonly RivalForLanAddress[]
-  /** True if this host should hand the address over, because another node runs a higher-priority service on it. */
+  /**
+   * True if this host should hand the address over, because another host runs a service whose claim to the address
+   * outranks our services.
+   */
   readonly hasSuccessor: boolean
   /**
    * True if this host may take the address: the firewall rules for the address are installed, and no machine outside
@@ -312,8 +315,8 @@ export class LanAddressElection {
   }
 
   /**
-   * True if this host must give up the address because another node also holds it. The other node counts only if we
-   * can hear it on the LAN. If the LAN is partitioned, each side therefore keeps its own holder.
+   * True if this host must give up the address because a rival host also holds it. We yield only to a rival that we
+   * can hear on the LAN, so that each side of a partitioned LAN keeps a holder.
    */
   #mustYield(
     candidacy: CandidateForLanAddress,

@@ -9,7 +9,8 @@ import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listi
 export interface NonClusterMachine {
   readonly mac: string
   /**
-   * When we may assume that this machine has stopped using our address. Undefined while it still answers ARP or NDP.
+   * The time from which we assume that the foreign machine no longer uses our IP address. Undefined while the machine
+   * still answers ARP or NDP.
    */
   readonly freeAt: Millis | undefined
 }

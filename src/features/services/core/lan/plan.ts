@@ -94,8 +94,8 @@ export function buildPlanForLanAddress(
   const contenders = contendersIn(publishedRequests, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = input.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // Find the services that are reachable at this floating address: those on the node that holds it. If nobody holds
-  // it, use the node that is most likely to take it.
+  // `best` lists the services of the node that holds the floating address. If no node holds the address, `best` lists
+  // the services of the most likely next holder.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByOldestService(sharing, { a, b }))
@@ -152,8 +152,8 @@ function buildOwnRequests(
 ): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Start with all nodes' published requests for this address. Mark this node's services as stopped for now. The loop
-  // below adds the ones that are really running.
+  // Start with all nodes' published requests for this address. Mark our own requests as not running, because the loop
+  // below adds our running services afresh.
   const requesters: LanAddressRequester[] = publishedRequests
     .filter(({ node }) => all.keepsPriority(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))

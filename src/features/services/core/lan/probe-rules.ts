@@ -88,8 +88,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   return [
     `${matchInterface('iif', probed)} arp saddr ip ${address.text} ${recordMacStatement('claims', probed, 'arp saddr ether')}`,
     `${matchInterface('iif', probed)} ${request} arp saddr ip != ${address.text} ${recordMacStatement('callers', probed, 'arp saddr ether')}`,
-    // `isMuted` means that this host is not yet confirmed as the LAN address's owner, so drop ARP requests for the
-    // address. Drop them on every interface, because Linux would also answer on a second interface in the same LAN.
+    // While this host is not confirmed as the address's owner (`isMuted`), drop ARP requests for the address. The rule
+    // covers every interface, because Linux would also answer on a second interface in the same LAN.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }
@@ -97,8 +97,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
 /**
  * Returns the nftables rules that turn the kernel's ARP requests into ARP probes and announcements.
  *
- * Our probes are sent from the host's address. With the usual 0.0.0.0, two hosts that probe at the same time would
- * both see a conflict (RFC 5227).
+ * A probe's sender address is the host's own address, rather than the usual 0.0.0.0. If two hosts probed from 0.0.0.0
+ * at the same time, both would see a conflict (RFC 5227).
  */
 function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed

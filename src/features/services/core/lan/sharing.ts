@@ -25,10 +25,11 @@ export interface LanPortAllocation {
 }
 
 /**
- * Decides which services may share a LAN address. If two services want the same port, the older request wins.
+ * Decides which services may share a LAN address. If two services want the same port, the service that asked first
+ * wins.
  *
  * A service that has just stopped keeps its ports for a while, in case it is restarting. Only a newly created service
- * may take them early, because that is probably the same service after a rename.
+ * may take the ports early, because the new service is probably the stopped service under a new name.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = mergeRequestsOldestFirst(requests)
