@@ -22,8 +22,9 @@ if (Number(process.versions.node.split('.')[0]) < requiredNodeMajor) {
   // The same as `exitCode.usage`, which cannot be imported here.
   process.exitCode = 2
 } else {
-  // Default to exit code 13, Node's code for an unsettled top-level await. Otherwise Node would report success if the
-  // event loop ran empty during start-up. Set the default only on exit, because commander reads `process.exitCode`.
+  // Exit with 13 (Node's code for an unsettled top-level await) if nothing has set an exit code. Node would report
+  // success even if the event loop ran empty halfway through start-up. The code cannot be set in advance, because
+  // commander reads `process.exitCode`.
   process.on('exit', () => {
     if (process.exitCode === undefined) process.exitCode = 13
   })

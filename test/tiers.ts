@@ -102,7 +102,8 @@ export const isCpuIntensiveTest = (file: string): boolean =>
 
 export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  // CPU-intensive tests limit parallelism to two files. Run them all together, to keep that slow phase short.
+  // Keep the CPU-intensive tests next to each other. Only two files may run in parallel during such a test, so
+  // grouping the tests keeps the slow phase short.
   const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )

@@ -242,8 +242,8 @@ export class ChaosCluster {
       const wereRoutes = last.areRoutes
       last = await this.#findFailures(ignoredProblems)
       if (last.wrong.length > 0) return undefined
-      // The cluster has recovered. If routes were the last thing missing, the last route change gives the exact time
-      // of recovery.
+      // The cluster has recovered. If the previous poll found wrong routes (`wereRoutes`), date the recovery by the
+      // last route change, which is more exact than the time of this poll.
       return wereRoutes ? Math.min(askedAtMs, this.lastRouteChangeAtMs) : askedAtMs
     }, timeoutMs)
     return { rightAtMs, wrong: last.wrong }

@@ -255,8 +255,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   expectedSubnets: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // After a subnet changes owner, the previous owner's containers may keep their addresses. Collect those addresses,
-  // because they are not routed to the new owner.
+  // For each host, collect the addresses in its subnet that a previous owner's containers still use. Unlike the rest
+  // of the subnet, they are not routed to the host.
   const handedOver = new Map(hosts.map((host) => [host.id, addressesHandedOverBy(host)]))
   return hosts.flatMap((host) => {
     const own = expectedSubnets.get(host.id)

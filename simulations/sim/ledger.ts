@@ -46,8 +46,8 @@ export class PublishedRecords {
       }
     }
     const before = this.#entries.get(body.origin)
-    // A valid entry replaces an untrusted one (for example, one with a revoked certificate), even if its version is
-    // lower. This mirrors the agents, which drop the untrusted entry and so have no version to compare with.
+    // Let a valid entry replace an ignored entry (such as one with a revoked certificate), whatever their versions.
+    // Real agents behave the same way, because they drop the ignored entry and forget its version.
     const isReadmitted = before && this.#isIgnored(before.body) && !this.#isIgnored(body)
     if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)

@@ -321,7 +321,8 @@ function runInsiderAttacks(cluster: SimulatedCluster): void {
       cluster.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // If a host is down (`absent`), restart it soon. After a long outage, any member would be allowed to evict it.
+    // Wait only 8 s if a host is down (`absent`), because after a long outage any member would be allowed to evict the
+    // host.
     cluster.monitor.expectStableSubnets(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     cluster.start([absent], 0)

@@ -316,7 +316,7 @@ export class SimulatedTransport {
     const target = this.#dialTargets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.handleDialResult(address, 'connected')
-    // Skip a seed that is already a cluster member, because other members monitor it. Check again later.
+    // Do not dial this seed address now: it belongs to a cluster member, which other members already monitor.
     if (this.#isSkippableSeed(address)) {
       if (this.#refusingSeeds.delete(address)) this.#reportSeedRefusal(address, '')
       return this.#dialLater(address)

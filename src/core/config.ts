@@ -147,8 +147,8 @@ export interface CoreTiming {
   /** How long a node's tentative claim to a subnet must go unopposed before the node confirms it. */
   readonly settleMs: number
   /**
-   * How long a node must hold a prefix before other nodes defend it against conflicting claims. They do so by voting,
-   * and the vote lasts equally long.
+   * How long a node must hold a prefix before other nodes vote for it against a conflicting claim. Also how long each
+   * vote lasts.
    */
   readonly tenureMs: number
   readonly joinTimeoutMs: number

@@ -22,8 +22,8 @@ export interface VersionStamp {
 export interface SignedEntryWithTtl {
   readonly entry: SignedEntry
   /**
-   * The entry's remaining lifetime, or Infinity if it is not a tombstone. An expired tombstone has 0, but is still
-   * sent as proof that its prefixes were freed.
+   * The time until a tombstone expires, or Infinity for a record. An expired tombstone is still sent, with 0 here, as
+   * proof that its prefixes were freed.
    */
   readonly remainMs: number
 }

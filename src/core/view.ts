@@ -130,9 +130,9 @@ export interface SubnetClaimView {
   readonly name: string
   /**
    * The outcome of this claim to a subnet:
-   * - `winner`: it owns the subnet.
-   * - `yielding`: it lost to another claim.
-   * - `fenced`: it lost, and is stale. The cluster has released the subnet since the claim was made.
+   * - `winner`: the claim owns the subnet.
+   * - `yielding`: the claim lost to another claim.
+   * - `fenced`: the claim lost and is stale, because the cluster released the subnet after the claim was made.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /**

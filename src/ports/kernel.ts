@@ -47,10 +47,10 @@ export interface RoutesOfInterest {
 
 export interface Kernel {
   /**
-   * Starts watching the kernel for changes that other programs make. They are delivered in order, through a bounded
-   * queue. If notifications are lost, `kernel-overrun` is delivered once watching has resumed.
+   * Starts watching the kernel for changes that other programs make. Events reach `deliver` in order, through a
+   * bounded queue. If notifications are lost, `kernel-overrun` is delivered once watching has resumed.
    *
-   * Besides the routes of interest, this also watches any route that has made `apply` fail with `exists`.
+   * The watch also covers any route that has made `apply` fail with `exists`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): AsyncResult<KernelDump>

@@ -30,9 +30,8 @@ export const evictRunningNode: FaultInjector = async ({ cluster, host }) => {
     .callApi('Peers', {}, callTimeoutMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
-  // This fault expects `other` to refuse to evict a live node. Skip it if the two hosts are disconnected, because
-  // `other` would then be right to accept. (The evicted node would later undo the eviction by showing that it is
-  // alive.)
+  // Skip the fault if `other` is not connected to `host`. The fault expects `other` to refuse to evict `host`, but
+  // evicting an unreachable host is allowed.
   if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
     .callApi('Evict', { node }, callTimeoutMs)

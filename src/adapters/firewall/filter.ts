@@ -115,8 +115,8 @@ const mustPrecedeOurJump = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
 /**
- * Returns the earliest position for our jump rule among the chain's other rules. `precedes` identifies the rules that
- * must run before ours. Unreachable rules are ignored.
+ * Returns the earliest index in `others` at which our jump rule may go: just after the last reachable rule that must
+ * run before ours (`precedes`).
  */
 const earliestJumpIndex = (
   others: readonly string[],

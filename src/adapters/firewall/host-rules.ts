@@ -95,8 +95,9 @@ export class HostFirewallRulesCache {
   }
 
   /**
-   * Polls for firewall changes by listing the rules again. Reruns each listing command that failed last time, or whose
-   * output can change without a kernel notification. Returns true if any output has changed.
+   * Reruns the commands that list the firewall rules, and returns true if any output has changed. While kernel
+   * notifications are on (`isWatched`), skips the commands whose changes the kernel reports, or whose failure a retry
+   * would not fix.
    */
   async #poll(isWatched: boolean, now: number): Promise<boolean> {
     for (const [command, before] of this.#listings) {

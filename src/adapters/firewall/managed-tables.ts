@@ -160,7 +160,8 @@ export class ManagedNftTables {
     // `#unexplainedCommits` counts must have been for our own commit.
     if (outcome.status === 'fulfilled' && entry.isAwaitingOwnCommit && this.#unexplainedCommits > 0)
       this.#unexplainedCommits -= 1
-    // Our write failed, yet the kernel reported a commit. So another program may have changed the table.
+    // Our write failed, so the commit notification that cleared `isAwaitingOwnCommit` may have been for another
+    // program's change to the table.
     if (outcome.status === 'rejected' && !entry.isAwaitingOwnCommit) entry.table.markInDoubt()
     entry.isAwaitingOwnCommit = false
     entry.presumedOwnSets = []

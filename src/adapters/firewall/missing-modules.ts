@@ -70,8 +70,8 @@ async function findMissingModules(error: string, rules: string): Promise<string[
 }
 
 /**
- * True if the nf_conntrack module is missing. Submits rules that make the kernel load the module, and then looks for
- * its sysctl. Whether the rules are accepted proves nothing, because they need other modules too.
+ * True if the nf_conntrack module is missing. Submits test rules to make the kernel load the module, then looks for
+ * the module's sysctl. A rejection of the rules is ignored, because a different missing module could cause it.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRejectedByKernel))

@@ -14,11 +14,10 @@ export const scriptToReplaceTable = (table: string, contents: NftTableObjects): 
   `table ${table}\ndelete table ${table}\n${formatTableDeclaration(table, contents)}`
 
 /**
- * Returns a script that rewrites an existing table in place. It refills each set, which is atomic. Deleting and
- * recreating a set would briefly show packets an empty set.
+ * Returns an nft script that rewrites an existing table in place. The script refills each set atomically, because a
+ * deleted and recreated set would briefly be empty.
  *
- * `intact` lists the sets that nobody has modified since our last write. The script skips those that already match
- * `contents`.
+ * A set is skipped if it is in `intact` (unmodified since our last write) and already matches `contents`.
  */
 export function scriptToRewriteTableInPlace(
   table: string,

@@ -163,8 +163,8 @@ export class Dialler {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, connectTimeoutMs, signal)),
     )
-    // `displaced` means that a different node answered. Trust that result only for the host's primary address, which
-    // comes first. Its other addresses may be shared with other hosts.
+    // Ignore a `displaced` result (a different node answered) except at the peer's first, primary address. The peer
+    // may share its other addresses with other nodes.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
     const best = probeResultRanking.find((type) =>
       conclusive.some((answer) => answer.type === type),

@@ -51,9 +51,8 @@ const configureGossipsub = (topic: string) =>
     // Encodes each message once for all peers.
     batchPublish: true,
     fallbackToFloodsub: false,
-    // The mesh degree: the number of peers to which a node forwards each message. Larger clusters rely on forwarding,
-    // because a publisher is not connected to every node. Raising the degree by one costs every node another copy of
-    // each message.
+    // `D` is the number of peers to which a node forwards each message (gossipsub's mesh degree). Raising `D` by one
+    // costs every node another copy of each message.
     D: 4,
     Dlo: 3,
     Dhi: 5,

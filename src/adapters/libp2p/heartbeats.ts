@@ -44,8 +44,8 @@ const intervalFactors = {
    */
   overduePing: 5,
   /**
-   * How long an alarm lasts, in heartbeat intervals. An overdue reply raises an alarm. This host then monitors all
-   * peers closely, to find out whether it is itself cut off.
+   * How long an alarm lasts, in heartbeat intervals. An alarm starts when a heartbeat reply is overdue. During the
+   * alarm, this host monitors all peers closely, to find out whether it has lost its own connectivity.
    */
   alarm: 4,
   /**

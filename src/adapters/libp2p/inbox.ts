@@ -106,8 +106,8 @@ export class InboundMessageQueue {
   }
 
   /**
-   * Continues with the queued messages after yielding to the event loop. The work budget grows with the time spent
-   * waiting. With a fixed budget, an overloaded host would leave messages queued for seconds.
+   * Resumes processing queued messages after yielding to the event loop. The longer the pause was, the more entries
+   * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
    */
   #resume(): void {
     const earned =

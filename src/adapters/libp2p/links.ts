@@ -63,8 +63,9 @@ export class PeerLinks {
   }
 
   /**
-   * Called when a probe has opened a second connection to an unresponsive peer. If the old connection is still silent,
-   * both are closed, so that the peer can be dialled afresh. Otherwise only the new connection is closed.
+   * Handles a second connection (`fresh`) that a probe has opened to an unresponsive peer. If a reply on the `first`
+   * connection is still overdue, closes both so that the peer can be redialled. If `first` has recovered, closes only
+   * `fresh`.
    */
   handleProbeConnection(peer: NodeId): void {
     const link = this.#links.get(peer)
@@ -216,8 +217,8 @@ export class PeerLinks {
   }
 
   /**
-   * Handles a lost connection. If it was an unused duplicate, only that connection is removed. Otherwise all
-   * connections to the peer are closed and the peer is redialled, because streams cannot move to another connection.
+   * Handles a lost connection. Losing a connection that was in use closes all connections to the peer and causes a
+   * redial, because streams cannot move between connections. An unused duplicate is simply removed.
    */
   #handleConnectionLost(link: PeerLink, connection: PeerConnection, reason: string): void {
     const [first] = link.connections.values()

@@ -15,8 +15,8 @@ export interface SeedDiallerDeps {
   readonly dialler: Dialler
   readonly needsConnection: (peer: NodeId) => boolean
   /**
-   * Returns the id of the cluster member that has this address. This saves us from dialling a seed just to learn its
-   * id, which every node would do after a cluster-wide restart.
+   * Returns the id of the cluster member at `address`. Without this lookup, every node would dial the seeds after a
+   * cluster-wide restart, just to learn their ids.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly onResolved: (ip: string) => void

@@ -270,8 +270,8 @@ export async function openTransportSession(
         // was opened during the probe, because it may use an address that we did not probe.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // Close a redundant connection only if we were connected before the probe. When two nodes first dial each
-        // other at the same time, each might close a different connection, leaving none.
+        // Close a duplicate connection only if we were connected before the probe (`hadLink`). Without `hadLink`, both
+        // nodes may have dialled at once, and each might close a different connection, leaving none.
         else if (answer.type === 'connected' && hadLink) links.handleProbeConnection(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -90,9 +90,9 @@ export class FrameSendQueue {
   }
 
   /**
-   * Queues a `delta` frame, which is one piece of an anti-entropy response. Once a delta has been dropped, later deltas
-   * are dropped too until the queue is empty. Otherwise a joining peer could receive the final piece, and assume that
-   * the response was complete.
+   * Queues a `delta` frame, one piece of an anti-entropy response. After one frame is dropped, all further deltas are
+   * dropped until the queue is empty. A joining peer that still received the final frame would take the response for
+   * complete.
    */
   pushDelta(frame: Uint8Array): boolean {
     this.#hasDroppedDelta = (this.#hasDroppedDelta && this.#queue.length > 0) || !this.push(frame)

@@ -93,8 +93,8 @@ export async function disableIpv6Autoconfig(
 }
 
 /**
- * The kernel reads `accept_ra` only per interface, and ignores the `all` entry. The agent sets that entry to 2, to
- * remember across restarts that it has enabled IPv6 forwarding.
+ * The agent sets this sysctl to 2 to remember, across restarts, that it has enabled IPv6 forwarding. The value has no
+ * other effect, because the kernel ignores the `all` entry of `accept_ra`.
  */
 const markerSysctl = 'net/ipv6/conf/all/accept_ra'
 
@@ -109,8 +109,8 @@ export async function keepAcceptingRouterAdvertisements(
   await ensureSysctl(sysctls, markerSysctl, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
-    // Set `accept_ra` to 2, or enabling forwarding would cost the host its IPv6 default route. The only harmless error
-    // is a missing sysctl, which means that the link is gone.
+    // Raise `accept_ra` from 1 to 2, so that the host keeps its IPv6 default route when forwarding is enabled. A
+    // missing sysctl is ignored, because it only means that the link is gone.
     const value = await sysctls.read(path).catch(ignoreMissingFile)
     if (value === '1') await sysctls.write(path, '2').catch(ignoreMissingFile)
   }

@@ -106,8 +106,8 @@ class Inspector {
       decodeRouteLookupReply,
     )
     if (answer) return { ok: true }
-    // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for
-    // every failure. If the filter is in strict mode, assume that it caused the EINVAL, and report EXDEV.
+    // Report EINVAL as EXDEV ("rejected by the reverse path filter") if the filter is in strict mode, and so is the
+    // likely cause. Linux 6.13 returns EINVAL for every failure, whereas earlier kernels return EXDEV themselves.
     if (error === 'EINVAL' && (await hasStrictRpFilter(await this.#linkName(ifindex))))
       return { ok: false, error: 'EXDEV' }
     return error ? { ok: false, error } : undefined

@@ -155,8 +155,8 @@ export class KernelNotificationQueue {
       addressOffset,
       addressOffset + (family === 4 ? 4 : 16),
     )
-    // Queue a removal separately from a later addition of the same address. The agent must see both, because the
-    // kernel deletes routes along with an address.
+    // Include `removed` in the key, so that re-adding an address does not overwrite its queued removal. The agent must
+    // see the removal, because the kernel deletes routes along with an address.
     this.#enqueue(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 

@@ -116,9 +116,9 @@ export class KernelMonitor {
    * the monitor cannot be paused.
    */
   async pause(): Promise<boolean> {
-    // Refuse to pause if the monitor is not ready. Also refuse if it has not acknowledged an earlier pause, because
-    // its process may be suspended. The caller can safely write routes anyway: at worst the monitor's buffer overruns,
-    // and the agent rereads all routes.
+    // Do not pause a monitor that is not ready (`#capacity` is 0), or that has yet to acknowledge an earlier pause and
+    // so may be suspended. Writing routes without a pause is safe: at worst the monitor's buffer overruns, and the
+    // agent rereads all routes.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false

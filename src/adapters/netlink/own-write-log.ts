@@ -65,8 +65,8 @@ export class LogOfOwnRouteWrites {
   }
 
   /**
-   * True if a kernel notification about `route` is obsolete, because the agent has since replaced or removed that
-   * route. Only the agent's writes after sequence number `seq` are considered.
+   * True if the agent replaced or removed `route` in a write after sequence number `seq`. Such a write makes an
+   * earlier kernel notification about the route obsolete.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

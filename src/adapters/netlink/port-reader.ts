@@ -114,8 +114,8 @@ export class BridgePortReader {
   }
 
   /**
-   * Queries the kernel about each link, or about a related link such as its veth peer (`selectLinkToQuery`). The
-   * answers are keyed by the original link's index.
+   * Sends one kernel query per entry of `links`, and returns the answers keyed by the entry's ifindex.
+   * `selectLinkToQuery` picks the link to ask about, such as the entry itself or its veth peer.
    */
   async #queryLinks(
     links: readonly LinkDetails[],

@@ -208,8 +208,8 @@ async function findInterfaceLeadingTo(
 }
 
 /**
- * Returns the host's first stable address in the same network as the given address. This avoids floating addresses,
- * which may move to another host. Falls back to the given address.
+ * Returns the host's first stable address in the same network as `seedAddress`, or `seedAddress` if there is none. A
+ * stable address is preferred because a floating address may move to another host.
  */
 const firstStableAddressInNetwork = (
   seedAddress: KernelAddress,

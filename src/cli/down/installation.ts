@@ -68,8 +68,8 @@ export async function findInstallation(
     load([], { [configFileVariable]: own })
   const service = await readServiceEnvironment()
   const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
-  // A host can run several agents. The main agent is the one with the default settings file, so compare its socket
-  // with ours.
+  // A host can run several agents. This command targets the main agent if its socket is the same as the socket in the
+  // default settings.
   const mainAgent = settingsOf([], service ?? {}, defaultSettingsPath)
   const isMainAgent = usual.config.socket === mainAgent.config.socket
   const written = isMainAgent

@@ -42,8 +42,8 @@ export function buildJoinInvitation(
   )
   const values = new Map(keys.map((key) => [key, effectiveSettingValues(plan, key)]))
   const { keyChanges, staged } = plan.config
-  // Tell the new host only about changes that are still in progress: settings that are being rolled out (`staged`) and
-  // key rotations. It does not need the finished ones, and older versions of starling would reject them.
+  // Tell the new host about the settings rollouts (`staged`) and key rotations that are still in progress. Omit
+  // finished changes, which the host does not need and which older versions of starling would reject.
   const pending = {
     staged: status?.staged ?? staged,
     [keyChangesFieldName]: formatKeyChanges(

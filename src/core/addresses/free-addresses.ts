@@ -149,8 +149,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Queues an already released address for reuse. Returns an address that the queue does not retain, if any, so that
-   * the caller can delete it from the store.
+   * Queues a released address for reuse. May return an address for the caller to delete from the store: the given
+   * address if it cannot be reused, or the oldest address if the queue has overflowed.
    */
   queueForReuse(released: ReleasedAddress): Address | undefined {
     const { address: rested } = released.lease

@@ -117,8 +117,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. Empty until the lease file exists, because at startup, a used
-   * subnet without a lease file is treated as data loss.
+   * The subnets that have at least one address in use. Empty until the lease file has been written: if the agent
+   * restarted and found a used subnet but no lease file, it would assume that the leases were lost.
    */
   get subnetsInUse(): readonly Prefix[] {
     if (!this.#hasStored) return []

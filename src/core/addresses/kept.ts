@@ -89,8 +89,8 @@ export class FormerSubnetTracker {
   #ownershipDecisions: readonly AddressOwnershipDecision[]
   #nodesKeepingAddresses: ReadonlySet<NodeId> = new Set()
   /**
-   * True if `kept` or `awarded` may have changed in another node's record. `kept` lists the addresses that a node
-   * still uses in a subnet that it has lost. `awarded` says which node gets each of those addresses.
+   * True if another node's record may have changed since the last flush, in the fields that track addresses in former
+   * subnets (`kept` and `awarded`).
    */
   #haveRecordsChanged = true
   /** The value of `ipam.lastIpamRevision` at the last flush, used to detect changes to the leases. */
@@ -128,7 +128,7 @@ export class FormerSubnetTracker {
   /**
    * Recomputes two lists, if any lease or node record has changed:
    * - `#kept`: addresses that local containers still use, although this node has lost their subnet.
-   * - `#awarded`: addresses in our subnets that other nodes still use, each with the node that we allow to keep it.
+   * - `#ownershipDecisions`: which node gets each address that other nodes still use in our subnets.
    */
   flush(): void {
     const { ipam, kernel } = this.#deps
@@ -180,10 +180,10 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Checks whether a container may keep its address, now that this node no longer owns the subnet. Returns undefined
-   * if it may, or else the node that now owns the address.
+   * For a lease in a subnet that this node has lost, returns the node that now owns the address. Returns undefined if
+   * our container may keep the address.
    *
-   * `publishedAddresses` holds the addresses that we have told the cluster we still use.
+   * `publishedAddresses` holds the addresses that we have announced as still in use.
    */
   #findNewOwner({ address }: Lease, publishedAddresses: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
@@ -222,9 +222,8 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Prevents duplicate addresses after this node takes over a subnet. Previous owners may still have containers in it,
-   * so this node picks one owner for each of their addresses. The local allocator then skips the addresses that other
-   * nodes own.
+   * Picks one owner for each address that other nodes' containers still use in a subnet that this node has taken over.
+   * To prevent duplicates, the local allocator skips the addresses assigned to other nodes.
    */
   #assignContestedAddresses(): void {
     const { cluster, ipam } = this.#deps
@@ -262,10 +261,10 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Other nodes' containers may still use addresses in our subnet `prefix`. Chooses an owner for each of those
-   * addresses, in this order of preference:
+   * Chooses an owner for each address that other nodes' containers still use in our subnet `prefix`. In order of
+   * preference:
    * 1. this node, if one of its containers also has the address;
-   * 2. the previous owner;
+   * 2. the node that was chosen last time (`before`);
    * 3. the node with the lowest id.
    */
   #chooseOwnersIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
@@ -274,8 +273,8 @@ export class FormerSubnetTracker {
     const { records, keptAddressOwners } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // A previous owner of our subnet keeps its addresses even if its record has disappeared, because its containers
-    // may still be running.
+    // Carry over the addresses that we assigned to nodes whose records have since disappeared. A node without a record
+    // may still have running containers.
     for (const award of this.#ownershipDecisions) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {
@@ -318,8 +317,8 @@ export class FormerSubnetTracker {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const bytesMax = known.has(node) ? bytesLeft : bytesLeft / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // For IPv6, publish every address that we use in the subnet. Another host still has containers in this subnet,
-      // and needs a proxy NDP entry for each of our addresses.
+      // For IPv6, publish every address that this node uses in the subnet. The subnet's previous owner still has
+      // containers there, and needs a proxy NDP entry for each of our addresses.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.packAddressesInUse(prefix, bytesLeft / 2)
@@ -346,10 +345,10 @@ export class FormerSubnetTracker {
   }
 
   /**
-   * Returns the addresses for which the bridge must proxy ARP and NDP.
+   * Returns the proxy ARP and NDP settings for the bridge.
    *
-   * After a subnet changes owner, two hosts may have containers in it, which expect each other to be on-link. Proxy
-   * ARP follows the routing table, but proxy NDP needs an entry for each address.
+   * After a subnet changes owner, containers on two hosts may share the subnet, so each bridge must answer for the
+   * other host's containers. Only IPv6 addresses are listed, because proxy ARP follows the routing table.
    */
   #neighbourProxyConfig(): NeighbourProxyConfig {
     const { cluster } = this.#deps

@@ -226,8 +226,7 @@ const interfaceKeyOf = ({ attachment, witness }: Lease): string =>
   `${witness.inode} ${attachment.ifname}`
 
 /**
- * Only every n-th check for leaked leases sends ARP or NDP probes, because they cost one packet per lease. The price
- * is that leaks are found later.
+ * Only one in this many checks for leaked leases sends ARP or NDP probes, because probing costs one packet per lease.
  */
 const checksPerProbeRound = 10
 

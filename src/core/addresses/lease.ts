@@ -197,9 +197,9 @@ export interface ContainerLivenessQuery {
 export interface ContainerLivenessResult {
   readonly address: Address
   /**
-   * Whether the container's network namespace still exists. `alive` means that it was found at its recorded path.
-   * `elsewhere` means that its inode was found at another path. That is not conclusive, because the kernel reuses
-   * inodes for new namespaces.
+   * Whether the container's network namespace still exists.
+   * - `alive`: the namespace is at its recorded path.
+   * - `elsewhere`: its inode is at another path, but may belong to a new namespace, because the kernel reuses inodes.
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**

@@ -34,9 +34,8 @@ import {
 } from './keyring.ts'
 
 /**
- * How long a key rotation keeps restricting admission after the last host has switched keys. The delay allows for node
- * records that are still in transit. While the restriction lasts, only existing members and nodes with the new key are
- * admitted.
+ * During a key rotation, only existing members and nodes with the new key are admitted. The restriction lasts this
+ * long after the last node has switched keys, to allow for node records that are still in transit.
  */
 const rosterLingerMs = 60_000
 
@@ -216,8 +215,8 @@ export class KeyRotation {
       this.#nodesWithoutNewKey.size > 0
     )
       return
-    // We have no records of the nodes that we are still waiting for. But if any peer has finished the key rotation,
-    // they must all have switched.
+    // Wait for the members that we have no record of (`#awaitedMembers`), unless another node has already finished the
+    // key rotation. A node finishes only after every member has switched keys.
     const hasAnotherNodeFinished = this.#nodesDoneRotating.size > 0 && this.#context.isInSync
     if (this.#awaitedMembers.size > 0 && !hasAnotherNodeFinished) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -294,8 +293,8 @@ export class KeyRotation {
   }
 
   /**
-   * True unless a key rotation has locked the node out. Each rotation admits the members that it lists, and any node
-   * that has the rotation's key or a later one.
+   * True unless a key rotation has locked the node out. To pass a rotation, the node must be on the rotation's member
+   * list (the roster), or have a key at least as new as the rotation's key.
    */
   #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
     for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {

@@ -114,7 +114,7 @@ export class AddressOwnerIndex {
     return this.#decisionsByAddress.get(text)?.get(holder)
   }
 
-  /** Returns the node to which the subnet's owner had assigned this address before leaving the cluster. */
+  /** Returns the node that was assigned this address by a former subnet owner that has since left the cluster. */
   ownerChosenByDeparted({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#decisionsByAddress.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#departedOwners.has(author)).sort()[0]
@@ -122,11 +122,11 @@ export class AddressOwnerIndex {
   }
 
   /**
-   * Decides where to route an address that containers on several nodes may be using, because its subnet has changed
-   * owner:
-   * 1. If the subnet's owner has chosen a node, use that node. The choice stands even after the owner leaves.
-   * 2. Otherwise, if the subnet has no live owner, use the node with the lowest id.
-   * 3. Otherwise, each node routes the address to its own container until the owner decides.
+   * Returns the node to route an address to, when a change of subnet owner may have left several nodes using the
+   * address. The first matching rule applies:
+   * 1. The subnet's owner has chosen a node: use the chosen node, even if the owner has since left.
+   * 2. The subnet has no live owner: use the node with the lowest id.
+   * 3. The owner has yet to choose: each node routes the address to its own container.
    */
   resolveOwner(
     prefix: Prefix,

@@ -141,9 +141,8 @@ export class PrefixOwnership {
   }
 
   /**
-   * Re-evaluates the foreign claims that a change to `prefix` can affect. A claim is foreign if it is not for a subnet
-   * of our pools. Prefixes are either nested or disjoint, so only the broadest claim that covers `prefix`, and the
-   * claims inside it, can be affected.
+   * Re-evaluates foreign claims (claims that are not for a subnet of our pools) after a change to `prefix`. Prefixes
+   * never partly overlap, so the change can affect only the claims within the broadest claim that covers `prefix`.
    */
   #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
     const [broadest] = this.#foreignClaims.valuesContaining(prefix)
@@ -258,8 +257,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Record why this claim lost. `pool` means that its prefix does not fit our pool configuration, and overlaps a
-    // claim that does.
+    // Record why this claim lost. `pool` means that the claimed prefix is not a subnet of our pools, and overlaps a
+    // claimed pool subnet.
     const lostBy =
       overlapsPoolClaim || !before ? 'pool' : (findDecidingRule(before, each)?.rule ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }

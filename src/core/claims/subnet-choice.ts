@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * A node can ask the others not to claim parts of the pool. The search for a free subnet first respects all of these
- * requests. If it finds nothing, it ignores the requests that cover more than 15/16 of the pool, then those that cover
- * more than half, and finally all of them.
+ * Nodes can exclude parts of the pool from other nodes' claims. The search for a free subnet makes one pass per value
+ * here, ignoring exclusions that cover more than the given share of the pool. So the first pass respects every
+ * exclusion, and the last pass none.
  */
 const exclusionShareLimits = [1, 15 / 16, 1 / 2, 0] as const
 
@@ -61,8 +61,8 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet, preferably one that was set aside for this node. Otherwise, leaves the first `skipCount`
-   * free subnets to other nodes and takes the next.
+   * Returns a free subnet. A subnet that was set aside for this node comes first. If there is none, the search skips
+   * `skipCount` free subnets, leaving them to other nodes.
    *
    * Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that conflict
    * with other nodes' networks or pools.

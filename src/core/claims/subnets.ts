@@ -38,9 +38,8 @@ export function findFreeSubnet(
 }
 
 /**
- * Returns how many free subnets this node should skip and leave to others. All nodes that lost a race for a subnet see
- * the same list of `losers`. The k-th of them takes the k-th free subnet, so they do not collide again. A node that has
- * not claimed anything yet comes after all of them.
+ * Returns this node's position among the nodes that lost a race for a subnet, or the position after the last if it is
+ * not among them. Each node skips as many free subnets as its position, so that the losers do not collide again.
  */
 export function positionAmongLosers(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)

@@ -90,8 +90,8 @@ export class OwnershipTracker {
   }
 
   /**
-   * Restores state after a restart. Timestamps are not stored, so every known node and every undisputed claim counts
-   * as old. `earlierVotes` says whom this node supported in disputes over prefixes.
+   * Restores state after a restart. Timestamps are not stored, so known nodes and undisputed claims are treated as
+   * having always existed. `earlierVotes` holds this node's votes on who owns each disputed prefix.
    */
   restore(earlierVotes: readonly OwnershipVote[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY

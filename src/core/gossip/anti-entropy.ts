@@ -43,8 +43,8 @@ import type { JoinSponsor } from './sponsor.ts'
 const mismatchGraceMs = 1_000
 const earlyRoundDelayMs = 200
 /**
- * While containers start and stop, nodes' digests differ all the time, which is harmless. So after the last match, we
- * tolerate such differences for a while:
+ * How long to tolerate a peer's digest differing from ours only because containers start and stop. Both times count
+ * from when the digests last matched:
  * - `deferCompareMs`: how long we put off comparing records with the peer.
  * - `countsAsInSyncMs`: how long the peer still counts as in sync.
  */

@@ -50,8 +50,8 @@ export class PeerClockOffsets {
   }
 
   /**
-   * True if the peer's clock appears to be behind the fastest clock that we know. The fastest is the best reference,
-   * because message delays only ever make clocks look slower.
+   * True if the peer's clock appears to be more than `skewMsMax` behind the clock that is furthest ahead. The clock
+   * furthest ahead is the best reference, because message delays can only make a clock appear behind.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

@@ -16,14 +16,14 @@ import type { ClusterJoiner } from './joining.ts'
 import type { RecordPublisher } from './publisher.ts'
 
 /**
- * How often to probe a suspected clone: another host that may be using this node's identity. The interval starts at
- * `fastProbeIntervalMs`, and becomes `slowProbeIntervalMs` once this host has yielded to the clone and gone offline.
+ * How often to probe a suspected clone: another host that may be using this node's identity. The slow interval applies
+ * once this host has gone offline in favour of the clone.
  */
 const fastProbeIntervalMs = 1_000
 const slowProbeIntervalMs = 10_000
 /**
- * How many probes must fail before we conclude that no clone of this host is running, by kind of failure. The repeats
- * give a restarting agent time to answer.
+ * For each kind of probe failure, how many failures show that no clone of this host is running. Counts above 1 give a
+ * restarting agent time to answer.
  */
 const suspectedCloneProbes = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
@@ -95,8 +95,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when this host's addresses are known. If they all differ from the previous run's, this host may be a cloned
-   * machine. It then stays offline until it has checked whether the original is running at the old addresses.
+   * Checks whether this host may be a cloned machine, once its addresses are known. A host that has none of its
+   * previous run's addresses stays offline until it has probed the old addresses for the original machine.
    */
   handleUplinkLocated({ nextHops }: Uplink): void {
     const { own, joiner } = this.#deps
@@ -161,8 +161,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. `#moveTimer` gives peers time to learn this host's new IP address, so restart it if
-   * we had no peers until now.
+   * Restarts `#moveTimer` when the first peer connects. The timer gives peers time to learn this host's new IP
+   * address, which they could not do while disconnected.
    */
   handleConnect(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#restartMoveTimer()

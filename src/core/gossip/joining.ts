@@ -14,8 +14,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * Delay before dialling a discovered host that is not a cluster member. A new host normally joins by itself within this
- * time. If it has not, it belongs to a separate partition, and dialling it merges the two.
+ * How long to wait before dialling a discovered host that is not a cluster member. A new host normally joins by itself
+ * during the wait. A host that does not join is in a separate partition, which the dial merges with ours.
  */
 const nonMemberDialDelayMs = 5_000
 /**
@@ -130,8 +130,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever been in a cluster with other nodes. A key rotation may have erased their records, so
-   * having taken part in a rotation also counts.
+   * True if this node has ever been in a cluster with other nodes. Either it has another node's record, or a key
+   * rotation listed it as a member (`wasOnRoster`). Records alone are not enough, because a rotation may erase them.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps

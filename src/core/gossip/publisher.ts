@@ -76,10 +76,7 @@ export class RecordPublisher {
     this.#nonUrgentTimer.dueIn(delayMs)
   }
 
-  /**
-   * True unless an update to this node's published record is pending. Before the first publication, there is nothing
-   * to update.
-   */
+  /** True if no update to this node's record is waiting to be published, or if the record has never been published. */
   get isFullyPublished(): boolean {
     const isPending = this.#isAwaitingDiskWrite || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
@@ -162,8 +159,8 @@ export class RecordPublisher {
    */
   refute(foreign: RecordOrTombstone, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Another host may be using our node id. Gossip never delivers a message to its own author's id, so send our
-    // record by anti-entropy too.
+    // Schedule anti-entropy, so that our record also reaches a host that is using our node id. Gossip would skip such
+    // a host, taking it for the message's author.
     this.#deps.scheduleEarlyRound()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

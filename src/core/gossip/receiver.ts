@@ -165,8 +165,8 @@ export class GossipEntryReceiver {
   }
 
   /**
-   * Charges `cost` against the gossip rate limit, and returns true if the limit is exceeded. In that case, schedules
-   * anti-entropy to spread the update instead. Anti-entropy is slower than gossip, but sends no duplicates.
+   * Charges `cost` against the gossip rate limit. If the limit is exceeded, returns true and schedules an early
+   * anti-entropy round to spread the update. Anti-entropy is slower than gossip, but sends no duplicates.
    */
   exceedsRateLimit(kind: keyof typeof forwardingRateLimits = 'news', cost = 1): boolean {
     if (this.#deps.records.size <= fullMeshNodeLimit) return false
@@ -191,8 +191,8 @@ export class GossipEntryReceiver {
   }
 
   /**
-   * True if a gossiped update about containers must not be forwarded. There is a limit for the whole cluster, and one
-   * for each node, so that a single node cannot use up the cluster's limit.
+   * True if a gossiped update about containers exceeds a rate limit, and must not be forwarded. The author's own limit
+   * (`isFlooding`) is checked first, so that one node cannot use up the cluster-wide limit.
    */
   #exceedsListsRateLimit({ body, envelope }: SignedEntry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))

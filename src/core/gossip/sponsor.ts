@@ -91,7 +91,7 @@ export class JoinSponsor {
   }
 
   handleRecordChange({ node, before, after }: RecordChange): void {
-    // The timer runs only while we are helping a peer to join. At other times, there is nothing to do.
+    // Do nothing unless we are helping a peer to join, which is the only time that the timer is set.
     if (!this.#timer.isSet) return
     const { config, currentSender, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
@@ -100,8 +100,8 @@ export class JoinSponsor {
     // from the other side of a network partition.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#stopSponsoring(node)
     this.#timer.dueBy(Math.max(now, this.#lastRelayedAt + relayIntervalMs))
-    // Relay other nodes' records to the joining peers. In a small cluster, also relay a joining peer's record to all
-    // other peers. Gossip takes care of everything else, including our own record.
+    // Queue the changed record for the joining peers (`#newcomers`). If the record came from a joining peer and the
+    // cluster is small, queue it for all peers. Our own record is left to gossip.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll =

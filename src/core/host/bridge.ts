@@ -88,8 +88,9 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
   }
 
   /**
-   * Sets the bridge's gateway addresses. `kept` lists former subnets that local containers still use. Their gateways
-   * stay on the bridge, but as /32 or /128, so that the kernel does not route the whole subnet there.
+   * Gives the bridge a gateway address for each of `subnets`, and for each former subnet that local containers still
+   * use (`kept`). A former subnet's gateway is a /32 or /128, so that the kernel does not route the whole subnet to
+   * the bridge.
    */
   setGatewaySubnets({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
     const { bridge: link } = this.#context.config

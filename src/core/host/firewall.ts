@@ -55,9 +55,9 @@ export function createMasqueradeResource(
       (prefix) => !router.locals.overlapsHostNetwork(prefix),
     )
     const own = [...sources, ...extraPrefixes(), ...accepted, ...firewall.internalPrefixes]
-    // Write the rules without waiting for peers, so that containers have outbound access right after a restart. Until
-    // this node is in sync, it may not know all of the cluster's subnets. To fill the gap, treat the destinations of
-    // the previous run's routes as inside the cluster.
+    // Until this node is in sync, it may not know all of the cluster's subnets, so count the routes already in the
+    // kernel (`installedPrefixes`) as inside the cluster too. Waiting for peers instead would delay containers'
+    // outbound access after a restart.
     const compute = () => ({
       sources,
       inside: outermostPrefixes([

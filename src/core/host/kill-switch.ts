@@ -85,8 +85,8 @@ export function createKillSwitchResource(
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.advertised
-    // Decide whether WireGuard's port can bypass connection tracking; 0 means that it cannot. A host behind NAT needs
-    // tracking, because its firewall usually accepts only replies to tracked connections.
+    // Let WireGuard's port bypass connection tracking only if this host is not behind NAT (0 means no bypass). Behind
+    // NAT, the host's firewall usually accepts only replies to tracked connections.
     const untrackedPort =
       !ownUnderlay?.nat && survey.untrackedFamilies(port).length === 2 ? port : 0
     const compute = (): DesiredKillSwitchState => {

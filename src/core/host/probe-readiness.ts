@@ -27,8 +27,8 @@ export function checkPathCanBeProbed(
   const wouldLoopIntoTunnel =
     candidate.kind === 'vxlan' &&
     rib.covering(candidate.far).some((prefix) => paths.routeTargetFor(prefix))
-  // Probes are sent to the peer's bridge address. After a subnet conflict, our own bridge may have that address too,
-  // and the probes would never leave this host.
+  // `isLocal` means that probes to the peer's bridge address would never leave this host, because a subnet conflict
+  // has given us the same address. With `sharesGateway` set, probes use other addresses and are not affected.
   const isLocal = host.hasAddress(gatewayOf(subnet)) && !path.sharesGateway
   if (wouldLoopIntoTunnel || isLocal || checks.usage.whyUnused(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)

@@ -165,9 +165,9 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route depends on more than node records and interfaces, and so must be recomputed more often:
- * - A rejected route also depends on the host's other routes.
- * - A route across NAT also depends on which peers are connected.
+ * True if the route can change even while node records and interfaces stay the same:
+ * - A rejected route (no `record` in its outcome) depends on the host's other routes.
+ * - A route across NAT depends on which peers are connected.
  */
 export const isRouteVolatile = (
   { outcome }: SelectedRoute,
@@ -374,8 +374,8 @@ export class WantedFib {
    */
   reservedPrefixes: readonly Prefix[] = []
   /**
-   * True from startup until `reservedPrefixes` is first set, for example to the ranges used for service addresses. In
-   * the meantime, the agent keeps the routes that its previous run installed for reserved prefixes.
+   * True from startup until `reservedPrefixes` (such as the service address ranges) is first set. While true, the
+   * agent keeps the routes that its previous run installed for reserved prefixes.
    */
   isAwaitingReserved = false
   readonly #config: CoreConfig

@@ -60,11 +60,10 @@ export type CacheInvalidationCause =
   | 'unknown'
 
 /**
- * Lists the caches to invalidate for each kind of kernel change. The netlink monitor subscribes to all of these
- * changes, and `classifyKernelChange` maps them to the keys of this table.
+ * The caches to invalidate for each kind of kernel change, as returned by `classifyKernelChange`.
  *
- * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops
- * the dependent routes without a notification.
+ * Removing a link, an address or a nexthop object invalidates the cached routes (`fib`), because the kernel drops the
+ * dependent routes without a notification.
  */
 export const cachesInvalidatedBy: Readonly<
   Record<CacheInvalidationCause, readonly KernelCacheName[]>
@@ -92,8 +91,8 @@ export const cachesInvalidatedBy: Readonly<
 /** Kernel changes that arrive within this interval trigger only one refresh of the cached kernel state. */
 const coalesceMs = 50
 /**
- * The minimum interval between two refreshes of cached kernel state. The longer interval applies after more than
- * `calmChangesMax` changes.
+ * The minimum interval between two refreshes of cached kernel state. Normally `calm` applies. `churn` applies if the
+ * cache is more than `calmChangesMax` changes behind the kernel.
  */
 const refreshIntervalMsMin = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16

@@ -205,8 +205,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if a route to `inner` would steal traffic from another program's less specific route. Only routes within our
-   * address pools are considered.
+   * True if `inner` lies inside a broader route that another program has installed within our address pools. A route
+   * to `inner` would steal some of the broader route's traffic.
    */
   isInsideAlienRoute(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {
@@ -241,8 +241,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `candidate` is a subnet that this agent itself configured on the bridge. Unlike the host's other networks,
-   * the agent can remove it when another node takes the subnet over.
+   * True if `candidate` is a subnet that this agent itself configured on the bridge, and can therefore remove if
+   * another node takes the subnet over.
    */
   isOwnedBridgeSubnet(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

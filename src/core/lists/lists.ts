@@ -237,8 +237,8 @@ export class ContainerListReplicator {
     if (after && haveOnlyContainerListsChanged(change))
       this.#rateLimiter.recordReceivedChange(node, rateLimitCostOf(after.envelope), now)
     if (!recordUnlessTombstone(after)) this.#rateLimiter.forget(node)
-    // Normally, fetch a node's container lists from the peer that told us about them. But while joining, spread the
-    // fetches over all peers, because a single peer has sent us everything.
+    // Fetch the node's container lists from the peer that sent us the node's record. While we are joining, however,
+    // one peer sends us every record, so pass undefined to spread the fetches over all peers.
     this.#replicas.syncWithRecord(node, this.#context.isInSync ? currentSender : undefined)
     const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()

@@ -1,8 +1,8 @@
 /**
  * Rate-limits how often this node publishes changes to its container lists.
  *
- * In a quiet cluster, a node may publish five times a second. Every node receives every change, so it can tell when
- * the cluster gets busy. It then slows down to its fair share of a cluster-wide limit.
+ * In a quiet cluster, this node may publish five times a second. When many changes arrive from other nodes, this node
+ * slows down to its fair share of a cluster-wide limit.
  *
  * A token bucket allows short bursts. Its last tokens are reserved for announcing that a container has stopped.
  */
@@ -100,8 +100,8 @@ export class PublishRateLimiter {
   earliestPublishAt(urgency: PublishUrgency): Millis {
     const { at, tokens, spacingMs } = this.#bucketAtLastPublish
     const lacking = burstSizeByUrgency.urgent - burstSizeByUrgency[urgency] + 1 - tokens
-    // Wait for at most two tokens. Otherwise urgent updates, which can keep the token bucket empty, would starve all
-    // others.
+    // Wait for at most two tokens to refill. Urgent updates can keep the bucket empty, so an update that waited for
+    // all its `lacking` tokens could starve.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'urgent' ? Math.min(waitMs, this.#stopAnnouncementDelayMsMax) : waitMs)
   }
@@ -118,8 +118,8 @@ export class PublishRateLimiter {
     const shareMs = longestPublishIntervalMs(nodes) * cost
     // Add jitter, so that nodes that were throttled at the same time do not all publish again at once.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Urgent updates are sent even without a token. Do not let them drive the count negative, which would delay later
-    // updates.
+    // Spend one token, but stop at zero. An urgent update is sent even when no token is available, and a negative
+    // count would delay later updates.
     const left = Math.max(0, available - 1)
     this.#bucketAtLastPublish = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopAnnouncementDelayMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))

@@ -40,8 +40,8 @@ const exemptListSizeMax = 36_864
  */
 const fetchRateLimit = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
- * Limits how much changed text we process per node, in characters. Each change counts as a whole page, because
- * features reread the page that contains it.
+ * Limits how fast we process changes to one node's container lists, in characters. A list is split into pages, and
+ * each change costs the size of its page, because features reread the whole page.
  */
 const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
@@ -234,9 +234,8 @@ export class ContainerListCache {
     missing.likelyPeer = likelyPeer
     missing.isTooLarge ||= list !== undefined
     if (!replica || replica.legacyString !== undefined) this.useLegacyText(missing)
-    // A new record from the node resets the backoff for fetching its container list, except in two cases:
-    // - We have fallen back to the legacy copy of the list, which the record embeds for older agents.
-    // - We refused the list as too large.
+    // The node has published a new record, so reset the backoff for fetching its container list. Keep the backoff if
+    // the list is too large, or if we are using the fallback copy that the record embeds for older agents.
     if (this.isUsingFallbackCopy(missing) || missing.isTooLarge) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

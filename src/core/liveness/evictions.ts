@@ -1,12 +1,12 @@
 /**
  * Evicts other nodes, either at the operator's request or because they are gone for good.
  *
- * A node counts as gone when its host has been down for a long time, or when another node has taken over its IP
- * address. The next live node in id order then evicts it. This requires a majority of nodes to be alive, unless the
+ * A node is gone if its host has been down for a long time, or another node has taken over its IP address. A gone node
+ * is evicted by the next live node in id order, and only while most nodes are alive. No majority is needed if the
  * orchestrator has deleted the host.
  *
- * An eviction is published at once, but takes effect later. A node that is still alive therefore has time to cancel
- * it. A peer that responds is never evicted.
+ * An eviction is published at once but takes effect later, so that a live node has time to cancel its own eviction. A
+ * node that responds to us is never evicted.
  */
 
 import type { TrustStore } from '../admission/trust.ts'
@@ -42,8 +42,8 @@ const postponeEvictionMs = 5_000
  */
 const reinstalledHostWaitMs = 5_000
 /**
- * The least time that an evicted node gets to prove that it is alive, as a fraction of `tenureMs` (a minute by
- * default).
+ * The least time that an evicted node gets to prove that it is alive, as a fraction of `tenureMs`. With default
+ * settings, the time is 10 s.
  */
 const refutationFractionMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
@@ -217,7 +217,8 @@ export class EvictionTracker {
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.ownFailureReports.length >= recordLimits.observed
-    // Only a node that is in sync may evict others. This also stops evictions after `starling purge`.
+    // Evict other nodes only while this node is in sync with the cluster. The `phase` check also prevents evictions
+    // after `starling purge`.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdueRecords() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
@@ -269,8 +270,8 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // The orchestrator has deleted the host. The live nodes take turns to evict it, so that if one has not heard of
-      // the deletion, the next steps in.
+      // The orchestrator has deleted the node's host. Stagger the live nodes' eviction times, so that the next node in
+      // line steps in if the first has not heard of the deletion.
       return Math.max(since, deletedAt) + this.#turnsBeforeOurs(node) * blockedEvictionRetryMs - now
     }
     if (state === 'displaced') {

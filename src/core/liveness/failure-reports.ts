@@ -1,12 +1,13 @@
 /**
  * Derives each node's liveness from the failure reports that other nodes publish about it.
  *
- * One report normally makes a node suspect, and two mark it as failed. The reporters that can dial the node then
- * decide by majority what has failed, such as the host or only its agent.
+ * One report normally makes a node suspect, and two mark it as failed. The kind of failure (such as host down or agent
+ * down) is a majority vote among the reporters that can dial the node.
  *
- * A report is ignored if its author is itself reported down, or if either node has a newer incarnation.
+ * A report is ignored if the reporter is itself reported down, or if the reporter or the reported node has since
+ * raised its incarnation.
  *
- * Nodes with the same records reach the same result. The exception is an isolated node, which trusts its own reports.
+ * Nodes with the same records reach the same result, except that an isolated node trusts its own reports.
  */
 
 import type { FailureReport, NodeFailureState, NodeId } from '../records/record.ts'
@@ -106,8 +107,8 @@ export class FailureReportStore {
   }
 
   /**
-   * Returns the liveness of `node`. If we have no connections, pass our own id as `isolatedSelf`. Our own failure
-   * report then decides, without a quorum.
+   * Returns the liveness of `node`. A caller with no connections passes its own node id as `isolatedSelf`, which makes
+   * its own failure report count without a quorum.
    */
   livenessOf(node: NodeId, isolatedSelf?: NodeId): Liveness {
     const own =

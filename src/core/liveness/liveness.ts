@@ -333,8 +333,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if our probe of a node behind NAT reached an unrelated node, which has the same private address on another
-   * LAN. A node with the same name is not unrelated: it is taken to be a replacement.
+   * True if `node` is behind NAT and our probe was answered by an unrelated node (`displaced`) with the same private
+   * address on another LAN. False if both nodes have the same name, which suggests that `node` was replaced.
    */
   #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
     const { records } = this.#deps

@@ -24,7 +24,10 @@ export class PossiblyStaleFailureReports {
    * reconnect to the cluster, we add every node that we know. We remove a node once our own dial to it fails.
    */
   #nodesKnownAtReconnect = new Set<NodeId>()
-  /** The nodes whose failure reports we do not trust yet, each with the latest incarnation that was reported down. */
+  /**
+   * The nodes that were reported down in reports that we do not trust yet. Maps each node to its latest incarnation in
+   * such a report.
+   */
   readonly #reportedIncarnations = new Map<NodeId, number>()
 
   constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {
@@ -53,8 +56,8 @@ export class PossiblyStaleFailureReports {
     const old = recordUnlessTombstone(before)
     const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // A record that was just gossiped, and directly follows our copy, must be recent. Any other record may be old, so
-    // distrust the failures that it reports.
+    // Distrust the record's `host-down` reports, unless the record is known to be recent: it arrived by gossip, and is
+    // exactly one version after our copy.
     if (!record || (this.#context.isFromGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)

@@ -91,8 +91,8 @@ const matchingProbesMin = 2
 /** How long to wait for a monitored node to connect. After that, this node dials it to check whether it is alive. */
 const connectGraceMs = 5_000
 /**
- * When a node fails, its neighbour may have failed with it, so probe the neighbour after only this delay. These probes
- * are rate-limited, so that an attacker cannot trigger a burst of dials.
+ * The delay before probing the neighbour of a failed node. The delay is short, because both nodes may have failed
+ * together. `earlyProbeRate` keeps an attacker from triggering a burst of such probes.
  */
 const earlyProbeDelayMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
@@ -126,8 +126,8 @@ const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
  */
 const sufficientReports = 3
 /**
- * Overloaded agents look hung, and reporting them adds more load. So after two false reports within about `windowMs`,
- * we wait for `hungTimeoutMs` before reporting a hung agent.
+ * If two reports of a hung agent prove false within about `windowMs`, further reports wait for `hungTimeoutMs`. An
+ * agent that looks hung may only be overloaded, and reporting it adds to the load.
  */
 const reportDamping = { windowMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -235,8 +235,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Discards the probe results so far and schedules new probes. Called after this node has raised its incarnation
-   * number. That invalidates its reports of failed nodes, so each failure must be detected afresh.
+   * Discards all probe results and schedules new probes. Called when this node raises its incarnation number, because
+   * a new incarnation invalidates the node's earlier failure reports.
    */
   probeAgain(now: Millis): void {
     for (const [node, target] of this.#targets) {
@@ -305,8 +305,9 @@ export class RingFailureDetector {
   }
 
   /**
-   * Returns the nodes to monitor for failure: this node's neighbours on the ring of node ids. A public node (one not
-   * behind NAT) monitors its nearest public neighbours, plus the nodes behind NAT that lie in between.
+   * Returns the nodes to monitor for failure: this node's nearest live neighbours on the ring of node ids. If this
+   * node is not behind NAT, neighbours behind NAT are still monitored, but do not count towards the number of
+   * neighbours.
    */
   #neighboursToMonitor(isAlive: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
     const { self, sites } = this.#deps
@@ -354,8 +355,8 @@ export class RingFailureDetector {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#hasReceivedNothing = false
-    // We cannot dial a node that advertises no address. Count that as no answer, because a healthy node would have
-    // connected to us by itself.
+    // Probing a node that advertises no address yields `unknown`. Treat the node as `silent` if we have also lost
+    // contact with it or have no next hop for it, because a healthy node would have connected to us.
     const { isDialable, hasLostContact, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (hasLostContact(node) || !hasNextHop(node)) ? 'silent' : answer.type

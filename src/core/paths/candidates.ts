@@ -183,8 +183,8 @@ export const hasCommonIpFamily = (a: UnderlayInfo, b: UnderlayInfo): boolean =>
   [...ipFamiliesOf(a)].some((family) => ipFamiliesOf(b).has(family))
 
 /**
- * Returns the relays that both hosts accept, best first. A public host that lists no relays accepts any. The result
- * depends only on the two records, so both hosts agree on it without talking to each other.
+ * Returns the relays that both hosts accept, best first. A host accepts the relays that it lists, or any relay if it
+ * lists none and is not behind NAT. Both hosts compute the same result, so they need not negotiate.
  */
 export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): readonly NodeId[] {
   const lists = hosts.flatMap(({ nat, wireguard }) =>
@@ -192,8 +192,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Sort the relays by their combined rank in both hosts' lists. Both lists start out in id order, so a tie means that
-  // one host has demoted the lower id as faulty. Prefer the higher id then.
+  // Sort the relays by the sum of their positions in both lists, and break ties in favour of the higher id. Both lists
+  // start out in id order, so two relays tie only if a host has demoted the lower id as faulty.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

@@ -143,10 +143,10 @@ export class NextHopCache {
   }
 
   /**
-   * Returns a batch of next hops to look up in the kernel (`questions`), and marks them as requested.
+   * Returns the next hops to look up in the kernel (`questions`), and marks them as requested.
    *
-   * If a node's IPv4 next hop is off-link, its IPv6 link-local next hop must be off-link too. Those link-local
-   * addresses need no lookup, and are returned in `lost`.
+   * `lost` lists the IPv6 link-local next hops that need no lookup: they must be off-link, because the same node's
+   * IPv4 next hop is off-link.
    */
   takeLookupBatch(): {
     readonly questions: readonly NextHopQuery[]

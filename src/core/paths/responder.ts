@@ -30,7 +30,10 @@ export class PathTestResponder {
   readonly #schedule: PathTestSchedule
   readonly #sender: PathTestSender
   readonly #overload: HostOverloadTracker
-  /** For each path, the latest test request to which this host replied "not ready", and when it first did so. */
+  /**
+   * For each path, the id of the latest test to which this host replied "not ready", and the time of its first such
+   * reply to the test.
+   */
   readonly #lastUnreadyReplies = new WeakMap<
     PathToPeer,
     { readonly test: number; readonly since: Millis }
@@ -89,7 +92,7 @@ export class PathTestResponder {
    * unreliable, for example while this agent is overloaded.
    */
   #declineAndReschedule(path: PathToPeer): 'unable' | undefined {
-    // If we know that the path is broken, ignore the peer's test request. Declining it would make the peer show the
+    // Send no reply if our probes have already failed (`isSilent`). Replying `unable` would make the peer show the
     // path as untested rather than broken.
     if (path.isSilent) return undefined
     this.#tester.pathsOwedSuccessMessage.add(path)
@@ -119,8 +122,8 @@ export class PathTestResponder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const isLeadingTrial = this.#tester.runningTests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !isLeadingTrial) {
-      // We missed the result of the peer's trial of an alternative path. If the peer now uses that alternative, follow
-      // it. Otherwise, end the trial.
+      // The peer was trying an alternative path (`path.trial`), and we missed the result. `id` names the path that the
+      // peer uses now, so switch to the alternative if the ids match, and discard it if not.
       if (id === path.trial.id) this.#tester.switchToCandidate(path, path.trial)
       else this.#tester.updatePath(path, { trial: undefined })
     }
@@ -133,8 +136,8 @@ export class PathTestResponder {
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (isLeadingTrial && this.#context.config.self < path.node) return undefined
-      // The peer's trial of an alternative path interrupts our own test. Queue ours again, so that an unfinished MTU
-      // measurement is not lost.
+      // The peer wants to try an alternative path, which ends our running test. Queue our test again, so that its MTU
+      // measurement still gets finished.
       if (this.#tester.runningTests.has(path) && !path.isSilent)
         this.#schedule.queueTest(path, 'news')
       this.#tester.endTest(path)
@@ -179,8 +182,8 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.updatePath(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // If both hosts have the same gateway address, the test needs a workaround. Older agents lack it and omit
-        // `sharesGateway`, so treat them as unable to test.
+        // Treat the peer as `unable` to test if both hosts have the same gateway address but the peer's message omits
+        // `sharesGateway`. The peer runs an old version that cannot probe with a shared address.
         test.handlePeerReadiness(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

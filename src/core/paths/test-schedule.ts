@@ -32,8 +32,8 @@ const activePathTestIntervalMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 const watchAfterUnansweredMs = 12_000
 const routineTestIntervalMs = 4_000
 /**
- * A change on one path triggers retests of others. During a burst of changes, the path to a connected peer is retested
- * at most this often.
+ * The minimum interval between retests of the path to a connected peer. Without it, a burst of changes on other paths
+ * would trigger a retest for each change.
  */
 const retestIntervalMsMin = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
@@ -120,10 +120,10 @@ export class PathTestSchedule {
   }
 
   /**
-   * Called when a path has carried traffic. Schedules a test of the path if one is due.
+   * Queues a test of a path that has carried traffic, if a test is due.
    *
-   * The test dials the remote agent only if an earlier test has failed. Otherwise, all hosts would dial a restarting
-   * agent at once.
+   * An `unanswered` test, which follows a failed test, may dial the remote agent. A `traffic` test never dials, so
+   * that a restarting agent is not dialled by all hosts at once.
    */
   handleTraffic(path: PathToPeer, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)

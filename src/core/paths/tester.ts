@@ -252,8 +252,8 @@ export class PathTester {
   }
 
   /**
-   * Repeats an inconclusive test after a backoff, if the path is degraded or has just changed. The next routine test
-   * may be minutes away.
+   * Repeats an inconclusive test after a backoff, because the next routine test may be minutes away. Applies only to
+   * tests of a path that has just changed (`news`) or is degraded (`retry`).
    */
   #repeatIfInconclusive(path: PathToPeer, result: PathTestResult, reason: PathTestReason): void {
     const count = 1 + (this.#inconclusiveTestCounts.get(path) ?? 0)
@@ -356,8 +356,8 @@ export class PathTester {
   }
 
   /**
-   * Called when the path in use has failed. If it was a detour through a relay, goes back to the preferred path, as
-   * the peer may already have done. Otherwise marks the path as failed.
+   * Gives up on the current way of reaching a peer. A path that had fallen back to a relay returns to its first-choice
+   * candidate, as the peer may already have done. Any other path is marked `silent` (failed).
    */
   #abandonCurrentCandidate(path: PathToPeer): void {
     if (path.fallbackRelay)

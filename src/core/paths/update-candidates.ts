@@ -133,8 +133,8 @@ function updatePlaintextCandidates(path: PathToPeer, facts: PathCandidateContext
   path.noTunnelReason = typeof found === 'string' ? found : undefined
   const rank = path.betterCandidates.length
   path.candidates = prefersDirect || path.noTunnelReason ? [...direct, ...tunnels] : tunnels
-  // Keep the current candidate path if it still exists, because an alternative must pass a probe before it gets
-  // traffic. After a restart there is no current candidate, so keep the one that matches the kernel's route.
+  // Stay on the current candidate path if it still exists, because any other candidate must pass a probe before it
+  // gets traffic. After a restart `current` is unset, so look for the candidate that matches the installed route.
   const kept = (mayStayOnFallback(path, config) ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : matchesRouteTarget(one, installedTarget),
   )
@@ -161,8 +161,8 @@ function isAtOtherSite(
 }
 
 /**
- * True if we can probe the remote host, which requires it to have a subnet. Only then may traffic stay on a fallback
- * path, because it takes a probe to switch back.
+ * True if traffic may stay on a fallback path. Switching back takes a probe, so probing must be possible: the remote
+ * host needs a subnet and a probe port, and this host needs a bridge.
  */
 const mayStayOnFallback = ({ record, family }: PathToPeer, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

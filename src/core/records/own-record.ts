@@ -74,8 +74,8 @@ export class OwnRecord {
   staged: readonly SettingRolloutStatus[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * The incarnation that this node last used to refute a false entry about itself, such as an eviction. If we then see
-   * our id with a higher incarnation, another agent must be using our identity.
+   * The incarnation with which this node last refuted a false statement about itself, such as an eviction. Seeing our
+   * node id with an incarnation above this value means that another agent is using our identity.
    */
   #lastRefutationIncarnation = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0

@@ -98,8 +98,8 @@ export class ConnectedPeers {
   }
 
   /**
-   * Lets the peer go first in comparing digests. Returns true once it is our turn, which is from the second call after
-   * the peer's latest digest.
+   * Gives the peer one round in which to start a digest comparison before we do. Returns false on the first call after
+   * each digest from the peer, and true (our turn) on later calls.
    */
   waitOneRound(id: NodeId): boolean {
     const peer = this.#peers.get(id)

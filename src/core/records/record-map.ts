@@ -196,8 +196,8 @@ export class RecordMap {
   }
 
   /**
-   * True if the node has left or been evicted since it made the claim. Leaving raises the prefix's fencing token above
-   * the one in the claim.
+   * True if `origin` has left or been evicted since it made the claim. A departure raises the prefix's `fence`
+   * counter, so a claim from before the departure has a `fence` below the current value.
    */
   hasLeftSinceClaim(origin: NodeId, { prefix, fence }: SubnetClaim): boolean {
     const raised = this.#fences.get(prefix.text)

@@ -115,8 +115,8 @@ export interface LocationBehindNat {
    */
   readonly isSeen?: true
   /**
-   * The previous values of `site`. A host that was down when the value changed still shows an old one, and must still
-   * count as part of this site.
+   * The previous values of `site`. They let a host that was down during a change, and still publishes a previous
+   * value, count as part of this site.
    */
   readonly former?: readonly number[]
 }
@@ -420,7 +420,7 @@ export const recordLimits = {
   exclusions: 128,
   witnessed: 64,
   observed: 128,
-  /** A node may publish addresses from this many former subnets, using at most `keptBytes` in total. */
+  /** The most former subnets for which a node may publish the addresses that its containers still use. */
   kept: 4,
   keptBytes: 4_096,
   copies: 8,

@@ -38,8 +38,8 @@ export function inferExternalAddress(
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const publicNodeAddresses = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // A host counts as remote if its NAT has a public address that is not one of our public nodes'. If the address does
-  // match, the host counts as remote only once a peer has observed the NAT (`isSeen`).
+  // `isRemote` is true for a host that connects across the internet, from a NAT with a public address. If the NAT's
+  // address also belongs to a cluster node, a peer must have observed the NAT (`isSeen`).
   const isRemote = ({ nat }: NetworkLocation) =>
     nat &&
     !isPrivate(nat.outside) &&
@@ -99,9 +99,9 @@ export class NatSites {
   }
 
   /**
-   * True if `from` should be able to dial `node`, so that a failed dial indicates a real failure. If both are behind
-   * NAT, they must be on the same network (equal `nat.site`). Sharing an external address is not enough, because one
-   * address may serve several networks.
+   * True if `from` should be able to dial `node`, so that a failed dial indicates a real failure. Two nodes behind NAT
+   * must be on the same private network (equal `nat.site`). Comparing external addresses would not do, because several
+   * private networks may share one.
    */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isBehindNat(node)) return true

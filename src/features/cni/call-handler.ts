@@ -259,8 +259,8 @@ export class CniCallHandler {
         return true
       return this.#releaseLeasesForDel(request)
     })
-    // Respond only on success. An error, such as a full disk, would block the container's removal. Without a response,
-    // the plugin queues the DEL for later instead.
+    // Respond only on success, because an error response would block the container's removal. If the plugin gets no
+    // response, it queues the DEL for later.
     if (isReleased) await caller.sendResponse(emptySuccessResponse)
   }
 

@@ -50,7 +50,7 @@ export function pollPodmanStates({
   let shouldKeepPolling = false
 
   /**
-   * True until we have read the labels of existing containers from podman. Isolation needs them, and they were not
+   * True while project isolation still needs the labels of existing containers to be read from podman. No labels were
    * saved for containers that started while isolation was off.
    */
   let lacksLabels = agentControl.view().isolate === 'projects'

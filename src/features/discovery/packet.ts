@@ -13,7 +13,7 @@ import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {
-  /** A node may advertise itself under several mDNS service names. True if the packet queries all of them. */
+  /** True if the packet queries every mDNS service name under which this node advertises itself. */
   readonly queriesAllNames: boolean
   /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:

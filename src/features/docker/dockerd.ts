@@ -43,11 +43,9 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether Docker's daemon.json makes all containers use the agent for DNS. If so, returns the names of the
- * file's DNS options.
- *
- * It does if `dns` has a cluster nameserver or one of this host's `gateways`, or if `dns-search` has the cluster's
- * domain.
+ * Returns the names of the DNS options in Docker's daemon.json, but only if they point all containers at the agent:
+ * - `dns` contains a cluster nameserver or one of this host's `gateways`, or
+ * - `dns-search` contains the cluster's domain.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -149,8 +149,8 @@ class Driver {
       ? await this.#deps.startGate?.([lease])
       : wrongSubnetMessage(prefix.text, [lease.subnet])
     if (!refusal) return addressResponse(lease.address, prefix)
-    // We are refusing the request, so undo the allocation. The exception is a valid lease that already existed: Docker
-    // replays old requests at startup, and the container may still be running.
+    // We are refusing the request, so release the address. But keep the address of a repeated request in the right
+    // subnet: Docker replays old requests at startup, and the container may still be running.
     if (!isInRequestedSubnet || !isRepeated)
       await this.#agentControl.command({ type: 'release', attachment, address: lease.address })
     throw new IpamDriverError(refusal)

@@ -49,8 +49,8 @@ function read(file: string): Map<string, WorkloadLabels> {
     const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
   } catch {
-    // The file is missing or unreadable, so start empty. The labels can be recovered from Docker, unless the
-    // container's image has been deleted. `starling status` reports that case.
+    // The file is missing or unreadable, so start empty and recover the labels from Docker. Recovery fails for a
+    // container whose image has been deleted, and `starling status` reports the failure.
     return new Map()
   }
 }

@@ -28,8 +28,8 @@ export function workloadLabelsOf(
 ): WorkloadLabels {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
-  // Decide whether Compose created this container. Its project and service labels prove nothing, because images built
-  // by Compose carry them too. Look instead for labels that Compose sets only on containers.
+  // Decide whether Compose created this container, from labels that Compose sets only on containers. The `project` and
+  // `service` labels would prove nothing, because a container can inherit them from an image that Compose built.
   const isCreatedByCompose = image
     ? ['config-hash', 'image', 'slug'].map(composeLabelKey).some(isOwn)
     : isNamedByCompose(container)

@@ -174,8 +174,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // If this watch is interrupted, we must check whether etcd was restored from a backup in the meantime. Schedule
-    // those checks now, and cancel them if the watch ends normally.
+    // Schedule the `verify` step and an audit in advance, in case this watch is interrupted. Both check whether etcd
+    // was restored from a backup during the gap. They are cancelled if the watch ends normally.
     this.#nextStep = 'verify'
     this.#auditAt ??= clock.now() + minAuditDelayMs * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)

@@ -143,9 +143,8 @@ function resolveForClient(
   // containers on this host.
   if (projectService?.takesPrecedence) return projectService.addresses
   const onOtherNetworks = client.resolveOnOtherNetworks(name)
-  // Prefer containers with this name on the client's other Docker networks. The exception is when they are also on
-  // starling's network, and a service has the same name. They are then probably that service's new backends, so the
-  // service should answer.
+  // Answer with the matching containers on the client's other Docker networks. But if a service has the same name and
+  // all the matches are also on starling's network, let the service answer: the matches are probably its new backends.
   if (
     onOtherNetworks.length > 0 &&
     !(projectService && onOtherNetworks.every(client.hasStarlingAddress))

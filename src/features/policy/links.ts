@@ -82,8 +82,8 @@ interface LinkSources {
 }
 
 /**
- * Reads the bridge and its ports, in order to match containers' leases to ports. A new container needs a moment to
- * attach, so only older leases are expected to have a port. `leaseCutoffMs` is the cutoff, as a wall-clock time.
+ * Reads the bridge and its ports, and matches containers' leases to ports. Only leases from before `leaseCutoffMs` (a
+ * wall-clock time) are expected to have a port, because a new container needs a moment to attach.
  */
 async function readLinks(
   { socket, reader, name }: LinkSources,

@@ -1,10 +1,9 @@
 /**
  * Sets the FORWARD policy to DROP on Docker's behalf.
  *
- * Docker sets that policy only when it enables IP forwarding itself. If starling enables forwarding first, Docker
- * would leave the host open. So starling sets the policy once Docker is running or about to start. In the same atomic
- * update, it adds a chain that accepts the cluster's traffic. Like Docker, it does so only once per boot, so the
- * operator can still change the policy.
+ * Docker sets DROP only if it enables IP forwarding itself, so the host would stay open if starling enabled forwarding
+ * first. Once Docker is running or about to start, starling therefore sets DROP and, in the same atomic update, adds a
+ * chain that accepts cluster traffic. The policy is set only once per boot, so that the operator can still change it.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -145,8 +144,8 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the agent cannot write sysctls, as in a container. Call this only after `reconcile()`, because it checks
-   * whether that method's write took effect.
+   * True if the agent cannot write sysctls, as in a container. Call this only after `reconcile()` has tried to write
+   * the forwarding marker, because a missing marker is taken as a failed write.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readForwardingMarker(family) === 'none'

@@ -83,8 +83,9 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
       rules: rulesForTunnelPort([
-        // Stop containers (`@sources`) from forging tunnel packets to cluster hosts (`@hosts`). After masquerading,
-        // the receiver would trust them as ours. `@hosts` is matched first because it is the faster set.
+        // Drop tunnel packets that containers (`@sources`) send to cluster hosts (`@hosts`). Masquerading would give a
+        // forged packet this host's address, so the receiver would trust it. `@hosts` comes first because it is faster
+        // to match than `@sources`.
         ...families.map(
           (v) =>
             `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,

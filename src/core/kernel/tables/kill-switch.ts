@@ -65,8 +65,8 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
     chains: [
       {
         name: 'arriving',
-        // This chain runs before NAT, so that two kinds of packet pass its rules: replies to masqueraded connections,
-        // and requests to published ports. Before NAT, both are addressed to the host rather than to a container.
+        // Run before NAT, while replies to masqueraded connections and requests to published ports are still addressed
+        // to the host. After NAT they are addressed to a container, and the rules below could drop them.
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),

@@ -43,9 +43,9 @@ export function prepareTablesForDiff(
 }
 
 /**
- * Memoizes a computation over many items. The returned function hashes the items into blocks and calls `derive` once
- * per block. A block is recomputed only if its items or the `inputs` have changed. Items are compared by identity, so
- * they must be immutable.
+ * Memoizes a computation over many items. The returned function splits the items into hash buckets, and calls `derive`
+ * once per bucket. A bucket is recomputed only if its items or the `inputs` have changed. Items are compared by
+ * identity, so they must be immutable.
  */
 export function memoizePerHashBucket<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,

@@ -81,8 +81,8 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
   })
   return {
     name: 'postrouting',
-    // Only the first matching NAT rule applies. Run after other programs, so that we do not bypass their rules:
-    // kube-proxy, for example, relies on its rule to clear a packet mark.
+    // Priority 110 runs this chain after other programs' NAT rules. Only the first matching NAT rule applies, so
+    // running first would bypass rules such as the one with which kube-proxy clears its packet mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...externalSourceRules],
   }

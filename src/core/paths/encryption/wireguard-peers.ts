@@ -100,8 +100,8 @@ function planPeerUpdate(
   history: PeerHistory,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // If the peer has a new endpoint, make the next reconnection attempt use it. `history.renewals` selects the endpoint
-  // to try.
+  // If the peer has a new endpoint, try it at the next reconnection, which uses `history.renewals` as its index into
+  // `endpoints`.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
@@ -128,9 +128,9 @@ export const isEvidenceOfTwoWayTraffic = (bytes: number): boolean =>
   bytes > handshakeInitiationsMax * handshakeInitiationBytes
 
 /**
- * Deletes and recreates a WireGuard peer to force an immediate handshake. Each call tries the next of the peer's
- * endpoints. Without this, WireGuard would keep using a dead session for 15 s, and would reject handshakes from a host
- * whose clock was set back.
+ * Deletes and recreates a WireGuard peer to force an immediate handshake, trying the peer's next endpoint each time.
+ * Left alone, WireGuard would keep using a dead session for 15 s, and would reject handshakes from a peer whose clock
+ * was set back.
  */
 function planPeerRecreation(
   actual: WireguardDevicePeer,

@@ -71,8 +71,8 @@ export class NatDetector {
   }
 
   /**
-   * Repeats the reachability test when a node's addresses or incarnation change. A new incarnation often means that
-   * somebody has failed to reach the node.
+   * Forgets the result of a reachability test (a dial-back) when the node's addresses or incarnation change, so that
+   * the test runs again. A node often raises its incarnation because another node has failed to reach it.
    */
   handleRecordChange({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
@@ -88,10 +88,8 @@ export class NatDetector {
   ): void {
     const { peers, own, isOnConnectedNetwork } = this.#deps
     const at = peers.ipOf(peer)
-    // The peer has tried to dial us, and sets `outside` if it concluded that we are behind NAT. Ignore its report in
-    // these cases:
-    // - It dialled an outdated address of ours.
-    // - It says that we are behind NAT, but it is on our own LAN.
+    // The peer reports on its attempt to dial us, and sets `outside` if we appear to be behind NAT. Ignore the report
+    // if the peer dialled an outdated address, or if it reports NAT although it is on our own LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnConnectedNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews =
@@ -132,8 +130,8 @@ export class NatDetector {
       this.#reachableSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#inferredExternalAddress())
     }
-    // Wait for `confirmReachableMs` before concluding that this host is not behind NAT. Keep waiting while any public
-    // node is down, because we need to know whether it can dial us too.
+    // Conclude that this host is not behind NAT only after it has been reachable for `confirmReachableMs`. Restart the
+    // wait while any public node is down, because we cannot tell yet whether the missing node can dial us.
     if (this.#reachableSince === undefined || [...liveness.outages.keys()].some(isOpen))
       this.#reachableSince = now
     if (now >= this.#reachableSince + confirmReachableMs) return this.#inferredExternalAddress()

@@ -29,12 +29,12 @@ export interface NatDetectorDeps extends DialBackProberDeps {
 
 export type ExternalAddress = Omit<LocationBehindNat, 'site' | 'former'>
 
-/** Hosts behind the same NAT agree on an id for their site. When the id changes, they get this long to adopt it. */
+/** How long the hosts behind one NAT (a site) get to adopt a change of the number that identifies their site. */
 const adoptSiteNumberMs = 10_000
 const abandonedNumbersMax = 16
 /**
- * The range of the numbers that identify a site (the hosts behind one NAT). A site's number only ever decreases, so it
- * starts high.
+ * The range of site numbers. A site is a group of hosts behind the same NAT. New numbers are large, because a site's
+ * number can only decrease.
  */
 const siteNumberRange = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
@@ -48,8 +48,8 @@ export class NatSiteIdAllocator {
    */
   #abandonedNumbers: number[] = []
   /**
-   * Hosts behind the same NAT form a group, which a host leaves if it cannot reach a member. This limits how often it
-   * leaves, because with partial connectivity it would leave and rejoin forever.
+   * Limits how often this host leaves its site (the group of hosts behind its NAT) because it cannot reach a member. A
+   * host that can reach only some members would leave and rejoin endlessly.
    */
   readonly #splitRateLimit = new TokenBucket({ burst: 3, perMinute: 1 })
 
@@ -101,10 +101,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Hosts with the same site number should be able to reach each other directly. If we cannot reach `node` although it
-   * has our number, we pick a new one.
+   * Gives this host a new site number if `node`, which we cannot reach directly, has the same number. Only hosts that
+   * can reach each other directly may share a number.
    *
-   * The lowest number wins within a site. So we pick a lower one, and the hosts that we can reach will follow us.
+   * The new number is lower than the old one. Hosts adopt their neighbours' lowest number, so the hosts that we can
+   * reach will follow us.
    */
   splitSiteFrom(node: NodeId): void {
     const { own, records } = this.#deps
@@ -161,8 +162,8 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Picks an id for this host's site (the hosts behind its NAT): a random number above all known ids. A site's hosts
-   * converge on their lowest id, so a newcomer never forces the others to change.
+   * Picks a random number to identify this host's site (the hosts behind its NAT). Hosts in a site adopt the lowest
+   * number among them, so picking above all known numbers keeps a new host from renumbering its site.
    */
   #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)

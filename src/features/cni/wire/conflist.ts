@@ -88,8 +88,8 @@ const optionalPluginConfigs: Readonly<Record<OptionalPlugin, object>> = {
 }
 
 /**
- * Returns the conflist's version fields. Runtimes that support CNI 1.1.0 pick the highest entry of `cniVersions`. Older
- * runtimes reject a `cniVersion` that they do not know, so it stays below 1.1.0 if possible.
+ * Returns the conflist's version fields. `cniVersion` stays below 1.1.0 if possible, because a runtime rejects a
+ * version that it does not know. Runtimes that support 1.1.0 use the highest entry of `cniVersions` instead.
  */
 function conflistVersionFields(common: readonly CniVersion[]): object {
   const plain = common.filter((version) => !isVersionAtLeast(version, '1.1.0')).at(-1)

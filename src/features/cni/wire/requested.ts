@@ -112,9 +112,9 @@ export function parseCniArguments(text: string): CniArguments {
 }
 
 /**
- * Returns a name that stays the same when the container is recreated, so that it can get the same address again. This
- * is the Pod name in Kubernetes and podman, the task group in Nomad, or else an empty string. Interfaces other than
- * eth0 get a suffix, so that a container's interfaces cannot swap addresses.
+ * Returns a name that survives recreating the container, so that the container can get the same address again. The
+ * name is the Pod's in Kubernetes and podman, the task group's in Nomad, and empty elsewhere. Interfaces other than
+ * eth0 add a suffix, so that a container's interfaces cannot swap addresses.
  */
 export function stableContainerName(cniArgs: CniArguments, ifname: string): string {
   const parts =

@@ -130,8 +130,8 @@ async function listStarlingNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // Ignore a Docker error only if we never created a network. Otherwise fail, because a network that is left behind
-    // would make Docker recreate the bridge.
+    // Ignore a Docker error only if we never created a network, and so never wrote its name file. A network that we
+    // left behind would make Docker recreate the bridge.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []

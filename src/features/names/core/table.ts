@@ -23,9 +23,9 @@ export const dnsListenPort = 7853
  */
 const heartbeatTimeoutSeconds = 12
 /**
- * The conntrack zone for DNS queries that go to the fallback resolver while the agent is down. In a separate zone, an
- * existing flow gets a new conntrack entry, so the NAT rules run again. As a result, even a client that reuses one
- * socket, such as nginx, switches to the fallback.
+ * The conntrack zone for DNS queries while the agent is down. Changing zone gives an existing flow a new conntrack
+ * entry, so NAT runs again and redirects the flow to the fallback resolver. This matters for clients that reuse one
+ * socket, such as nginx.
  */
 const fallbackZone = 8353
 /**
@@ -40,9 +40,8 @@ const dnsQueryMatch = 'th dport 53 meta l4proto { tcp, udp }'
 const fromContainer = 'meta iifkind "bridge"'
 
 /**
- * The input from which the DNS redirect rules are built. They catch queries to this host's bridge addresses
- * (`gateways`) and to the cluster-wide resolver address. Those queries go to the agent, or to a fallback resolver while
- * the agent is down.
+ * The input for the rules that redirect DNS queries to the agent, or to a fallback resolver while the agent is down.
+ * The rules match queries to this host's bridge addresses and to the cluster-wide resolver address.
  */
 export interface DnsRedirectConfig {
   /**

@@ -83,9 +83,9 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   if (peer.kind === 'group') return [`${scope.peerAddressExpr} @${peer.group.name}_${scope.family}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
-  // Match connections to published ports: they went through DNAT, and their original destination was this host or an
-  // address outside the container pool. Connections to services also go through DNAT, but do not match, because
-  // service addresses are inside the pool.
+  // Match connections to published ports: DNAT connections that were originally addressed to this host, or to an
+  // address outside the container pool. The address test excludes services, which also use DNAT but have addresses
+  // inside the pool.
   const dnatDestinationMatch = `ct status dnat ct original ${nftFamilyKeyword[scope.family]} daddr`
   return [
     `${dnatDestinationMatch} != ${scope.pool}`,

@@ -291,8 +291,8 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
 }
 
 /**
- * Drops packets to local addresses that have no lease. Otherwise they would wait for ARP, and then be delivered to the
- * next container that gets the address. Ranges that are routed through a container are exempt.
+ * Builds rules that drop packets to unleased addresses in this host's subnets. Without the rules, a packet would wait
+ * for ARP and reach the next container that gets the address. Ranges that are routed through a container are exempt.
  */
 function unleasedAddressDropRules({ bridge, subnets, containers }: PolicyRuleInputs): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
@@ -332,9 +332,9 @@ function reusedAddressDropRules({ mode, bridge, pools, containers }: PolicyRuleI
 }
 
 /**
- * Builds SNAT rules for containers that also have another network. Packets that they send to the cluster through that
- * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
- * receiver's policy.
+ * Builds SNAT rules for containers that are also on a second network. When a container sends to the cluster from its
+ * second address, the rules change the source to its starling address. Without the rules, the packet would be
+ * masqueraded, and the receiver's policy would reject it.
  */
 function secondaryAddressSnat({ containers, remoteSubnets }: PolicyRuleInputs): NftTableObjects {
   const sets = families.map((v) => {

@@ -48,8 +48,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       makeNftSet('trusted', 'ifname', others),
       ...families.flatMap((v) => secondaryAddressSets(layout, v)),
-      // A container may also have an address on another Docker network. `remote` lists the destinations for which we
-      // check that no other container spoofs that address.
+      // Packets to the `remote` prefixes get an extra spoofing check: a container must not send from the address that
+      // another container has on a second Docker network.
       ...buildNftPrefixSets({
         remote:
           serviceRanges.length > 0
@@ -271,8 +271,8 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The IP-level policy rules clear this packet mark. If it is still set, the frame has bypassed them, because
-        // it has a VLAN tag or br_netfilter is off.
+        // Catch frames that have bypassed the IP-level policy rules, which would have cleared this mark. A frame
+        // bypasses the rules if it has a VLAN tag or br_netfilter is off.
         `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

@@ -17,8 +17,8 @@ export interface GatewayAndNodeAddress {
 }
 
 /**
- * Pairs the bridge address of every remote host with that host's main address, in the same IP family. The result is
- * sorted by main address.
+ * For each remote host and IP family, returns the host's bridge address (`gateway`) and its main address (`node`). The
+ * result is sorted by `node`.
  */
 export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): GatewayAndNodeAddress[] =>
   cluster.records

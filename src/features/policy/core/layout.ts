@@ -90,8 +90,8 @@ export function buildLocalContainer(
 ): LocalContainer {
   const { port, siblings, isBlockedAfterReuse } = found
   const [{ mac, workload }] = leases
-  // While a container's starling address is temporarily blocked, ignore its other addresses too. SNAT would turn them
-  // into the blocked address.
+  // Ignore the container's addresses on other networks (`sideAddresses`) while its starling address is blocked,
+  // because SNAT would translate them to the blocked address.
   const otherAddressStrings =
     (port && !isBlockedAfterReuse ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)

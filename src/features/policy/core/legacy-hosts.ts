@@ -1,8 +1,9 @@
 /**
- * Works around a bug in one build of starling 0.2.0, so that Compose projects stay connected in a mixed cluster.
+ * Works around a bug in one build of starling 0.2.0, which publishes a container without its Compose project if the
+ * project's name is not valid in DNS.
  *
- * That build omits a container's project if the project's name is not valid in DNS. So local containers of an affected
- * project must accept traffic from all projectless containers on those old hosts.
+ * To keep such a project connected, its local containers accept traffic from every projectless container on hosts that
+ * run the buggy build.
  */
 
 import { singleAddressPrefix } from '../../../core/ip/prefix.ts'

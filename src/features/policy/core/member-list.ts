@@ -64,8 +64,8 @@ export function parseProjectMember(line: string): ProjectMember {
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
 /**
- * Returns the search key for a Compose project's name. Older agents publish only a normalized name, such as `shop` for
- * `Shop` (`isExact` is false). Those names get a prefix, to keep them apart from exact ones.
+ * Returns the search key for a Compose project's name. An inexact name gets a prefix, so that it cannot collide with
+ * an exact name. Inexact names come from older agents, which publish `Shop` as `shop`.
  */
 export const searchKeyForProject = (
   encodedProject: string,

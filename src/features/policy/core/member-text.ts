@@ -21,8 +21,8 @@ import { legacyMembersField } from './fields.ts'
 import { legacyNameMarker } from './member-list.ts'
 
 /**
- * The maximum number of subnets in the legacy encoding, which has one base address for each. Six covers an IPv4
- * subnet, an IPv6 subnet and four former subnets.
+ * The maximum number of base addresses in the legacy encoding, one per subnet. Six covers an IPv4 subnet, an IPv6
+ * subnet and four former subnets.
  */
 const maxBaseAddresses = 6
 /**

@@ -1,11 +1,11 @@
 /**
  * Resolves the project and container names in policies to groups of IP addresses, and keeps the groups up to date.
  *
- * The addresses come from the container lists that nodes publish. To keep updates cheap, the lists are processed page
- * by page. A page is read again when:
- * - it changes;
- * - a policy starts or stops referring to a name on it;
- * - its addresses may have moved to another node.
+ * The addresses come from the container lists that nodes publish. Each list is split into chunks called pages, and a
+ * page is read again only when:
+ * - the page changes;
+ * - a policy starts or stops referring to a name on the page;
+ * - the page's addresses may have moved to another node.
  */
 
 import type { Base } from '../../../core/feature-state-machine.ts'
@@ -55,8 +55,8 @@ export class ProjectAddressGroups {
   readonly index = new InvertedIndex(extractSearchKeys)
   readonly #base: Base
   /**
-   * The addresses that each page of the container lists has contributed to each address group. When the page changes,
-   * this tells us what to remove.
+   * The addresses that each page (a chunk of a node's container list) has added to each address group. Used to remove
+   * a page's old addresses when the page changes.
    */
   readonly #addressesByPage = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /**
@@ -66,8 +66,7 @@ export class ProjectAddressGroups {
   readonly #subnetsByNode = new Map<NodeId, readonly Prefix[]>()
   readonly #stalePages = new Set<PageId>()
   /**
-   * Maps the search key of a project or container name to the address groups that refer to it, with a reference count
-   * for each.
+   * For each project or container name, the address groups that refer to the name, and each group's reference count.
    */
   readonly #groupsByKey = new Map<string, Map<AddressGroup, number>>()
   readonly #exactMatches = new WeakMap<AddressGroup, ExactMatchState>()
@@ -79,8 +78,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires a reference to the group of a project's container addresses. It takes both spellings of the project's
-   * name (`@Shop` and `@shop`), because older agents know only the second.
+   * Acquires a reference to the group of a project's container addresses. `encodedProject` is the project's exact name
+   * (`@Shop`). `dnsProject` is the normalized name (`@shop`), the only form that older agents know.
    */
   acquireProjectGroup(
     encodedProject: string,

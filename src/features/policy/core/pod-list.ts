@@ -96,8 +96,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#ownEntries.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#ownEntries.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // New entries are urgent. Until other nodes hear of the new Pod, they may give it the permissions of its address's
-    // previous Pod.
+    // Publish a new Pod urgently. Until other nodes hear of the Pod, they may give it the permissions of the Pod that
+    // last had the same address.
     this.#publish(isUrgent ? 'urgent' : 'low')
   }
 
@@ -161,7 +161,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Wait until the last lingering address has expired, so that a single update removes them all.
+    // Addresses that are no longer needed stay published for a while (`lingering`). Set the timer for the last expiry,
+    // so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

@@ -109,8 +109,8 @@ export class PodPolicySource implements PolicySource {
     let affectsLocalPods = !this.isKnown
     for (const change of event.changes) affectsLocalPods = this.#apply(change) || affectsLocalPods
     this.isKnown = true
-    // An oversized policy may fit again after Pods are deleted. Measuring it is slow, so we do that only once per
-    // `changesBeforeRecount` changes.
+    // A policy that exceeds the size limit may fit again after Pods are deleted. Recounting a policy's size is slow,
+    // so wait until `changesBeforeRecount` changes have accumulated.
     if (this.#oversizedPolicies.size > 0) this.#changesSinceRecount += event.changes.length
     const needsRecount =
       this.groups.size > policyLimits.members.max ||

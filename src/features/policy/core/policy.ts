@@ -1,9 +1,8 @@
 /**
- * Keeps the kernel's policy rules in sync with this host's containers.
+ * Keeps the kernel's network policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `BridgePortMatcher` adds its bridge port, and the
- * nftables table is generated from the result. After a restart, the old rules remain in force until the source has
- * loaded and the bridge ports have been read.
+ * The rules are built from the traffic that each container accepts (from a `PolicySource`) and the container's bridge
+ * port (from `BridgePortMatcher`). After a restart, the old rules remain in force until both inputs have loaded.
  */
 
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
@@ -303,8 +302,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     if (this.#isPurged || this.#isBridgeTheUplink || this.isStaged) return undefined
     if (this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
     this.#needsBridgeNetfilter = false
-    // Install no rules until br_netfilter is active on the bridge. Our rules drop frames that bypass it, so they would
-    // block even allowed traffic.
+    // Install no rules while the bridge is `unfiltered`, meaning that its frames bypass br_netfilter. Our rules drop
+    // every frame that bypasses br_netfilter, so even allowed traffic would be blocked.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
     source.updateGroups()

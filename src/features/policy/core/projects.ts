@@ -96,8 +96,8 @@ class ProjectPolicySource implements PolicySource {
   }
 
   /**
-   * True once a restarted agent should replace its previous run's rules. It normally waits for the other nodes'
-   * container lists. But if a local container changes, the old rules are wrong, so it stops waiting.
+   * True once a restarted agent should replace its previous run's rules: either the other nodes' container lists have
+   * arrived, or a local container has changed and made the old rules wrong.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
@@ -134,7 +134,8 @@ class ProjectPolicySource implements PolicySource {
     const isolations = containers.map(
       (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
     )
-    // Release after acquiring, so that the reference count of a group that is still needed never drops to zero.
+    // Release the old address groups only after `#computeIsolation` has acquired the new ones, so that the reference
+    // count of a group that is still needed never drops to zero.
     for (const use of ended) this.#members.release(use)
     return isolations
   }
@@ -234,8 +235,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
   }
-  // An image's labels must never widen access. A container outside any Compose project accepts everything by default,
-  // so `starling.allow` can only restrict it. That is the only case in which we honour the image's label.
+  // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
+  // access, and a container without a project accepts everything by default, so the label can only restrict access.
   const restrictingImageLabels = project
     ? []
     : imageLabels.filter(([key]) => key === 'starling.allow')

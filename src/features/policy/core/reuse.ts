@@ -112,8 +112,8 @@ export class AddressReuseGuard {
   /**
    * Returns when to recheck a blocked container, or undefined if it is not blocked.
    *
-   * A container with a recycled address is blocked while other hosts might mistake it for the address's previous user.
-   * Afterwards, this method removes that user from the lease.
+   * A container is blocked while other hosts might mistake it for the previous holder of its address (`former`). Once
+   * the block is over, this method clears `former` from the lease.
    */
   blockedUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined

@@ -52,8 +52,8 @@ export function decideContainerStart(
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return provisionalRefusal(`the rules of network policy are not written yet: ${cause}`)
   }
-  // For Docker, do not wait for the bridge port or the container's metadata. Docker provides them only after we have
-  // answered its address request. Until they arrive, the container can only make outbound connections.
+  // Let a Docker (non-CNI) container start before its bridge port and metadata are known, because Docker provides both
+  // only after we have answered. In the meantime, the container can only make outbound connections.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
     return provisionalRefusal(

@@ -30,9 +30,8 @@ export interface BackendSet {
 }
 
 /**
- * Backends are stored in shared nftables maps: one for all services' first backends, one for their second backends,
- * and so on. This limits the number of maps, because many maps slow down updates. A larger service gets its own chain
- * instead.
+ * The maximum number of nftables maps for backends, limited because many maps slow down updates. Map N holds the Nth
+ * backend of every service. A service with more backends than there are maps gets its own chain instead.
  */
 const maxBackendMaps = 32
 

@@ -68,9 +68,8 @@ export class ServiceEffectEmitter {
 
   emitContainerEffects(containers: readonly LocalServiceContainer[]): void {
     const { isPending, installed } = this.#ruleset
-    // Postpone TCP readiness checks until the nftables rules are written. One of the rules hides the checks from
-    // applications, by dropping the final ACK of each check's handshake. Without it, every check would show up as a
-    // connection.
+    // Run no TCP readiness checks while the nftables rules are pending. Applications would see each check as a
+    // connection, until our rule is in place to drop the final ACK of the check's handshake.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.checkPort > 0)
       .flatMap(({ leases, labels }) =>

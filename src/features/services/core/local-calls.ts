@@ -1,8 +1,8 @@
 /**
  * Decides which connections to a service must be sent to a backend on this host.
  *
- * Network policy always lets a backend be reached by itself and by its own host. Other backends may reject the same
- * clients. With ordinary load balancing, their connections would fail at random.
+ * Network policy always lets a backend accept connections from itself and from its own host, but the service's other
+ * backends may reject both clients. Balanced over all backends, such connections would fail at random.
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'
@@ -40,9 +40,8 @@ export class LocalLoadBalancingRules {
   }
 
   /**
-   * Recomputes which connections must go to a local backend, because network policy may block them at a remote one.
-   * Normally only `changedServices` are recomputed. If this host's subnets or addresses have changed, all local
-   * services are.
+   * Recomputes which connections must go to a local backend, because network policy may block them at a remote
+   * backend. Covers only `changedServices`, or all local services if this host's subnets or addresses have changed.
    */
   update(
     containersByService: ReadonlyMap<string, readonly LocalServiceContainer[]>,

@@ -60,8 +60,8 @@ export class LocalServicePublisher {
   #containers: readonly LocalServiceContainer[] = []
   #isChanged = false
   /**
-   * The recent peak in the number of running services on this host. It determines how many stopped services we may
-   * remember.
+   * The recent peak in the number of running services on this host. The host remembers stopped services only while
+   * running and stopped services together stay within this peak plus `maxEmptyServices`.
    */
   #peak: { readonly services: number; readonly at: Millis }
 
@@ -233,9 +233,9 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isExpired = expiresAt <= now || expiresAt <= directory.forgetCutoffOf(service)
     const isInGrace = this.#isInGrace(expiresAt)
-    // The service has no containers left on this host, and we publish it only to keep its address reserved. Stop when
-    // the reservation expires. If other nodes run the service, they reserve the address, so stop as soon as the grace
-    // period ends.
+    // The service has no containers left on this host, and is published only to reserve its address. Stop publishing
+    // if the reservation has expired, or if the grace period is over and another node runs the service (`isServed`)
+    // and so reserves the address.
     if (isExpired || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], expiresAt }
   }

@@ -116,8 +116,8 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < maxBlocksToSearch && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Avoid the ranges that nodes have excluded. But a block that is reserved for services is always usable,
-        // because that reservation is the reason for its exclusion.
+        // Ignore nodes' excluded ranges if the block is reserved for services. Such a block is excluded only to keep
+        // it free for services.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??

@@ -152,9 +152,9 @@ function buildFamilyRules(
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((destinationSet) => [
         `ct original ${to} ${destinationSet} ${from} . ${to} @hairpin${v} masquerade`,
-        // A container on two networks may call a service from its non-starling address. Rewrite that to its starling
-        // address, so that the reply comes back through this host's NAT. A backend on the same two networks could
-        // otherwise reply directly.
+        // If a container calls a service from its address on a second network, SNAT the source to the container's
+        // starling address (`@sides`). Without SNAT, a backend that is also on the second network could reply
+        // directly, bypassing this host's NAT.
         `ct status dnat ct original ${to} ${destinationSet} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],

@@ -292,8 +292,8 @@ class Services implements FeatureStateMachine {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendAddressesOf(this.#containers)
-    // Right after a restart, `ranges` may be empty just because we have not heard from other nodes yet. Leave the
-    // existing routes in place until we have.
+    // Reserve an empty `ranges` only once we have the other nodes' service lists. Right after a restart, `ranges` may
+    // be empty for lack of data, and reserving it would remove the existing routes.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({
@@ -338,7 +338,8 @@ class Services implements FeatureStateMachine {
     const { reviewed, refusals } = this.#publisher.update(containers, this.#lan.listingFieldsOf)
     this.#localBalancing.update(this.#publisher.containersByService, reviewed)
     this.#context.reportProblems('services/containers', ...problems, ...refusals)
-    // A stopped backend is urgent news, and must not wait behind the rate-limited updates about new ones.
+    // Publish urgently if a backend has been removed, so that the removal does not wait behind rate-limited updates
+    // about new backends.
     const isUrgent = this.#backends.removalCount > removalCount || this.#lan.hasLocalRequests
     this.#list.publish(isUrgent ? 'urgent' : 'normal')
   }

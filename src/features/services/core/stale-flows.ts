@@ -46,7 +46,8 @@ export function isFlowStale(
       )
     )
   const held = inputs.lan.find(({ address, isHeld }) => isHeld && isDestination(address))
-  // An untranslated flow to one of our floating IP addresses must be older than our DNAT rule, so it is stale.
+  // The flow did not go through DNAT. If it goes to a floating IP address that we hold, it began before our DNAT rule
+  // existed, and is stale.
   if (reply.from === original.to) return held !== undefined
   if (!held && !inputs.formerlyHeld.some(isDestination)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
@@ -67,17 +68,15 @@ function needsRetranslation(
   const [, own] =
     (hasSeenReply ? undefined : otherAddresses.find(([otherAddress]) => isSource(otherAddress))) ??
     []
-  // The flow is stale if it began before our SNAT rule existed, and so still has an untranslated source address.
-  // Deleting its conntrack entry makes the rule apply.
+  // The flow is stale if its source should have been translated to the container's starling address (`own`) but was
+  // not. Such a flow began before our SNAT rule existed.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(matchesAddress(family, reply.from))
 }
 
 /**
- * Returns the local backends that an unanswered flow should be going to, or undefined if any backend will do.
- *
- * Network policy may admit a client only on its own host. An older flow from that client to a remote backend is then
- * stuck.
+ * Returns the local backends to which an unanswered flow must go, or undefined if any backend will do. Network policy
+ * may allow a client to reach only the backends on its own host, so a flow to a remote backend would stay unanswered.
  */
 function requiredLocalBackends(
   { family, original, hasSeenReply }: FamilyFlow,

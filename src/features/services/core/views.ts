@@ -109,8 +109,11 @@ export class ServiceViewBuilder {
   }
 
   /**
-   * Returns the nodes that most likely hold a floating IP address. If several claim to, prefer the live ones that have
-   * received client traffic on it.
+   * Returns the nodes that most likely hold a floating IP address. Of the nodes that claim the address, returns the
+   * first group that is not empty:
+   * 1. live nodes that have received client traffic on the address;
+   * 2. live nodes;
+   * 3. all nodes.
    */
   #likelyHolders(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#deps

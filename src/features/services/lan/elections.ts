@@ -22,8 +22,8 @@ interface RunningElection {
   candidacy: CandidateForLanAddress | undefined
   observedAt: Millis
   /**
-   * True if the last step's I/O failed. Our ARP or NDP probe may then not have been sent, so the lack of a reply
-   * proves nothing.
+   * True if I/O failed in the election's last step. A missing ARP or NDP reply proves nothing after a failure, because
+   * our probe may never have been sent.
    */
   hasFailed: boolean
 }

@@ -238,8 +238,8 @@ export class LanAddressElection {
     if (claimingMacs.length > 0) this.#silentSince = undefined
     if (claimingMacs.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#addressState(candidacy, now)
-    // Probe more often just after another host has released the address, so that we notice sooner when it has stopped
-    // answering.
+    // Use the short `vacated` interval if the address has just been released, so that we notice quickly when its
+    // previous holder stops answering.
     const pauseMs =
       state === 'vacated' && !isBarred ? probeIntervalMs.vacated : probeIntervalMs.answered
     // Standby hosts send ARP or NDP probes to see whether the floating address is still in use. Lower-ranked hosts
@@ -409,9 +409,9 @@ const activeRivalHolders = ({ rivals }: CandidateForLanAddress): LanAddressOwner
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
- * Resolves a conflict between two hosts that hold the same address. Returns true if `a` wins. The winner should be the
- * host that clients most likely use, so prefer one that never lost contact with the cluster, and then the more recent
- * holder.
+ * True if `a` wins when two hosts hold the same address. To pick the host that clients most likely use, prefers:
+ * 1. the host that never lost contact with the cluster;
+ * 2. the host that became the holder last.
  */
 const winsConflict = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||

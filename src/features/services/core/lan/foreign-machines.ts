@@ -64,8 +64,8 @@ export class AddressConflictTracker {
   }
 
   /**
-   * Looks among the MACs that answered our ARP or NDP probe for one that is not a cluster node's. If another node
-   * holds the probed address, unknown MACs are assumed to be its other interfaces.
+   * Returns the MAC of a non-cluster machine that answered our ARP or NDP probe, if any. Returns undefined while a
+   * cluster node holds the probed address, because an unknown MAC may be another interface of the same node.
    */
   findForeignMac(
     claimingMacs: readonly string[],

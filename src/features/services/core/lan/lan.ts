@@ -170,10 +170,10 @@ export class LanAddressPlanner {
   }
 
   /**
-   * Returns the floating IP addresses that need an election. An election continues for a while after its service has
-   * stopped, so that its state survives a restart of the service.
+   * Returns the input for each election that decides which node holds a floating IP address. Addresses of recently
+   * stopped services are included, so that an election's state survives a service restart.
    *
-   * `addressesWithRules` lists the addresses whose firewall rules are ready. It is undefined if no rules can be
+   * `addressesWithRules` lists the addresses whose firewall rules are ready, or is undefined if no rules can be
    * installed.
    */
   electionInputs(addressesWithRules: readonly Address[] | undefined): InputForLanAddressElection[] {
@@ -317,8 +317,8 @@ function restoreElectionOutcomes(
   listings: readonly ServiceListing[],
 ): Map<string, LanAddressElectionOutcome> {
   const outcomes = new Map<string, LanAddressElectionOutcome>()
-  // Restore each address's election history. If several services share the address, use the most recently active one's
-  // copy.
+  // Restore when each address was taken, and which non-cluster machine (`stranger`) was seen using it. If several
+  // services share an address, the most recently used service overwrites the others' values.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(compareByLastUse)
     .flatMap(({ requests }) => requests)) {

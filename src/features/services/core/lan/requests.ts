@@ -1,6 +1,6 @@
 /**
- * Collects the floating IP addresses that services have requested, from the nodes that could share our LAN. Those are
- * the nodes behind our NAT or, if we have no NAT, all nodes without NAT.
+ * Collects services' requests for floating IP addresses from the nodes that could share our LAN. Two nodes could share
+ * a LAN if they are behind the same NAT, or if neither is behind NAT.
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
@@ -42,8 +42,7 @@ export class RequestsForLanAddresses {
   }
 
   /**
-   * When an agent goes down, it stops renewing its floating IP addresses. This is the time at which the next of them
-   * expires.
+   * The next time at which a down node's floating IP addresses expire, because its agent has stopped renewing them.
    */
   get nextExpiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.outages.values()] : []
@@ -111,8 +110,9 @@ export class RequestsForLanAddresses {
 }
 
 /**
- * Converts a floating IP address of a 0.2.0 agent to the current format. That version cannot share an address between
- * services, so it needs all ports. If it already holds the address, it gets top priority.
+ * Builds a LAN address request on behalf of a 0.2.0 agent. The request covers all ports, because 0.2.0 cannot share an
+ * address between services. If the agent already holds the address (`tenure`), `since: 1` gives the request top
+ * priority.
  */
 const requestForLegacyAgent = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
   address,
