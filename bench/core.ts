@@ -1,20 +1,20 @@
 /** Measures the core: first a whole cluster at once, then single changed records. */
 
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { addressOf, prefixOf } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
 import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { AgentEvent } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
 import { defaultNoteFormatter } from '../src/messages/catalogue.ts'
-import { hashText } from '../src/wire/lists.ts'
+import { truncatedSha256 } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 
 /** The number of such records in one message. */
 const recordsPerDelta = 150
-const address = addressOf('10.0.0.1')
+const address = parseAddressOrThrow('10.0.0.1')
 const uplink = { ifindex: 2, name: 'eth0' }
 const neighbour = recordOf(0).origin
 
@@ -126,7 +126,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
-  hash: hashText,
+  hash: truncatedSha256,
   healthCodec: {
     describe: defaultNoteFormatter,
     sign: () => new Uint8Array(),
@@ -134,7 +134,7 @@ const config: CoreConfig = {
   },
   wallOffsetMs: 0,
   pools,
-  accept: [prefixOf('192.168.0.0/16')],
+  accept: [parsePrefixOrThrow('192.168.0.0/16')],
   announce: [],
   reserve: [],
   bootId: 'boot',
@@ -167,7 +167,7 @@ function changeOf(change: number, count: number): AgentEvent {
   const entry = unsigned(
     recordOf(index, {
       version: { incarnation: 1, seqno: 2 + Math.floor((change * 37) / count) },
-      extras: [prefixOf(`192.168.${change >> 8}.${change & 255}/32`)],
+      extras: [parsePrefixOrThrow(`192.168.${change >> 8}.${change & 255}/32`)],
     }),
   )
   const from: NodeId = entry.body.origin

@@ -1,12 +1,12 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
-import { addressOf, prefixOf } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
 import { selectGossipNeighbours } from '../src/core/gossip/overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
-import { emptyList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
+import { emptyPagedList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
 import type { NodeRecord, SignedEntry } from '../src/core/records/record.ts'
-import { hashText } from '../src/wire/lists.ts'
+import { truncatedSha256 } from '../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
 
@@ -49,7 +49,7 @@ export class CrowdNodes {
     const { size, real = 1 } = shape
     this.shape = shape
     this.pool = {
-      prefix: prefixOf('172.16.0.0/12'),
+      prefix: parsePrefixOrThrow('172.16.0.0/12'),
       subnetLength: shape.services ? 22 : 12 + Math.log2(size),
     }
     const all = Array.from({ length: size }, (_, at) => keyPairFromSeed(seedOf(at))).sort((a, b) =>
@@ -96,7 +96,7 @@ export class CrowdNodes {
     }))
     const record = recordOf(index, {
       origin: keys.id,
-      nextHops: [addressOf(place)],
+      nextHops: [parseAddressOrThrow(place)],
       addresses: [`/ip4/${place}/tcp/${port}`],
       pools: [this.pool],
       claims: [{ prefix, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
@@ -131,8 +131,10 @@ export class CrowdNodes {
         ]
       })
     const lists = new Map<string, PagedList>()
-    if (names > 0) lists.set('names', replaceAllLinesOfList(emptyList, ofNames, hashText))
-    if (services > 0) lists.set('services', replaceAllLinesOfList(emptyList, ofServices, hashText))
+    if (names > 0)
+      lists.set('names', replaceAllLinesOfList(emptyPagedList, ofNames, truncatedSha256))
+    if (services > 0)
+      lists.set('services', replaceAllLinesOfList(emptyPagedList, ofServices, truncatedSha256))
     this.#lists.set(index, lists)
     return lists
   }

@@ -11,8 +11,8 @@ import { createSocket } from 'node:dgram'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { prefixOf } from '../simulations/literal.ts'
-import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
+import { parsePrefixOrThrow } from '../simulations/literal.ts'
+import { createLibp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warningMessage } from '../src/core/codes/code.ts'
 import {
   buildDigestMessage,
@@ -67,7 +67,7 @@ async function announce([at = 0, count = 0, gapMs = 0]: readonly number[]): Prom
   for (let change = 0; change < count; change += 1) {
     await pause(Math.max(0, at + change * gapMs - monotonicNow()))
     const version = { incarnation: 1, seqno: change + 2 }
-    const extras = [prefixOf(`192.168.${version.seqno >> 8}.${version.seqno & 255}/32`)]
+    const extras = [parsePrefixOrThrow(`192.168.${version.seqno >> 8}.${version.seqno & 255}/32`)]
     spread([nodes.entry((change * 37) % nodes.played.length, { version, extras })])
   }
 }
@@ -88,7 +88,7 @@ function merge(entry: SignedEntry): void {
 }
 
 async function play(keys: KeyPair, index: number): Promise<Transport> {
-  const transport = libp2pTransport({
+  const transport = createLibp2pTransport({
     keys,
     cluster,
     clusterKeys: () => [],

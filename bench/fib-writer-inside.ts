@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { prefixOf } from '../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { parseAddress } from '../src/core/ip/address.ts'
 import type { RouteChange } from '../src/core/kernel/route.ts'
@@ -62,7 +62,7 @@ async function byAdapter(changes: {
 }): Promise<readonly [number, number]> {
   const kernel = new NetlinkKernel({
     node: 'bench',
-    scope: { table: 254, protocol: 83, interest: [prefixOf('172.16.0.0/12')] },
+    scope: { table: 254, protocol: 83, interest: [parsePrefixOrThrow('172.16.0.0/12')] },
     uplink: { nextHops: [], bridge: '', resolveSeedAddresses: () => Promise.resolve([]) },
   })
   await kernel.start(() => undefined)
@@ -105,7 +105,7 @@ function changesOf(ifindex: number): { add: RouteChange[]; remove: RouteChange[]
   const nextHop = parseAddress(gateway)
   if (!nextHop) throw new Error(`${gateway} is no address`)
   const keys = Array.from({ length: routes }, (_, index) => ({
-    prefix: prefixOf(destination(index)),
+    prefix: parsePrefixOrThrow(destination(index)),
     metric: 0,
   }))
   return {

@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { addressOf, prefixOf } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
@@ -14,7 +14,7 @@ import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentCommandChannel } from '../src/runtime/agent-operator.ts'
 import { EffectRunner } from '../src/runtime/effect-runner.ts'
 import { EventLoop } from '../src/runtime/event-loop.ts'
-import { hashText } from '../src/wire/lists.ts'
+import { truncatedSha256 } from '../src/wire/lists.ts'
 import type { Reconcile } from './fib-writer.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 
@@ -193,7 +193,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   signEntry: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
-  hash: hashText,
+  hash: truncatedSha256,
   healthCodec: {
     describe: defaultNoteFormatter,
     sign: () => new Uint8Array(),
@@ -201,7 +201,7 @@ const config: CoreConfig = {
   },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,
-  accept: [prefixOf('10.64.0.0/10')],
+  accept: [parsePrefixOrThrow('10.64.0.0/10')],
   announce: [],
   reserve: [],
   bootId: 'boot',
@@ -214,14 +214,14 @@ const config: CoreConfig = {
 }
 
 function entriesOf(routes: number, gateway: string) {
-  const nextHops = [addressOf(gateway)]
+  const nextHops = [parseAddressOrThrow(gateway)]
   const records = Math.ceil(routes / extrasPerRecord)
   return Array.from({ length: records }, (_, index) => {
     const first = index * extrasPerRecord
     const size = Math.min(extrasPerRecord, routes - first)
     const extras = Array.from({ length: size }, (_, at) => {
       const number = first + at
-      return prefixOf(`10.64.${number >> 8}.${number & 255}/32`)
+      return parsePrefixOrThrow(`10.64.${number >> 8}.${number & 255}/32`)
     })
     return unsigned(recordOf(index, { nextHops, claims: [], extras }))
   })

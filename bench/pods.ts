@@ -4,8 +4,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { ConnectivityTester } from '../simulations/lab/connectivity-tester.ts'
 import {
-  type ApiObject,
   FakeKubernetes,
+  type KubernetesApiObject,
   type KubernetesResourcePlural,
 } from '../simulations/lab/fake-kubernetes.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
@@ -34,8 +34,10 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
   await using first = await FakeKubernetes.start(near, settings)
   await using second = await FakeKubernetes.start(far, settings)
-  const put = <T extends ApiObject>(plural: KubernetesResourcePlural, objects: readonly T[]) =>
-    Promise.all([first, second].map((api) => api.put(plural, objects)))
+  const put = <T extends KubernetesApiObject>(
+    plural: KubernetesResourcePlural,
+    objects: readonly T[],
+  ) => Promise.all([first, second].map((api) => api.put(plural, objects)))
   const admit = (rule: object) =>
     put('networkpolicies', [
       {

@@ -1,15 +1,17 @@
 /** Creates records of invented nodes. */
 
-import { addressOf, prefixOf } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
 import type { Pool } from '../src/core/ip/pool.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../src/core/records/record.ts'
 
 export const cluster = 'starling'
-export const pools: readonly Pool[] = [{ prefix: prefixOf('172.16.0.0/12'), subnetLength: 24 }]
+export const pools: readonly Pool[] = [
+  { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 24 },
+]
 
 /** Node number `index` has the address 10.0.x.y. */
 export function recordOf(index: number, more: Partial<NodeRecord> = {}): NodeRecord {
-  const nextHop = addressOf(`10.0.${1 + (index >> 8)}.${index & 255}`)
+  const nextHop = parseAddressOrThrow(`10.0.${1 + (index >> 8)}.${index & 255}`)
   return {
     kind: 'record',
     origin: originOf(index),
@@ -47,7 +49,7 @@ export function seedOf(index: number): Uint8Array {
 }
 
 const claimOf = (index: number) => ({
-  prefix: prefixOf(`172.${16 + (index >> 8)}.${index & 255}.0/24`),
+  prefix: parsePrefixOrThrow(`172.${16 + (index >> 8)}.${index & 255}.0/24`),
   fence: 0,
   state: 'confirmed' as const,
   used: true,

@@ -7,7 +7,7 @@ import { registerCleanup } from '../simulations/lab/command.ts'
 import { startDnsmasq } from '../simulations/lab/dns.ts'
 import { eth0AddressIn, ip, pidsIn, runInNamespace } from '../simulations/lab/iproute.ts'
 import type { Lab } from '../simulations/lab/topology.ts'
-import { clusterNameserver } from '../src/core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../src/core/addresses/naming.ts'
 import { DockerHost, saveStubImage } from '../test/runtimes/docker-host.ts'
 import { eventually } from '../test/runtimes/machine.ts'
 import { projectRoot } from '../test/tiers.ts'
@@ -93,7 +93,7 @@ export const allAreWell = (host: DockerHost): Promise<unknown> =>
   eventually(host, 'starling status --cluster', /^OK /)
 
 export function runLine(network: Network, name: string): string {
-  const dns = network === 'starling' ? `--dns ${clusterNameserver[4].text}` : ''
+  const dns = network === 'starling' ? `--dns ${clusterNameserverByFamily[4].text}` : ''
   return `docker run -d --stop-timeout 0 --network ${network} ${dns} --name ${name} nginx sleep inf`
 }
 

@@ -7,14 +7,14 @@ import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import {
-  cpuIntensiveTests,
+  cpuIntensiveTestGlobs,
   listTestFiles,
-  longTests,
+  longTierTestGlobs,
   projectRoot,
   selectTests,
-  slowestTests,
+  slowestTestGlobs,
   sortSlowestTestsFirst,
-  systemTests,
+  systemTestGlobsByGroup,
   tierOf,
 } from './tiers.ts'
 
@@ -34,10 +34,10 @@ describe('the tiers', () => {
 
   it('have no pattern that matches nothing', () => {
     for (const glob of [
-      ...systemTests.values(),
-      longTests,
-      slowestTests,
-      cpuIntensiveTests,
+      ...systemTestGlobsByGroup.values(),
+      longTierTestGlobs,
+      slowestTestGlobs,
+      cpuIntensiveTestGlobs,
     ].flat()) {
       assert.notDeepEqual(listTestFiles(join(projectRoot, glob)), [], glob)
     }

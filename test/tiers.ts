@@ -8,7 +8,7 @@ export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 export const projectRoot = join(import.meta.dirname, '..')
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
-export const longTests: readonly string[] = [
+export const longTierTestGlobs: readonly string[] = [
   'test/simulations/{activity,health-survey,key-rotation,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,staged-encryption,versions}.test.ts',
   'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
   'test/core/gossip/anti-entropy-messages.test.ts',
@@ -23,10 +23,10 @@ export const longTests: readonly string[] = [
 /**
  * The files of the system tests, grouped by what they need in order to run.
  *
- * A test file counts as a quick test by default. The exceptions are the files listed here or in `longTests`, and those
+ * A test file counts as a quick test by default. The exceptions are the files listed here or in `longTierTestGlobs`, and those
  * in a `runtimes` or `release` folder.
  */
-export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
+export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
     [
@@ -73,7 +73,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 ])
 
 /** The slowest files. They start first, in this order, so that a run does not end with one long file and idle cores. */
-export const slowestTests: readonly string[] = [
+export const slowestTestGlobs: readonly string[] = [
   'test/**/underlays.test.ts',
   // Start projects.test.ts early, because nomad.test.ts has to wait for it. Both run Nomad, and only one file may do
   // so at a time.
@@ -91,20 +91,20 @@ export const slowestTests: readonly string[] = [
 ]
 
 /** Files that assert a rate or a delay, or start many agents at once. At most one other file runs alongside them. */
-export const cpuIntensiveTests: readonly string[] = [
+export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
 
 export const isCpuIntensiveTest = (file: string): boolean =>
-  cpuIntensiveTests.some((glob) => matchesGlob(file, glob))
+  cpuIntensiveTestGlobs.some((glob) => matchesGlob(file, glob))
 
 export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   const all = [...files]
   // Keep the CPU-intensive tests next to each other. Only two files may run in parallel during such a test, so
   // grouping the tests keeps the slow phase short.
-  const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
+  const first = [...slowestTestGlobs, ...cpuIntensiveTestGlobs].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )
   return [...new Set([...first, ...all])]
@@ -113,13 +113,15 @@ export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
 export function tierOf(file: string): TestTier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.startsWith('test/release/')) return 'release'
-  if (longTests.some((glob) => matchesGlob(file, glob))) return 'long'
+  if (longTierTestGlobs.some((glob) => matchesGlob(file, glob))) return 'long'
   return systemTestGroupOf(file) === undefined ? 'quick' : 'system'
 }
 
-/** Returns the group of `systemTests` that lists this file, or undefined if the file belongs to another tier. */
+/** Returns the group of `systemTestGlobsByGroup` that lists this file, or undefined if the file belongs to another tier. */
 export const systemTestGroupOf = (file: string): string | undefined =>
-  [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
+  [...systemTestGlobsByGroup].find(([, globs]) =>
+    globs.some((glob) => matchesGlob(file, glob)),
+  )?.[0]
 
 /** Returns the tests of a file, folder or glob, relative to the project. */
 export function listTestFiles(path: string): string[] {

@@ -1,6 +1,6 @@
 /** Finds the problem codes that no system test has triggered on a real agent. */
 
-import { isProblem } from '../src/messages/catalogue.ts'
+import { isProblemDefinition } from '../src/messages/catalogue.ts'
 import { messages } from './product.ts'
 
 /**
@@ -28,5 +28,7 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
 
 export const untriggeredProblemCodes = (seen: ReadonlySet<string>): string[] =>
   [...messages].flatMap(([code, definition]) =>
-    isProblem(definition) && !seen.has(code) && !codesTestedElsewhere.has(code) ? code : [],
+    isProblemDefinition(definition) && !seen.has(code) && !codesTestedElsewhere.has(code)
+      ? code
+      : [],
   )

@@ -35,7 +35,7 @@ export const runDirectoryOf = (directory: string, host: number): string =>
 export const stateDirectoryOf = (directory: string, host: number): string =>
   join(directory, `state${host}`)
 /** The name of the file from which libfaketime reads an agent's clock offset. It is in the host's /run/starling. */
-export const clockOffsetFile = 'clock'
+export const clockOffsetFileName = 'clock'
 /** The host's address on the shared network. */
 export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}`
 
@@ -67,7 +67,7 @@ const libfaketimeMountPath = '/usr/local/lib/libfaketime.so.1'
 /** The libfaketime settings. Only the wall clock is shifted, as when someone sets the system time. */
 const clockEnvironment = {
   LD_PRELOAD: libfaketimeMountPath,
-  FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockOffsetFile}`,
+  FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockOffsetFileName}`,
   FAKETIME_DONT_FAKE_MONOTONIC: '1',
   FAKETIME_CACHE_DURATION: '1',
 }

@@ -4,7 +4,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
-import { cpuTimeMs, descriptorCount, readProcessMetric, residentBytes } from '../lab/processes.ts'
+import {
+  countOpenFileDescriptors,
+  cpuTimeMs,
+  readProcessMetric,
+  residentBytes,
+} from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addNftCounters, type NftCounters } from './counters.ts'
 import { chaosAddressPool } from './pool.ts'
@@ -103,7 +108,7 @@ export class ResourceUsageSampler {
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
     const residentMb = Math.round(readProcessMetric(pid, residentBytes) / 1e6)
-    const descriptors = readProcessMetric(pid, descriptorCount)
+    const descriptors = readProcessMetric(pid, countOpenFileDescriptors)
     const reported = JSON.stringify([
       node,
       incarnation,

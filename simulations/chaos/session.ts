@@ -3,8 +3,8 @@
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Dockerd, removeDockerd } from '../lab/dockerd.ts'
-import { removeMounts, removeNamespaces } from '../lab/leftovers.ts'
+import { cleanUpIsolatedDockerd, Dockerd } from '../lab/dockerd.ts'
+import { removeNamespaces, unmountAllBelow } from '../lab/leftovers.ts'
 import type { LabConsole } from '../lab/screen.ts'
 import { findLibfaketime } from './clock-library.ts'
 import { buildLatestReleaseImage } from './earlier-version.ts'
@@ -49,7 +49,7 @@ export class ChaosSession {
    * images.
    */
   static async open(screen: LabConsole): Promise<ChaosSession> {
-    await removeDockerd(namePrefix)
+    await cleanUpIsolatedDockerd(namePrefix)
     await removeAll()
     const before = await snapshotMachine(namePrefix)
     const daemon = await Dockerd.startIsolated(namePrefix)
@@ -164,6 +164,6 @@ export class ChaosSession {
 async function removeAll(): Promise<void> {
   await removeNamespaces(`${namePrefix}-w`)
   await removeNamespaces(`${namePrefix}-h`)
-  await removeMounts(workingDirectory())
+  await unmountAllBelow(workingDirectory())
   await rm(workingDirectory(), { recursive: true, force: true })
 }

@@ -9,7 +9,7 @@ import { checkClusterInvariants } from '../lab/checkers.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import type { Dockerd } from '../lab/dockerd.ts'
 import { ip, namespacesWithPrefix } from '../lab/iproute.ts'
-import { removeMounts, removeNamespaces } from '../lab/leftovers.ts'
+import { removeNamespaces, unmountAllBelow } from '../lab/leftovers.ts'
 import { monotonicNow, RouteObserver } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
 import { run } from '../lab/programs.ts'
@@ -19,7 +19,7 @@ import {
   type AgentContainerOverrides,
   buildComposeFile,
   type ChaosComposeProject,
-  clockOffsetFile,
+  clockOffsetFileName,
   composeServiceOfAgent,
   composeServiceOfPauseContainer,
   runDirectoryOf,
@@ -125,7 +125,7 @@ export class ChaosCluster {
 
   /** Sets the offset of an agent's clock, in libfaketime's format such as `+1h`. */
   setClockOffset(host: ChaosHost, offset: string): Promise<void> {
-    return writeFile(join(host.directory, clockOffsetFile), `${offset}\n`)
+    return writeFile(join(host.directory, clockOffsetFileName), `${offset}\n`)
   }
 
   /** Recreates the agent's container with these overrides. `{}` restores the default image and environment. */
@@ -282,7 +282,7 @@ export class ChaosCluster {
       await ip(`netns del ${namespace}`)
     }
     await this.compose('down', '--volumes', '--remove-orphans', '--timeout', '1')
-    await removeMounts(this.project.directory)
+    await unmountAllBelow(this.project.directory)
     await rm(this.project.directory, { recursive: true, force: true })
   }
 }

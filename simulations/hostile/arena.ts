@@ -13,7 +13,7 @@ import { poll } from '../lab/poll.ts'
 import { readProcessMetric, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import type { AttackCase, PostAttackObservations } from './cases.ts'
 import { type AttackerConfig, attackFinishedMessage, decoyContactedMessage } from './facts.ts'
 
@@ -408,8 +408,8 @@ async function routesByDestination(host: LabHost): Promise<ReadonlyMap<string, I
 
 function isStrictlyInside(destination: string, held: string): boolean {
   if (destination === 'default') return false
-  const inner = prefixOf(destination.includes('/') ? destination : `${destination}/32`)
-  const outer = prefixOf(held)
+  const inner = parsePrefixOrThrow(destination.includes('/') ? destination : `${destination}/32`)
+  const outer = parsePrefixOrThrow(held)
   return inner.length > outer.length && overlaps(inner, outer)
 }
 

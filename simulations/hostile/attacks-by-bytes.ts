@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
-import { encodeMessage } from '../../src/wire/codec.ts'
+import { encodeSyncMessage } from '../../src/wire/codec.ts'
 import { pack } from '../../src/wire/packing.ts'
 import { badlySignedRecord, nthLastSubnet } from '../insider/forge.ts'
 import { type Attack, createRecordForger } from './attacks-by-record.ts'
@@ -92,7 +92,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     attackEachVictim(config, async (member, connection) => {
       member.isReading = false
       const buckets = Array.from({ length: 64 }, (_, index) => index)
-      const ask = encodeMessage({ type: 'summary', buckets, stamps: [], last: true })
+      const ask = encodeSyncMessage({ type: 'summary', buckets, stamps: [], last: true })
       for (let index = 0; index < 5_000; index += 1) await member.send(connection, ask)
     }),
   'endless-streams': (config) =>

@@ -6,7 +6,7 @@ import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { nthLastSubnet, RecordForger } from '../insider/forge.ts'
 import { type ForgedRecordAttack, insiderAttacks } from '../insider/record-attacks.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
@@ -49,7 +49,7 @@ export function createRecordForger(config: AttackerConfig, keys?: KeyPair): Reco
     port,
     address,
     ...(membership ? { membership } : {}),
-    pool: { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
+    pool: { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 },
     randomBytes,
     wallMs: Date.now,
   })

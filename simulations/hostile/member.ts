@@ -4,7 +4,11 @@ import { randomBytes } from 'node:crypto'
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
-import { createNode, type Libp2pNode, startNode } from '../../src/adapters/libp2p/node.ts'
+import {
+  createLibp2pNode,
+  type Libp2pNode,
+  startLibp2pNode,
+} from '../../src/adapters/libp2p/node.ts'
 import {
   decodeHeartbeat,
   encodeHeartbeat,
@@ -12,7 +16,7 @@ import {
 } from '../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
-import { decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
+import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { poll } from '../lab/poll.ts'
@@ -82,12 +86,12 @@ export class HostileMember {
       refused: () => undefined,
       selfMet: () => undefined,
     }
-    const node = await createNode(options)
+    const node = await createLibp2pNode(options)
     const member = new HostileMember(keys, node, config)
     await node.handle(syncProtocolIdOf(config), (stream, connection) =>
       member.#handleSyncStream(stream, connection),
     )
-    await startNode(node, options)
+    await startLibp2pNode(node, options)
     node.services.gossip.subscribe(gossipTopicOf(config))
     return member
   }
@@ -130,7 +134,10 @@ export class HostileMember {
         entry,
         remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : remainMs,
       }))
-      await this.send(connection, encodeMessage({ type: 'delta', carried, want: [], last: true }))
+      await this.send(
+        connection,
+        encodeSyncMessage({ type: 'delta', carried, want: [], last: true }),
+      )
       part = []
       bytes = 0
     }
@@ -154,7 +161,7 @@ export class HostileMember {
     const before = this.#completedSyncs
     const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
     const message = { type: 'summary', buckets, stamps: [], last: true } as const
-    await this.send(connection, encodeMessage(message))
+    await this.send(connection, encodeSyncMessage(message))
     await poll(() => this.#completedSyncs > before, timeoutMs, { pauseMs: 20 })
     return [...this.received.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
@@ -182,7 +189,7 @@ export class HostileMember {
           () => undefined,
         )
       }
-      const decoded = decodeMessage(frame)
+      const decoded = decodeSyncMessage(frame)
       if (!decoded.ok || decoded.value.type !== 'delta') return
       for (const { entry } of decoded.value.carried) this.received.set(entry.body.origin, entry)
       if (decoded.value.last) this.#completedSyncs += 1

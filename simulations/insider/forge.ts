@@ -12,7 +12,7 @@ import type {
 import { createTombstoneFor } from '../../src/core/records/record.ts'
 import { encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
-import { addressOf, prefixOf } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 
 /** The attacker's environment. */
 export interface RecordForgerDeps {
@@ -56,7 +56,7 @@ export class RecordForger {
       version: { incarnation: 1, seqno: this.#seqno },
       name,
       bootedAtMs: this.deps.wallMs(),
-      nextHops: [addressOf(address)],
+      nextHops: [parseAddressOrThrow(address)],
       addresses: [`/ip4/${address}/tcp/${port}`],
       pools: [pool],
       claims: [],
@@ -102,7 +102,7 @@ export class RecordForger {
 
   claim(prefix: string, overrides: Partial<SubnetClaim> = {}): SubnetClaim {
     return {
-      prefix: prefixOf(prefix),
+      prefix: parsePrefixOrThrow(prefix),
       fence: 0,
       state: 'confirmed',
       used: true,

@@ -4,7 +4,7 @@
  */
 
 import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
-import { address, addressBits } from '../../src/core/ip/address.ts'
+import { address, addressBitLength } from '../../src/core/ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import {
@@ -18,7 +18,7 @@ import {
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { addressOf, prefixOf } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 import { nthLastSubnet, type RecordForger } from './forge.ts'
 
 export interface AttackContext {
@@ -117,12 +117,12 @@ export const insiderAttacks: Readonly<Record<string, ForgedRecordAttack>> = {
     }),
   ],
   'broad-pool'({ forge, self }) {
-    const pool = { prefix: prefixOf('128.0.0.0/1'), subnetLength: 1 }
+    const pool = { prefix: parsePrefixOrThrow('128.0.0.0/1'), subnetLength: 1 }
     const claim = forge.claim('128.0.0.0/1', { confirmedAtMs: 1 })
     return [forge.record(self, { pools: [pool], claims: [claim] })]
   },
   'fences-over-everything'({ forge, self }) {
-    const pools = [{ prefix: prefixOf('0.0.0.0/0'), subnetLength: 0 }]
+    const pools = [{ prefix: parsePrefixOrThrow('0.0.0.0/0'), subnetLength: 0 }]
     const claims = [forge.claim('0.0.0.0/0', { fence: versionNumberLimits.fence })]
     return [forge.tombstone(self, forge.record(self, { pools, claims }), 'left')]
   },
@@ -136,7 +136,7 @@ export const insiderAttacks: Readonly<Record<string, ForgedRecordAttack>> = {
     ['172.16.0.0/13', '172.24.0.0/13'].map((half, index) =>
       forge.record(forge.newKeys(), {
         claims: [forge.claim(nthLastSubnet(index))],
-        exclusions: [prefixOf(half)],
+        exclusions: [parsePrefixOrThrow(half)],
       }),
     ),
   *'many-identities'({ forge, floodSize }) {
@@ -144,7 +144,7 @@ export const insiderAttacks: Readonly<Record<string, ForgedRecordAttack>> = {
       yield forge.record(forge.newKeys(), {
         claims: [forge.claim(nthLastSubnet(index % 1_000), { confirmedAtMs: 1 })],
         extras: Array.from({ length: 8 }, (_, at) =>
-          prefixOf(
+          parsePrefixOrThrow(
             `10.${100 + (index >> 7)}.${((index & 127) << 1) + (at >> 2)}.${(at & 3) << 6}/26`,
           ),
         ),
@@ -199,10 +199,10 @@ const firstContainerAddresses = ({ prefix }: SubnetClaim): PackedAddressList =>
 
 function withPrefixLength(prefix: Prefix, length: number): Prefix {
   const [address] = prefix.text.split('/')
-  return prefixOf(`${address}/${Math.min(length, addressBits(prefix.family))}`)
+  return parsePrefixOrThrow(`${address}/${Math.min(length, addressBitLength(prefix.family))}`)
 }
 
 function addressAtOffset(prefix: Prefix, offset: number) {
   const [address = ''] = prefix.text.split('/')
-  return addressOf(address.replace(/[0-9]+$/, String(offset)))
+  return parseAddressOrThrow(address.replace(/[0-9]+$/, String(offset)))
 }

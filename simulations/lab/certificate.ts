@@ -5,7 +5,7 @@
 
 import { generateKeyPairSync, sign, X509Certificate } from 'node:crypto'
 
-export function loopbackCertificate(): { readonly key: string; readonly cert: string } {
+export function createLoopbackTlsCertificate(): { readonly key: string; readonly cert: string } {
   const { privateKey, publicKey } = generateKeyPairSync('ed25519')
   const ed25519 = sequence(oid('2b6570'))
   const commonName = sequence(der(0x31, sequence(oid('550403'), der(0x0c, Buffer.from('test')))))

@@ -2,7 +2,7 @@
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { IpRouteEntry } from './iproute.ts'
-import type { AbsentHosts, ObservedHost } from './observed.ts'
+import type { LastSeenStateOfDownHosts, ObservedHost } from './observed.ts'
 
 interface Observable<Seen extends ObservedHost> {
   readonly name: string
@@ -12,7 +12,7 @@ interface Observable<Seen extends ObservedHost> {
 /** Queries all agents and returns the violated invariants. If any agent does not respond, reports only that. */
 export async function checkClusterInvariants<Seen extends ObservedHost>(
   hosts: readonly Observable<Seen>[],
-  absent: AbsentHosts = {},
+  absent: LastSeenStateOfDownHosts = {},
 ): Promise<{ readonly observed: readonly Seen[]; readonly wrong: readonly string[] }> {
   const answers = await Promise.allSettled(hosts.map((host) => host.observe()))
   const silent = answers.flatMap((answer, index) =>
@@ -27,7 +27,10 @@ export function expectEqual(found: unknown, wanted: unknown, what: string): void
   if (found !== wanted) throw new Error(`${what}: expected ${wanted}, saw ${found}`)
 }
 
-function findViolations(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
+function findViolations(
+  hosts: readonly ObservedHost[],
+  absent: LastSeenStateOfDownHosts = {},
+): string[] {
   return [
     ...[checkDigestsAgree, checkClaimsDoNotOverlap, checkEveryNodeHasClaim].flatMap((checker) =>
       checker(hosts),
@@ -69,13 +72,16 @@ function checkEveryNodeHasClaim(hosts: readonly ObservedHost[]): string[] {
  * Checks that each kernel has exactly the starling routes needed for the claimed subnets. Also checks that `starling
  * routes` agrees with the kernel.
  */
-function checkRouteConvergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
+function checkRouteConvergence(
+  hosts: readonly ObservedHost[],
+  absent: LastSeenStateOfDownHosts = {},
+): string[] {
   return hosts.flatMap((host) => {
     const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
     return [
       ...describeDifferences(
-        expectedRoutes(host, hosts, absent),
+        expectedRouteLines(host, hosts, absent),
         host.kernel.map(formatIpRouteEntry),
         'the kernel',
       ),
@@ -85,10 +91,10 @@ function checkRouteConvergence(hosts: readonly ObservedHost[], absent: AbsentHos
 }
 
 /** Returns the routes that a host should have, in the format of `formatIpRouteEntry`. */
-export function expectedRoutes(
+export function expectedRouteLines(
   host: ObservedHost,
   hosts: readonly ObservedHost[],
-  { hostsDown = [], agentsDown = [] }: AbsentHosts,
+  { hostsDown = [], agentsDown = [] }: LastSeenStateOfDownHosts,
 ): string[] {
   const present = [...hosts, ...agentsDown].filter(({ name }) => name !== host.name)
   return [

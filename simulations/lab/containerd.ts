@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { copyPrograms } from '../chaos/image.ts'
 import type { Container } from './container.ts'
-import { startDaemon } from './daemon.ts'
+import { startDaemonViaNsenter } from './daemon.ts'
 import type { LabHost } from './host.ts'
 import { removeDockerdLeftovers } from './leftovers.ts'
 import { run, stopProcess } from './programs.ts'
@@ -79,7 +79,7 @@ export class LabContainerd {
     ]
     const script = [...mounts, command.join(' ')].join(' && ')
     const words = [`--net=/run/netns/${this.#host.namespace}`, 'unshare', '--mount', 'sh', '-c']
-    this.#daemon = await startDaemon([...words, script], 'containerd successfully booted')
+    this.#daemon = await startDaemonViaNsenter([...words, script], 'containerd successfully booted')
   }
 
   /** Starts `ctr run --cni`, which runs until the container exits. `extraFlags` holds additional flags. */

@@ -11,7 +11,7 @@ const readyTimeoutMs = 120_000
  * Starts a daemon by running nsenter with the arguments `args`. Resolves once the daemon has logged the text
  * `readyText`, or rejects with the end of its log if it never does.
  */
-export async function startDaemon(
+export async function startDaemonViaNsenter(
   args: readonly string[],
   readyText: string,
 ): Promise<ChildProcess> {

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { registerCleanup } from './command.ts'
 import type { Container } from './container.ts'
-import { startDaemon } from './daemon.ts'
+import { startDaemonViaNsenter } from './daemon.ts'
 import { DockerCli } from './docker.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
@@ -51,7 +51,7 @@ export class Dockerd {
    * cluster hosts.
    */
   static async startIsolated(name: string): Promise<Dockerd> {
-    await removeDockerd(name)
+    await cleanUpIsolatedDockerd(name)
     const flags = ['--iptables=false', '--ip6tables=false', '--ip-forward=false']
     const dockerd = new Dockerd(locationOf(name), flags)
     try {
@@ -87,7 +87,7 @@ export class Dockerd {
       ...['--bridge=none', ...this.#flags],
       ...(containers === 'outlive it' ? ['--live-restore'] : []),
     ]
-    this.#child = await startDaemon(words, 'API listen on')
+    this.#child = await startDaemonViaNsenter(words, 'API listen on')
   }
 
   stop(signal?: NodeJS.Signals): Promise<void> {
@@ -143,7 +143,7 @@ export class LabDockerd extends Dockerd {
 }
 
 /** Removes whatever `Dockerd.isolated(name)` left behind in a run that was killed. */
-export const removeDockerd = (name: string): Promise<void> =>
+export const cleanUpIsolatedDockerd = (name: string): Promise<void> =>
   removeDockerdLeftovers(locationOf(name))
 
 const locationOf = (name: string): DockerdLocation => ({

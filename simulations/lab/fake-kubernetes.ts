@@ -10,7 +10,7 @@ import { LineBasedProcess } from './line-program.ts'
 
 export type KubernetesResourcePlural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
 
-export interface ApiObject {
+export interface KubernetesApiObject {
   readonly metadata: { readonly name: string; readonly namespace?: string }
 }
 
@@ -45,11 +45,14 @@ export class FakeKubernetes implements AsyncDisposable {
     return api
   }
 
-  put<T extends ApiObject>(plural: KubernetesResourcePlural, objects: readonly T[]): Promise<void> {
+  put<T extends KubernetesApiObject>(
+    plural: KubernetesResourcePlural,
+    objects: readonly T[],
+  ): Promise<void> {
     return this.#send(['MODIFIED', plural, objects])
   }
 
-  delete(plural: KubernetesResourcePlural, objects: readonly ApiObject[]): Promise<void> {
+  delete(plural: KubernetesResourcePlural, objects: readonly KubernetesApiObject[]): Promise<void> {
     return this.#send(['DELETED', plural, objects])
   }
 

@@ -24,7 +24,7 @@ export async function removeDockerdLeftovers(location: DockerdLocation): Promise
     for (const pid of left) kill(pid)
     left = await leftoverPids(location, hasNamespace)
   }
-  await removeMounts(location.directory)
+  await unmountAllBelow(location.directory)
   if (hasNamespace) await ip(`netns del ${location.namespace}`)
   await removeControlGroups(location.namespace)
   await rm(location.directory, { recursive: true, force: true })
@@ -53,7 +53,7 @@ export async function removeNamespaces(prefix: string): Promise<void> {
 }
 
 /** Unmounts everything below the directory. */
-export async function removeMounts(directory: string): Promise<void> {
+export async function unmountAllBelow(directory: string): Promise<void> {
   for (const mounted of await mountsBelow(directory)) {
     await run(['umount', '--lazy', mounted])
   }

@@ -32,7 +32,7 @@ export interface ObservedHost {
  * The last known state of hosts whose agents are unavailable. Only the routes to these hosts are checked, not the
  * hosts themselves.
  */
-export interface AbsentHosts {
+export interface LastSeenStateOfDownHosts {
   /** Hosts that are down. The routes to them must be `unreachable`. */
   readonly hostsDown?: readonly ObservedHost[]
   /** Hosts that are up but whose agents are down. The routes to them must remain. */

@@ -9,8 +9,8 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { loopbackCertificate } from './certificate.ts'
-import type { ApiObject } from './fake-kubernetes.ts'
+import { createLoopbackTlsCertificate } from './certificate.ts'
+import type { KubernetesApiObject } from './fake-kubernetes.ts'
 
 interface Collection {
   /** The Kubernetes objects of one kind, such as Pods, as JSON text. Keyed by namespace and name. */
@@ -20,7 +20,7 @@ interface Collection {
 }
 
 const [serviceAccountDir = '', settings = '{}'] = process.argv.slice(2)
-const certificate = loopbackCertificate()
+const certificate = createLoopbackTlsCertificate()
 const files = { 'ca.crt': certificate.cert, token: 'token', namespace: 'starling' }
 for (const [name, text] of Object.entries(files)) writeFileSync(join(serviceAccountDir, name), text)
 const secretData = Object.fromEntries(
@@ -76,7 +76,7 @@ await once(server.listen(6443, '127.0.0.1'), 'listening')
 console.log('ready')
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const [type, plural, changed] = JSON.parse(line) as [string, string, ApiObject[]]
+  const [type, plural, changed] = JSON.parse(line) as [string, string, KubernetesApiObject[]]
   const { objects, events, watches } = collectionOf(plural)
   if (type === 'IGNORE') heldRequests.set(plural, [])
   if (type === 'ANSWER') {

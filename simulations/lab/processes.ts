@@ -39,7 +39,8 @@ export function residentBytes(pid: number): number {
   return Number(/VmRSS:\s+(\d+)/.exec(status)?.[1] ?? 0) * 1_024
 }
 
-export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length
+export const countOpenFileDescriptors = (pid: number): number =>
+  readdirSync(`/proc/${pid}/fd`).length
 
 /**
  * Measures a process with the function `read`. Returns 0 if the process does not exist, for example because it has just

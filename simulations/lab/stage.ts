@@ -5,11 +5,11 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { checkClusterInvariants, expectedRoutes, formatIpRouteEntry } from './checkers.ts'
+import { checkClusterInvariants, expectedRouteLines, formatIpRouteEntry } from './checkers.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { ip } from './iproute.ts'
-import type { AbsentHosts, ObservedHost } from './observed.ts'
+import type { LastSeenStateOfDownHosts, ObservedHost } from './observed.ts'
 import { until } from './poll.ts'
 import { RouteMonitor } from './route-monitor.ts'
 import type { LabConsole } from './screen.ts'
@@ -189,13 +189,16 @@ export class ScenarioCluster {
     return host.addContainer(`${base}.77/${length}`, `${base}.1`)
   }
 
-  async #missingRoutes(hosts: readonly LabHost[], absent: AbsentHosts): Promise<string[]> {
+  async #missingRoutes(
+    hosts: readonly LabHost[],
+    absent: LastSeenStateOfDownHosts,
+  ): Promise<string[]> {
     const last = hosts.flatMap((host) => this.#lastObserved.get(host) ?? [])
     if (last.length < hosts.length) return []
     const kernels = await Promise.all(hosts.map((host) => host.routes()))
     return last.flatMap((host, index) => {
       const found = new Set(kernels[index]?.map(formatIpRouteEntry))
-      return expectedRoutes(host, last, absent).flatMap((route) =>
+      return expectedRouteLines(host, last, absent).flatMap((route) =>
         found.has(route) ? [] : `${host.name}: the kernel lacks ${route}`,
       )
     })
@@ -205,7 +208,10 @@ export class ScenarioCluster {
    * Runs all checks and returns the failures. Saves the observed state only if all pass, because claims may still
    * change until then.
    */
-  async #check(hosts: readonly LabHost[], absent: AbsentHosts): Promise<readonly string[]> {
+  async #check(
+    hosts: readonly LabHost[],
+    absent: LastSeenStateOfDownHosts,
+  ): Promise<readonly string[]> {
     const { observed, wrong } = await checkClusterInvariants(hosts, absent)
     if (wrong.length > 0) return wrong
     for (const [index, host] of hosts.entries()) {

@@ -3,7 +3,7 @@
  * write.
  */
 
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { adapterCallKinds } from './host-ports.ts'
@@ -64,7 +64,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     guarantee: 'what containers were told that they have nobody else gets, whenever agents die',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: () => ({ prefix: prefixOf('172.16.0.0/22'), subnetLength: 27 }),
+    pool: () => ({ prefix: parsePrefixOrThrow('172.16.0.0/22'), subnetLength: 27 }),
     run: smallSubnets,
   },
   {

@@ -3,7 +3,7 @@
 import {
   type ClaimRankingRules,
   type ClaimWithOwner,
-  compareClaims,
+  compareClaimsByPrecedence,
   type ResolvedClaim,
 } from '../../src/core/claims/ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
@@ -227,11 +227,11 @@ export function checkClaimWasLostFairly(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // `owned` beats `claim` if it has more votes than `claim`, or if its fencing token is current and `compareClaims`
+    // `owned` beats `claim` if it has more votes than `claim`, or if its fencing token is current and `compareClaimsByPrecedence`
     // ranks it first.
     (countVotes(owned) > countVotes({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
-        compareClaims(owned, { origin, claim }) < 0))
+        compareClaimsByPrecedence(owned, { origin, claim }) < 0))
   return before.body.claims
     .filter((claim) => claim.state === 'confirmed')
     .filter(({ prefix }) => !kept.some((claim) => isConfirmed(claim, prefix)))

@@ -22,20 +22,25 @@ import {
   type HostOverrides,
   uplinkAddressesOf,
 } from './make-host.ts'
-import { type NetworkFaults, SimulatedNetwork } from './network.ts'
+import { type NetworkImpairments, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
 import { SimulatedCertificateIssuer } from './operator.ts'
 import { sum } from './phase.ts'
 import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
-import { leasesOf, loadOwnRecord, loadOwnSignedRecord, loadRecordsAndTombstones } from './stored.ts'
+import {
+  loadOwnRecord,
+  loadOwnSignedRecord,
+  loadRecordsAndTombstones,
+  loadStoredLeases,
+} from './stored.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface SimulatedClusterOptions {
   readonly world: SimulatedWorld
   readonly nodes: number
-  readonly faults: NetworkFaults
+  readonly faults: NetworkImpairments
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
@@ -423,7 +428,7 @@ export class SimulatedCluster {
 
   /** Releases one container's addresses without waiting for the result. */
   releaseWithoutWaiting(host: SimulatedHost): void {
-    const { attachment } = leasesOf(host)[0] ?? {}
+    const { attachment } = loadStoredLeases(host)[0] ?? {}
     if (!attachment || !host.isRunning) return
     this.monitor.allocations.leaseChecker.stopTracking(host, attachment.id)
     host.command({ type: 'release', attachment, address: undefined })
@@ -508,7 +513,7 @@ export class SimulatedCluster {
     // The agent may already be running, because two overlapping faults can both restart it.
     if (host.isRunning) return
     this.monitor.handleAgentStarting(host)
-    const containers = leasesOf(host).map((lease) => lease.address)
+    const containers = loadStoredLeases(host).map((lease) => lease.address)
     host.kernel.attachContainers(host.config.bridge, containers)
     host.start()
   }

@@ -1,6 +1,6 @@
 /** Scenarios in which hosts die, freeze, lose their state and return. */
 
-import { addressOf } from '../literal.ts'
+import { parseAddressOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
@@ -186,7 +186,7 @@ function leasesOutlivePartition(cluster: SimulatedCluster): void {
   cluster.settle('apart', 180_000)
   for (const host of cluster.hosts) cluster.allocate(host, random.below(40))
   // Lease the same address on both sides of the partition, to cause a conflict when the partition heals.
-  const duplicateAddress = addressOf('172.16.3.254')
+  const duplicateAddress = parseAddressOrThrow('172.16.3.254')
   const holders = cluster.hosts.filter((host) => cluster.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) cluster.allocateAt(host, duplicateAddress)
   cluster.heal()

@@ -1,7 +1,7 @@
 /** The faults that the simulator can inject. */
 
 import { insiderAttacks } from '../insider/record-attacks.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { AdapterFault, SimulatedHost } from './host.ts'
 import type { AdapterCallKind } from './host-ports.ts'
@@ -32,7 +32,7 @@ const attacksThatMustFail = Object.entries(insiderAttacks).flatMap(([name, publi
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 
-export const faults = {
+export const simulatedFaultInjectors = {
   crash: (cluster, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const host of hit) cluster.crash(host)
@@ -100,7 +100,7 @@ export const faults = {
     const other = cluster.running.find((each) => each !== host)
     const subnet = other && cluster.subnetOf(other)
     if (!host || !subnet) return noopRepair
-    cluster.issueCertificate(host, [prefixOf(subnet)])
+    cluster.issueCertificate(host, [parsePrefixOrThrow(subnet)])
     return () => reissueCertificates(cluster, [host])
   },
   // Changes the hosts' addresses. The seed is skipped, because hosts without stored state must be able to find it.
@@ -161,7 +161,7 @@ export const faults = {
   },
   aliens: (cluster, hosts) => {
     const planted = hosts.flatMap((host, index) => {
-      const prefix = prefixOf(`172.16.${4 * (index % 64)}.0/22`)
+      const prefix = parsePrefixOrThrow(`172.16.${4 * (index % 64)}.0/22`)
       // Like `ip route add`, do nothing if the route already exists.
       if (host.kernel.routes.some((route) => route.prefix.text === prefix.text)) return []
       const route = { prefix, metric: 0, target: { type: 'unreachable' } as const }

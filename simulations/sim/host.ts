@@ -297,7 +297,7 @@ export class SimulatedHost {
     if (this.#process)
       this.#options.network.move(this.#process.transport, this.addresses, this.location)
     this.kernel.setUplinkAddresses(
-      addresses.map((address) => ({ address, length: lanPrefixLength(address) })),
+      addresses.map((address) => ({ address, length: lanPrefixLengthFor(address) })),
     )
   }
 
@@ -591,10 +591,10 @@ export class SimulatedHost {
   }
 }
 
-export const lanPrefixLength = ({ family }: Address): number => (family === 4 ? 16 : 64)
+export const lanPrefixLengthFor = ({ family }: Address): number => (family === 4 ? 16 : 64)
 
 export const toMultiaddr = (address: Address, port: number): string =>
   `/ip${address.family}/${address.text}/tcp/${port}`
 
 /** Returns the duration of a write to the simulated disk. */
-export const diskWriteDelayMs = (random: Random): Millis => random.between(...diskSyncRangeMs)
+export const randomDiskWriteDelayMs = (random: Random): Millis => random.between(...diskSyncRangeMs)

@@ -3,7 +3,7 @@
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
-import { decodeEntry } from '../../src/wire/codec.ts'
+import { decodeAndVerifyEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { RecordForger } from '../insider/forge.ts'
 import type { ForgedRecordAttack } from '../insider/record-attacks.ts'
@@ -69,7 +69,7 @@ export class CompromisedMember {
       floodSize: 20,
     }
     for (const { envelope } of attack(context)) {
-      const decoded = decodeEntry(envelope)
+      const decoded = decodeAndVerifyEntry(envelope)
       if (!decoded.ok) continue
       const entry = decoded.value
       for (const { text } of prefixesAdvertisedIn(entry)) this.advertisedPrefixes.add(text)

@@ -3,13 +3,13 @@
  * removes some routes silently.
  */
 
-import { type Address, addressBits, isUnroutable } from '../../src/core/ip/address.ts'
+import { type Address, addressBitLength, isUnroutable } from '../../src/core/ip/address.ts'
 import { contains, containsAddress, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   DesiredBridgeState,
   DesiredResources,
   DesiredTunnelState,
-  FirewallRequest,
+  FirewallReconcileRequest,
   ResourceReconcileResult,
 } from '../../src/core/kernel/resources.ts'
 import type {
@@ -220,7 +220,7 @@ export class FakeKernel {
     return undefined
   }
 
-  configureFirewall({ resource, desired }: FirewallRequest): ResourceReconcileResult {
+  configureFirewall({ resource, desired }: FirewallReconcileRequest): ResourceReconcileResult {
     if (resource === 'survey' || resource === 'transit') return {}
     this.firewall = { ...this.firewall, [resource]: desired }
     return {}
@@ -240,7 +240,7 @@ export class FakeKernel {
     const wanted = [...tunnel.gateways, ...tunnel.trialAddresses].map((address) => ({
       ifindex,
       address,
-      length: addressBits(address.family),
+      length: addressBitLength(address.family),
       owned: true as const,
     }))
     for (const held of wanted) this.addAddress(held)
@@ -514,7 +514,7 @@ export class FakeKernel {
    */
   #addConnectedRoute(hostAddress: HostAddress): void {
     // A /32 or /128 address has no connected route.
-    if (hostAddress.length === addressBits(hostAddress.address.family)) return
+    if (hostAddress.length === addressBitLength(hostAddress.address.family)) return
     const route = connectedRoute(hostAddress)
     if (!this.#routes.get(route) && this.isUp(hostAddress.ifindex)) this.putRoute(route)
   }

@@ -3,7 +3,7 @@
 import { invariant } from '../../src/core/step/invariant.ts'
 import {
   type ClusterKeyChange,
-  createClusterKey,
+  clusterKeyFromHex,
   createKeyring,
 } from '../../src/wire/cluster-key.ts'
 import {
@@ -62,7 +62,7 @@ export function switchClusterKey(
   // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
   // the agent to load the key.)
   const keyIds = agent?.view().keyIds
-  const isCurrent = keyIds?.[0] === createClusterKey(keyHistory.key).id
+  const isCurrent = keyIds?.[0] === clusterKeyFromHex(keyHistory.key).id
   const { key, changes } = applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined)
   host.keyHistory = { key, changes }
   host.command({ type: 'switch-key', keyring: createKeyring(key, changes) })

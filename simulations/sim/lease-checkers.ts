@@ -1,7 +1,7 @@
 /** Checks that container addresses stay unique and reachable, whatever happens to their subnets. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import { type Address, addressBits, includesAddress } from '../../src/core/ip/address.ts'
+import { type Address, addressBitLength, includesAddress } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { containsAddress, type Prefix, singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
@@ -200,7 +200,7 @@ class MainRouteTable {
     for (const route of routes) {
       const { prefix, otherTable } = route
       if (otherTable !== undefined) continue
-      if (prefix.length < addressBits(prefix.family)) this.#subnetRoutes.push(route)
+      if (prefix.length < addressBitLength(prefix.family)) this.#subnetRoutes.push(route)
       else if (!this.#singleAddressRoutes.has(prefix.text))
         this.#singleAddressRoutes.set(prefix.text, route)
     }

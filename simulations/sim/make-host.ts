@@ -7,14 +7,14 @@ import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
-import { hashText } from '../../src/wire/lists.ts'
+import { truncatedSha256 } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { deriveWireguardKey, verifyWireguardKeyOwnership } from '../../src/wire/wireguard-key.ts'
-import { addressOf, prefixOf } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 import {
-  diskWriteDelayMs,
   type HostObserver,
-  lanPrefixLength,
+  lanPrefixLengthFor,
+  randomDiskWriteDelayMs,
   SimulatedHost,
   type SimulatedHostOptions,
   toMultiaddr,
@@ -77,7 +77,7 @@ export function createSimulatedHost(
     cluster: clusterName,
     software: 'starling/simulated',
     signEntry: createEntrySigner(pair),
-    hash: hashText,
+    hash: truncatedSha256,
     healthCodec: createHealthReportCodec(pair, ({ code }) => warningMessage(code, '')),
     pools: [pool],
     accept: acceptList,
@@ -97,11 +97,12 @@ export function createSimulatedHost(
   }
   const kernel = new FakeKernel({
     scope: { table: 254, protocol: 83, interest: [pool.prefix] },
-    addresses: uplinkAddresses.map((address) => ({ address, length: lanPrefixLength(address) })),
+    addresses: uplinkAddresses.map((address) => ({ address, length: lanPrefixLengthFor(address) })),
     scheduleDelivery: (deliver) => world.after(random.between(0.1, 2), deliver),
   })
   const store = new FakeStore({
-    scheduleSync: (synced, extraMs) => world.after(diskWriteDelayMs(random) + extraMs, synced),
+    scheduleSync: (synced, extraMs) =>
+      world.after(randomDiskWriteDelayMs(random) + extraMs, synced),
   })
   const host = new SimulatedHost({
     world,
@@ -151,9 +152,11 @@ export const uplinkAddressesOf = (index: number, lan = 0): Address[] => {
   const number = index + 1
   const network = lan === 0 ? '192.168' : `10.${lan}`
   return [
-    addressOf(`${network}.${number >> 8}.${number & 255}`),
-    addressOf(`fd00:a:${lan}::${number.toString(16)}`),
+    parseAddressOrThrow(`${network}.${number >> 8}.${number & 255}`),
+    parseAddressOrThrow(`fd00:a:${lan}::${number.toString(16)}`),
   ]
 }
 
-const acceptList = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', 'fc00::/7'].map(prefixOf)
+const acceptList = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', 'fc00::/7'].map(
+  parsePrefixOrThrow,
+)

@@ -6,7 +6,7 @@ import type { PeerProbeResult } from '../../src/core/liveness/watch.ts'
 import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
-import { encodeMessage } from '../../src/wire/codec.ts'
+import { encodeSyncMessage } from '../../src/wire/codec.ts'
 import type { SimulatedConnection } from './connection.ts'
 import { HostConnectivity } from './connectivity.ts'
 import type { NetworkLocation } from './location.ts'
@@ -14,7 +14,7 @@ import type { Random } from './random.ts'
 import { SimulatedTransport, type SimulatedTransportDeps } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
 
-export interface NetworkFaults {
+export interface NetworkImpairments {
   /** The minimum and maximum delay of a message. The variation can reorder gossip messages. */
   readonly latencyMs: readonly [Millis, Millis]
   readonly lossRate: number
@@ -74,7 +74,7 @@ export class SimulatedNetwork {
   #heartbeatLoss: HeartbeatLossPeriod | undefined
   readonly #world: SimulatedWorld
   readonly #random: Random
-  readonly #faults: NetworkFaults
+  readonly #faults: NetworkImpairments
   readonly #transportsByAddress = new Map<string, SimulatedTransport>()
   /** Addresses that once belonged to a host and are currently unused. */
   readonly #vacatedAddresses = new Set<string>()
@@ -82,7 +82,7 @@ export class SimulatedNetwork {
   readonly #primaryAddresses = new Map<NodeId, string>()
   readonly #connectivity = new HostConnectivity()
 
-  constructor(world: SimulatedWorld, faults: NetworkFaults) {
+  constructor(world: SimulatedWorld, faults: NetworkImpairments) {
     this.#world = world
     this.#random = world.random.fork()
     this.#faults = faults
@@ -387,7 +387,7 @@ export class SimulatedNetwork {
     const connection = from.connection(to)
     if (!connection) return
     const peer = connection.otherEnd(from)
-    const traffic = this.#countTraffic(from, encodeMessage(message).length)
+    const traffic = this.#countTraffic(from, encodeSyncMessage(message).length)
     traffic.syncMessages += 1
     if (message.type === 'probe') traffic.probes += 1
     if (!this.#canDeliver(from, peer)) return

@@ -6,7 +6,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import { containerDnsNames } from '../../src/core/addresses/naming.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/view.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import { leaseRequest } from './allocations.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
@@ -20,7 +20,7 @@ export interface PropagationBenchmarkOptions
 
 const stepMs = 20
 /** Use a large pool, because 1,024 hosts would fill the default pool and leave no room for service addresses. */
-const pool = { prefix: prefixOf('10.64.0.0/10'), subnetLength: 22 }
+const pool = { prefix: parsePrefixOrThrow('10.64.0.0/10'), subnetLength: 22 }
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
 /** Returns a cluster that has settled, on a network without faults. */

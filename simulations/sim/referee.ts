@@ -2,7 +2,7 @@
 
 import type { CommandResult, Effect } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
-import { address, addressBits } from '../../src/core/ip/address.ts'
+import { address, addressBitLength } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
@@ -50,7 +50,7 @@ import {
   ScenarioPhaseRecorder,
   sum,
 } from './phase.ts'
-import { leasesOf, loadOwnRecord } from './stored.ts'
+import { loadOwnRecord, loadStoredLeases } from './stored.ts'
 import type { TrafficEndpoint } from './traffic.ts'
 import { canExchangePackets, checkContainerConnectivity } from './traffic.ts'
 import { remoteHostAddressOf } from './underlay.ts'
@@ -397,7 +397,7 @@ export class InvariantMonitor implements HostObserver {
       host.config.pools.some(
         ({ prefix: { family }, subnetLength }) =>
           family === route.prefix.family &&
-          isTemporaryProbeRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
+          isTemporaryProbeRoute(route, 1n << BigInt(addressBitLength(family) - subnetLength)),
       )
     return {
       name: host.name,
@@ -419,7 +419,7 @@ export class InvariantMonitor implements HostObserver {
       uplinkIfindex,
       tunnelIfindex: host.kernel.linkIndex('starling-x') ?? 0,
       bridgeIfindex: host.kernel.linkIndex(host.config.bridge),
-      leases: leasesOf(host),
+      leases: loadStoredLeases(host),
       alienRoutes: [...(this.alienRoutes.get(host)?.values() ?? [])],
       view: () => {
         const { agent } = host

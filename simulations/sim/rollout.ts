@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../../src/core/records/record.ts'
-import { type ClusterKeyChange, createClusterKey } from '../../src/wire/cluster-key.ts'
+import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
@@ -166,7 +166,7 @@ class Rollout implements FaultStormHooks {
   #checkPeriodically(): void {
     const cluster = this.#cluster
     if (!this.#stolenHost) return
-    const newest = this.#lockOutKeyChange && createClusterKey(this.#lockOutKeyChange.key).id
+    const newest = this.#lockOutKeyChange && clusterKeyFromHex(this.#lockOutKeyChange.key).id
     for (const host of cluster.running) {
       const view = host.agent?.view()
       if (!view) continue
@@ -189,7 +189,7 @@ class Rollout implements FaultStormHooks {
 
   #expectOnlyNewestKey(): void {
     const cluster = this.#cluster
-    const [newest] = this.#keyChanges.slice(-1).map(({ key }) => createClusterKey(key).id)
+    const [newest] = this.#keyChanges.slice(-1).map(({ key }) => clusterKeyFromHex(key).id)
     for (const { name, agent } of cluster.hosts) {
       const keyIds = agent?.view().keyIds.join()
       cluster.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)

@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import type { ChaosSchedule } from '../chaos/plan/schedule.ts'
-import type { NetworkFaults } from './network.ts'
+import type { NetworkImpairments } from './network.ts'
 import { formatReport } from './report.ts'
 import { renderReportPage } from './report-page.ts'
 import { rolloutUnderFaultsScenario } from './rollout.ts'
@@ -240,8 +240,8 @@ function parseFlags(args: string[]) {
 function parseNetworkFaults(values: {
   loss?: string | undefined
   latency?: string | undefined
-}): Partial<NetworkFaults> | string {
-  const faults: { -readonly [K in keyof NetworkFaults]?: NetworkFaults[K] } = {}
+}): Partial<NetworkImpairments> | string {
+  const faults: { -readonly [K in keyof NetworkImpairments]?: NetworkImpairments[K] } = {}
   if (values.loss !== undefined) {
     faults.lossRate = Number(values.loss)
     if (!(faults.lossRate >= 0 && faults.lossRate <= 1)) return '--loss is a number from 0 to 1'

@@ -3,7 +3,7 @@
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 
@@ -24,7 +24,7 @@ export interface Scenario {
 }
 
 export const defaultScenarioPool = (): Pool => ({
-  prefix: prefixOf('172.16.0.0/12'),
+  prefix: parsePrefixOrThrow('172.16.0.0/12'),
   subnetLength: 22,
 })
 

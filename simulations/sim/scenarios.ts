@@ -6,7 +6,7 @@
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { insiderAttacks } from '../insider/record-attacks.ts'
-import { addressOf, prefixOf } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 import { hostChangeScenarios } from './changes.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { enduranceScenarios } from './endurance.ts'
@@ -22,7 +22,7 @@ import { natSiteScenarios } from './sites.ts'
  */
 const undersizedPool = (nodes: number): Pool => {
   const bits = Math.ceil(Math.log2(nodes)) - 1
-  return { prefix: prefixOf(`172.16.0.0/${22 - bits}`), subnetLength: 22 }
+  return { prefix: parsePrefixOrThrow(`172.16.0.0/${22 - bits}`), subnetLength: 22 }
 }
 
 export const scenarios: readonly Scenario[] = [
@@ -237,9 +237,9 @@ function fullPool(cluster: SimulatedCluster): void {
 function aliens(cluster: SimulatedCluster): void {
   const [first, second, third] = cluster.hosts
   if (!first || !second || !third) return
-  const router = addressOf('192.168.255.254')
+  const router = parseAddressOrThrow('192.168.255.254')
   const via = (text: string): Omit<KernelRoute, 'owned'> => ({
-    prefix: prefixOf(text),
+    prefix: parsePrefixOrThrow(text),
     metric: 0,
     target: { type: 'via', nextHop: router, ifindex: 2 },
   })

@@ -6,9 +6,9 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../chaos/plan/catalogue.ts'
 import { areTooFarApartInRing } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
-import { prefixOf } from '../literal.ts'
+import { parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { faults, noopRepair, startStoppedHosts } from './faults.ts'
+import { noopRepair, simulatedFaultInjectors, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
@@ -39,9 +39,9 @@ const minRecoveryTimeoutMs = 30_000
 const stepIntervalMs = 1_000
 
 const simulatorFault =
-  (name: keyof typeof faults): InjectFault =>
+  (name: keyof typeof simulatedFaultInjectors): InjectFault =>
   ({ cluster, hosts }) =>
-    faults[name](cluster, hosts)
+    simulatedFaultInjectors[name](cluster, hosts)
 
 const crash = simulatorFault('crash')
 
@@ -53,7 +53,7 @@ const crashAndRestart: InjectFault = (victims) => {
 const partition: InjectFault = ({ cluster, hosts }) => {
   if (cluster.hosts.some(({ config }) => cluster.network.groupOf(config.self) !== 0))
     return undefined
-  return faults.partition(cluster, hosts)
+  return simulatedFaultInjectors.partition(cluster, hosts)
 }
 
 const mute =
@@ -165,7 +165,7 @@ const injectorsByFault: Readonly<Partial<Record<FaultName, InjectFault>>> = {
   },
   'announce-storm': ({ cluster, hosts: [host] }) => {
     if (!host?.isRunning) return undefined
-    const prefix = prefixOf('10.200.0.0/24')
+    const prefix = parsePrefixOrThrow('10.200.0.0/24')
     cluster.command(host, { type: 'announce', prefix })
     return () => {
       if (host.isRunning) cluster.command(host, { type: 'withdraw', prefix })

@@ -2,7 +2,7 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedCluster } from './cluster.ts'
-import type { NetworkFaults } from './network.ts'
+import type { NetworkImpairments } from './network.ts'
 import type { Violation } from './observed.ts'
 import type { PhaseMeasurements } from './phase.ts'
 import { ScenarioAborted } from './referee.ts'
@@ -16,7 +16,7 @@ export interface SimulationOptions {
   readonly nodes: number
   readonly seed: number
   /** Network latency, loss and duplication. Omitted values are chosen at random, based on `seed`. */
-  readonly faults?: Partial<NetworkFaults>
+  readonly faults?: Partial<NetworkImpairments>
   /** Scales the scenario's length, if the scenario supports that. */
   readonly times?: number
   readonly onTrace?: (line: string) => void
@@ -28,7 +28,7 @@ export interface SimulationResult {
   readonly scenario: string
   readonly nodes: number
   readonly seed: number
-  readonly faults: NetworkFaults
+  readonly faults: NetworkImpairments
   readonly phases: readonly PhaseMeasurements[]
   readonly violations: readonly Violation[]
   /** Extra lines for the report, with measurements that the scenario took. */
@@ -112,7 +112,7 @@ function runScenario(scenario: Scenario, cluster: SimulatedCluster, times: numbe
 }
 
 /** Draws random network conditions, ranging from a fast LAN to a poor link. */
-function randomNetworkFaults({ random }: SimulatedWorld): NetworkFaults {
+function randomNetworkFaults({ random }: SimulatedWorld): NetworkImpairments {
   const minLatencyMs = random.between(0.05, 5)
   return {
     latencyMs: [minLatencyMs, minLatencyMs * random.between(1.5, 10)],

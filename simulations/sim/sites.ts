@@ -1,7 +1,7 @@
 /** Network layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
 import type { LogNote } from '../../src/core/note.ts'
-import { addressOf } from '../literal.ts'
+import { parseAddressOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
@@ -25,11 +25,11 @@ export function spreadHostsOverNatSites(cluster: SimulatedCluster, publicHostCou
   for (const [index, host] of cluster.hosts.slice(1, publicHostCount).entries())
     cluster.place(host, [
       ...uplinkAddressesOf(index, 5).slice(0, 1),
-      addressOf(`2a00:1:${index}::1`),
+      parseAddressOrThrow(`2a00:1:${index}::1`),
     ])
   for (const [index, host] of cluster.hosts.slice(publicHostCount).entries()) {
     host.setUplinkAddresses(uplinkAddressesOf(Math.floor(index / siteCount), 9))
-    host.location = locationBehindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
+    host.location = locationBehindNat(parseAddressOrThrow(`203.0.113.${1 + (index % siteCount)}`))
   }
 }
 
@@ -38,7 +38,7 @@ export function spreadHostsOverNatSites(cluster: SimulatedCluster, publicHostCou
  * between any two hosts.
  */
 export function placeHostsBehindOneRouter(cluster: SimulatedCluster): void {
-  const router = addressOf('198.51.100.1')
+  const router = parseAddressOrThrow('198.51.100.1')
   const sharedLocation = locationBehindNat(router)
   encryptAll(cluster)
   for (const host of cluster.hosts) host.location = sharedLocation
@@ -78,7 +78,7 @@ export function startCheckingForPlaintextLeaks(cluster: SimulatedCluster): void 
     checkNoPlaintext(host, { known: [], own: [], ...subnetsByHost.get(host) })
 }
 
-export const natSiteFaults = {
+export const natSiteFaultInjectors = {
   'deleted-device': (cluster, hosts) =>
     crashAndDamageKernels(cluster, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
   'downed-device': (cluster, hosts) =>
@@ -197,7 +197,7 @@ function natSites(cluster: SimulatedCluster): void {
     cluster.monitor.runUnmeasured(30_000)
   }
 
-  natSiteFaults['deleted-device'](cluster, hosts.slice(-1))()
+  natSiteFaultInjectors['deleted-device'](cluster, hosts.slice(-1))()
   cluster.settle('a deleted device', 30_000)
 }
 

@@ -18,7 +18,7 @@ export function loadRecordsAndTombstones({ store }: SimulatedHost): SignedEntry[
   return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]
 }
 
-export function leasesOf(host: SimulatedHost): readonly Lease[] {
+export function loadStoredLeases(host: SimulatedHost): readonly Lease[] {
   const { leases } = host.store.load()
   return typeof leases === 'string' ? [] : leases.leases
 }

@@ -5,21 +5,26 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { faults } from './faults.ts'
+import { simulatedFaultInjectors } from './faults.ts'
 import { compareWithFreshCluster } from './fresh-cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { Random } from './random.ts'
 import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 import {
-  natSiteFaults,
+  natSiteFaultInjectors,
   placeHostsBehindOneRouter,
   spreadHostsOverNatSites,
   startCheckingForPlaintextLeaks,
 } from './sites.ts'
-import { faultsThatMoveHosts, networkFaults } from './travels.ts'
+import { faultsThatMoveHosts, networkFaultInjectors } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
-const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...faultsThatMoveHosts }
+const allFaults = {
+  ...simulatedFaultInjectors,
+  ...natSiteFaultInjectors,
+  ...networkFaultInjectors,
+  ...faultsThatMoveHosts,
+}
 
 /**
  * One scheduled fault. It does not depend on the cluster size or on other faults, so a failing run can be retried with
@@ -52,7 +57,7 @@ const harmlessFaultPattern =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const isNatEnabledForSeed = (seed: number): boolean => seed % 13 >= 10
+export const isNatEnabledForRandomSeed = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates a random list of faults from `seed`. Network faults get a draw of their own. There are few kinds of them,
@@ -70,12 +75,15 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       affectedFraction: random.next() ** 2,
     })).sort(byTime)
   }
-  return isNatEnabledForSeed(seed)
+  return isNatEnabledForRandomSeed(seed)
     ? [
-        ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
-        ...draw({ ...networkFaults, ...faultsThatMoveHosts }, 1 + random.below(4)),
+        ...draw({ ...simulatedFaultInjectors, ...natSiteFaultInjectors }, 1 + random.below(12)),
+        ...draw({ ...networkFaultInjectors, ...faultsThatMoveHosts }, 1 + random.below(4)),
       ]
-    : [...draw(faults, 1 + random.below(12)), ...draw(networkFaults, random.below(3))]
+    : [
+        ...draw(simulatedFaultInjectors, 1 + random.below(12)),
+        ...draw(networkFaultInjectors, random.below(3)),
+      ]
 }
 
 const byTime = (a: RandomFault, b: RandomFault): number => a.atMs - b.atMs
@@ -113,12 +121,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   run: (cluster) => {
-    if (isNatEnabledForSeed(seed) && seed % 5 === 1) placeHostsBehindOneRouter(cluster)
-    else if (isNatEnabledForSeed(seed)) spreadHostsOverNatSites(cluster, 13 - (seed % 13))
+    if (isNatEnabledForRandomSeed(seed) && seed % 5 === 1) placeHostsBehindOneRouter(cluster)
+    else if (isNatEnabledForRandomSeed(seed)) spreadHostsOverNatSites(cluster, 13 - (seed % 13))
     else if (seed % 7 < 2) degradeUnderlay(cluster)
     runStorm(
       cluster,
-      isNatEnabledForSeed(seed) ? 1 : 1 + ((seed % 5) % 3),
+      isNatEnabledForRandomSeed(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => faultIndexes === undefined || faultIndexes.has(place))
         .sort(byTime),

@@ -4,29 +4,40 @@
  */
 
 import { defaultTiming } from '../../src/core/config.ts'
-import { addressOf, prefixOf } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { faults, noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'
+import {
+  noopRepair,
+  type SimulatedFaultInjector,
+  simulatedFaultInjectors,
+  startStoppedHosts,
+} from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { uplinkIfindex } from './kernel.ts'
 import { locationBehindNat, type NetworkLocation } from './location.ts'
 
-const homeNetwork = locationBehindNat(addressOf('203.0.113.77'))
+const homeNetwork = locationBehindNat(parseAddressOrThrow('203.0.113.77'))
 /**
  * When a fault moves a host to another network, the host stays there for at least this long. That gives its agent time
  * to detect the new network's NAT.
  */
 const visitMsMin = 10_000
 
-export const networkFaults = {
+export const networkFaultInjectors = {
   // Diverts all traffic with a policy rule, as another VPN does when it uses an exit node.
   'policy-rule': (_swarm, hosts) => {
     const target = {
       type: 'via',
-      nextHop: addressOf('100.64.0.1'),
+      nextHop: parseAddressOrThrow('100.64.0.1'),
       ifindex: uplinkIfindex,
     } as const
-    const route = { prefix: prefixOf('0.0.0.0/0'), metric: 0, otherTable: 52, target, owned: false }
+    const route = {
+      prefix: parsePrefixOrThrow('0.0.0.0/0'),
+      metric: 0,
+      otherTable: 52,
+      target,
+      owned: false,
+    }
     for (const { kernel } of hosts) {
       kernel.putRoute(route)
       kernel.setRule(52, 'present')
@@ -42,7 +53,10 @@ export const networkFaults = {
   // repaired, only half of the hosts lose the interface again.
   'second-interface': (cluster, hosts) => {
     for (const host of hosts)
-      cluster.setPrivateAddress(host, addressOf(`10.77.0.${1 + cluster.hosts.indexOf(host)}`))
+      cluster.setPrivateAddress(
+        host,
+        parseAddressOrThrow(`10.77.0.${1 + cluster.hosts.indexOf(host)}`),
+      )
     return () => {
       for (const host of hosts.filter((_, at) => at % 2 === 1))
         cluster.setPrivateAddress(host, undefined)
@@ -81,7 +95,7 @@ export const faultsThatMoveHosts = {
     cluster.relocate(host, homeNetwork)
     cluster.world.runFor(visitMsMin)
     cluster.relocate(host, location, uplinkAddresses)
-    return faults['set-up-anew'](cluster, [host])
+    return simulatedFaultInjectors['set-up-anew'](cluster, [host])
   },
   'visit-a-site': (cluster, hosts) =>
     relocateTemporarily(

@@ -17,7 +17,7 @@ import {
   collectPeerRxBytes,
   WireguardPeerPlanner,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
-import { isEqual } from '../../src/core/step/equal.ts'
+import { isDeepEqual } from '../../src/core/step/equal.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { FakeKernel } from './kernel.ts'
 import { publicInternetLocation } from './location.ts'
@@ -124,11 +124,11 @@ export class FakeWireguard {
   #isReachableAt(endpoint: PeerEndpoint, sender: FakeWireguard): boolean {
     const isOwn =
       this.kernel.hasAddress(endpoint.address) ||
-      isEqual(endpoint.address, this.location.publicAddress)
+      isDeepEqual(endpoint.address, this.location.publicAddress)
     if (!this.#externalEndpoint || this.#isOnSameSite(sender))
       return endpoint.port === this.#port && isOwn
     return (
-      isEqual(endpoint, this.#externalEndpoint) &&
+      isDeepEqual(endpoint, this.#externalEndpoint) &&
       this.deps.now() < (this.#sentAt.get(sender) ?? -udpFlowTimeoutMs) + udpFlowTimeoutMs
     )
   }

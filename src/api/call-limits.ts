@@ -7,7 +7,7 @@ import { CallRefusedError, toGrpcError } from './grpc-handlers.ts'
 /** How many long-running calls, such as `status --wait` and `watch`, may be open at once. Further calls are refused. */
 const maxLongRunningCalls = 64
 
-export class LongRunningCalls {
+export class LongRunningCallRegistry {
   readonly #controllers = new Set<AbortController>()
 
   /**

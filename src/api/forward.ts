@@ -31,10 +31,10 @@ export const createRemoteLeaseLookup =
   (peerRpc: PeerRpc): RemoteLeaseLookup =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
-    return (await forwardCall(peerRpc, node, call)) as api.ExplainResponse
+    return (await forwardCallToPeer(peerRpc, node, call)) as api.ExplainResponse
   }
 
-export const createFlowInspector =
+export const createRemoteFlowInspector =
   (peerRpc: PeerRpc): FlowInspector =>
   async (node, { from, to, port }) => {
     const request: api.ExplainPathRequest = {
@@ -44,11 +44,11 @@ export const createFlowInspector =
       protocol: port?.protocol ?? '',
     }
     const call = { service: operatorService, method: 'Inspect', request }
-    const { there, back } = (await forwardCall(peerRpc, node, call)) as api.InspectResponse
+    const { there, back } = (await forwardCallToPeer(peerRpc, node, call)) as api.InspectResponse
     return { there: sanitizeTraceSteps(there), back: sanitizeTraceSteps(back) }
   }
 
-export async function forwardCall(
+export async function forwardCallToPeer(
   peerRpc: PeerRpc,
   node: NodeRecord,
   { service, method, request }: { service: ServiceDefinition; method: string; request: object },

@@ -12,13 +12,13 @@ import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
+import { createRateLimiter, type LongRunningCallRegistry } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { explainPath, type FlowInspector } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
-import { createFlowInspector, createRemoteLeaseLookup, parseFlow } from './forward.ts'
+import { createRemoteFlowInspector, createRemoteLeaseLookup, parseFlow } from './forward.ts'
 import {
   type CallHandlers,
   CallRefusedError,
@@ -59,7 +59,7 @@ export interface HandlerDeps {
 
 export function operatorServiceHandlers(
   deps: HandlerDeps,
-  longRunningCalls: LongRunningCalls,
+  longRunningCalls: LongRunningCallRegistry,
   access: 'all' | 'read-only',
 ): UntypedServiceImplementation {
   const { agentControl, clock, listMissingPrivileges, settings, recentNotes, describe, features } =
@@ -164,7 +164,7 @@ const explainRateLimit = { burst: 8, perSecond: 4, waiting: 8 } as const
 
 function explainHandlers({ agentControl, peerRpc, inspector, clock }: HandlerDeps) {
   const askLease = createRemoteLeaseLookup(peerRpc)
-  const inspectRemoteFlow = createFlowInspector(peerRpc)
+  const inspectRemoteFlow = createRemoteFlowInspector(peerRpc)
   const waitForRateLimit = createRateLimiter(explainRateLimit, clock)
   const inspectFlow: FlowInspector = (node, flow) => {
     const view = agentControl.view()

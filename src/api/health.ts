@@ -4,7 +4,7 @@
  */
 
 import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
-import type { LongRunningCalls } from './call-limits.ts'
+import type { LongRunningCallRegistry } from './call-limits.ts'
 import { CallRefusedError, toGrpcHandlers } from './grpc-handlers.ts'
 
 interface HealthCheckRequest {
@@ -18,7 +18,7 @@ interface HealthCheckResponse {
 /** Creates the handlers. `services` lists the names that can be queried. The empty name means the whole server. */
 export function healthHandlers(
   services: readonly string[],
-  longRunningCalls: LongRunningCalls,
+  longRunningCalls: LongRunningCallRegistry,
 ): UntypedServiceImplementation {
   const isServed = (service: string) => service === '' || services.includes(service)
   const check = async ({ service }: HealthCheckRequest): Promise<HealthCheckResponse> => {

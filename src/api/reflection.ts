@@ -2,7 +2,7 @@
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
-import type { LongRunningCalls } from './call-limits.ts'
+import type { LongRunningCallRegistry } from './call-limits.ts'
 import type { ProtoFile } from './service.ts'
 
 interface ReflectionRequest {
@@ -17,7 +17,7 @@ type ReflectionCall = ServerDuplexStream<ReflectionRequest, object>
 export function reflectionHandlers(
   services: readonly string[],
   files: readonly ProtoFile[],
-  longRunningCalls: LongRunningCalls,
+  longRunningCalls: LongRunningCallRegistry,
 ): UntypedServiceImplementation {
   return {
     ServerReflectionInfo: longRunningCalls.createStreamHandler(

@@ -6,7 +6,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
-import { LongRunningCalls } from './call-limits.ts'
+import { LongRunningCallRegistry } from './call-limits.ts'
 import { explainAddress } from './explain.ts'
 import { createRemoteLeaseLookup, serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
@@ -60,13 +60,13 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const { agentControl, peerRpc, inspector, clock, socket, services = [] } = options
   serveForwardedCalls(peerRpc, services, options)
   const askLease = createRemoteLeaseLookup(peerRpc)
-  const longRunningCalls = new LongRunningCalls()
+  const longRunningCalls = new LongRunningCallRegistry()
   // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
   // limit.
-  const readOnlyLongRunningCalls = new LongRunningCalls()
+  const readOnlyLongRunningCalls = new LongRunningCallRegistry()
   const protos = options.features.map(({ protoDefinition }) => protoDefinition)
   const operatorRegistration = (
-    calls: LongRunningCalls,
+    calls: LongRunningCallRegistry,
     access: 'all' | 'read-only',
   ): ServiceRegistration => [
     grpcServiceNames.operator,
@@ -83,7 +83,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const listeners: ClosableListener[] = []
   const createListener = (
     registrations: readonly ServiceRegistration[],
-    calls: LongRunningCalls,
+    calls: LongRunningCallRegistry,
     credentials = insecureCredentials,
   ): Server => {
     const server = createGrpcServer(registrations, files, calls)
@@ -146,7 +146,7 @@ export const readOnlySocketPath = (socket: string): string =>
 function createGrpcServer(
   registrations: readonly ServiceRegistration[],
   files: readonly ProtoFile[],
-  longRunningCalls: LongRunningCalls,
+  longRunningCalls: LongRunningCallRegistry,
 ): grpc.Server {
   const {
     health: healthName,

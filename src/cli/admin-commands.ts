@@ -44,7 +44,7 @@ export function addAdminCommands({ program, run }: CommandRegistrationContext): 
       collectCommaSeparated,
     )
     .option('--until <time>', 'a date, or a time from now such as 90d')
-    .action(run(importAdminModule, 'admitNode'))
+    .action(run(importAdminModule, 'issueNodeCertificate'))
   addSigningCommand('revoke', 'Revoke a node or a join token.')
     .argument('<id>', 'id of a node or of a join token')
     .action(run(importAdminModule, 'revokeCredential'))

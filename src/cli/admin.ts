@@ -50,7 +50,7 @@ export interface InitOperatorKeyOptions extends OfflineCommandOptions {
   readonly cluster: string
 }
 
-export interface AdmitNodeOptions extends SigningOptions {
+export interface NodeCertificateOptions extends SigningOptions {
   readonly name: string
   readonly prefix?: readonly string[]
   readonly announce?: readonly string[]
@@ -115,7 +115,10 @@ const formatOperatorKeyFile = (keyFile: {
     '',
   ].join('\n')
 
-export async function admitNode(node: string, options: AdmitNodeOptions): Promise<number> {
+export async function issueNodeCertificate(
+  node: string,
+  options: NodeCertificateOptions,
+): Promise<number> {
   if (!isNodeId(node)) throw usageError(`${node} is not a node id`)
   const { name } = options
   if (!namePattern.test(name)) throw usageError(`${name} is not a node name`)

@@ -14,7 +14,7 @@ export type CachedCniLease = Pick<LeaseInfo, 'address' | 'door' | 'network' | 'i
  * Reads containers' addresses from libcni's result cache in `directory`. Files that are not CNI results are skipped.
  * Returns an error message if the directory or any file in it is unreadable.
  */
-export async function readCniResults(
+export async function readLeasesFromCniCache(
   directory: string,
 ): Promise<readonly CachedCniLease[] | string> {
   try {

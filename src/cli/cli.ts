@@ -14,7 +14,7 @@ import {
 import { addExamples, parseExamples } from './examples.ts'
 import { type CliFeatures, loadFeatureCommands } from './feature.ts'
 import { helpLayout, wrapHelpParagraph } from './help-layout.ts'
-import { exitCode, parseOutputFlags, reportFailure } from './session.ts'
+import { exitCode, parseJsonFlag, reportFailure } from './session.ts'
 
 export async function runCli(args: readonly string[], features: CliFeatures): Promise<number> {
   exitQuietlyOnBrokenPipe()
@@ -22,7 +22,7 @@ export async function runCli(args: readonly string[], features: CliFeatures): Pr
     return await runCommand(args, features)
   } catch (thrown) {
     if (!(thrown instanceof CodedError)) throw thrown
-    return reportFailure(parseOutputFlags(args), thrown.code, thrown.message)
+    return reportFailure(parseJsonFlag(args), thrown.code, thrown.message)
   }
 }
 

@@ -1,7 +1,7 @@
 /** Shared parts of the command definitions: common options, and how commands are run. */
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { socketFromEnvironment } from '../config/socket-path.ts'
+import { socketPathFromEnvironment } from '../config/socket-path.ts'
 
 export type { CommandRegistrationContext } from './feature.ts'
 
@@ -27,7 +27,7 @@ export const withSocketOption = (command: Command, description: string): Command
     .description(description)
     .addOption(
       new Option('--socket <path>', 'unix socket of the agent (STARLING_SOCKET)').default(
-        socketFromEnvironment(),
+        socketPathFromEnvironment(),
       ),
     )
 

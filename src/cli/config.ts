@@ -12,7 +12,7 @@ import { formatTable, type TableColumn } from './layout.ts'
 import { exitCode, printJson, queryTimeoutMs } from './session.ts'
 
 export async function showConfig(args: readonly string[], features: CliFeatures): Promise<number> {
-  const result = loadConfigOrReport(args, ['--json'], features)
+  const result = loadConfigOrPrintProblems(args, ['--json'], features)
   if (!result) return exitCode.usage
   const hasOnlyDefaults = result.settings.every(
     ({ key, from }) => from === 'default' || key === 'socket',
@@ -44,7 +44,7 @@ export async function showConfig(args: readonly string[], features: CliFeatures)
  * Loads the settings. If they are invalid, prints the problems and returns undefined. `commandFlags` lists the
  * command's own flags, which are not settings.
  */
-export function loadConfigOrReport(
+export function loadConfigOrPrintProblems(
   args: readonly string[],
   commandFlags: readonly string[],
   features: CliFeatures,

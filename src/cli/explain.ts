@@ -7,7 +7,7 @@ import { toPrintable } from '../core/text/printable.ts'
 import {
   describeClaim,
   formatLeaseNames,
-  formatMultiaddr,
+  multiaddrToHostAndPort,
   truncateToSeconds,
 } from '../messages/status/facts.ts'
 import {
@@ -198,7 +198,7 @@ function formatPeerSummary(peer: api.PeerInfo): string {
   const state = formatPeerStateInDetail(peer, Date.now())
   if (peer.self) return state
   const connection = isUnresponsive(peer) ? [formatConnectionState(peer)] : []
-  const address = peer.connected ? [`at ${formatMultiaddr(peer.address)}`] : []
+  const address = peer.connected ? [`at ${multiaddrToHostAndPort(peer.address)}`] : []
   return [state, ...connection, ...address, `version ${peer.software}`].join(', ')
 }
 

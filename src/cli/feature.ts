@@ -9,7 +9,7 @@ import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
 import type { FeatureMessageCodes } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
-import type { FeatureChecks } from './doctor/check.ts'
+import type { FeatureDoctorHooks } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
@@ -20,7 +20,7 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
   commands?(): Promise<FeatureCommands>
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
-  checks?(): Promise<FeatureChecks>
+  checks?(): Promise<FeatureDoctorHooks>
 }
 
 export interface FeatureCommands {
@@ -82,5 +82,5 @@ export const loadContainerRuntimes = (features: CliFeatures): Promise<ContainerR
     features.flatMap((feature) => feature.runtime?.().then(({ runtime }) => runtime) ?? []),
   )
 
-export const loadFeatureChecks = (features: CliFeatures): Promise<FeatureChecks[]> =>
+export const loadFeatureChecks = (features: CliFeatures): Promise<FeatureDoctorHooks[]> =>
   Promise.all(features.flatMap((feature) => feature.checks?.() ?? []))

@@ -1,12 +1,12 @@
 /** Implements `starling` without a command: introduces the program, checks for an agent, and shows the first steps. */
 
 import { hasListener } from '../api/socket.ts'
-import { socketFromEnvironment } from '../config/socket-path.ts'
+import { socketPathFromEnvironment } from '../config/socket-path.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'
 
 export async function printGettingStarted(): Promise<number> {
-  const socket = socketFromEnvironment()
+  const socket = socketPathFromEnvironment()
   const isAgentRunning = await hasListener(socket)
   const message =
     'starling gives every host a subnet for its containers, and routes to all other hosts.'

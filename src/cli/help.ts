@@ -7,7 +7,7 @@ import { toPrintable } from '../core/text/printable.ts'
 import {
   buildMessageCatalogue,
   fieldNamesOfLogEvent,
-  isProblem,
+  isProblemDefinition,
   logLevelsOf,
   type MessageCatalogue,
 } from '../messages/catalogue.ts'
@@ -72,7 +72,7 @@ function reportUnknownTopic(
 
 function formatEventHelp(name: string, definition: LogEventDefinition): string[] {
   const levels = logLevelsOf(definition).map((level) => severityDescriptions[level])
-  const standing = isProblem(definition) ? '; stays in starling status until it ends' : ''
+  const standing = isProblemDefinition(definition) ? '; stays in starling status until it ends' : ''
   const facts = fieldNamesOfLogEvent(definition)
   return [
     `${colourize('bold', name)}: ${levels.join(' or ')}${standing}`,
@@ -88,7 +88,7 @@ function formatEventHelp(name: string, definition: LogEventDefinition): string[]
       ]
     }),
     '',
-    ...(isProblem(definition)
+    ...(isProblemDefinition(definition)
       ? [
           ...wrapText('Check: ', stripMarkdownLinks(definition.check)),
           ...(definition.fix === undefined
@@ -99,7 +99,7 @@ function formatEventHelp(name: string, definition: LogEventDefinition): string[]
       : []),
     ...(facts.length > 0 ? wrapText('Facts in JSON: ', facts.join(', ')) : []),
     // Link to codes.md only if the code denotes a problem. Other codes have no anchor on that page.
-    ...(isProblem(definition) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
+    ...(isProblemDefinition(definition) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }
 

@@ -3,7 +3,7 @@
 import { parseAddress } from '../core/ip/address.ts'
 import { formatLeaseNames, truncateToSeconds } from '../messages/status/facts.ts'
 import type { LeaseInfo } from '../wire/proto/starling.ts'
-import { readCniResults } from './adopt.ts'
+import { readLeasesFromCniCache } from './adopt.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { formatSubnetUsage } from './lease-text.ts'
 import { type CommonOptions, callAndPrint, printableMessageOf, reportFailure } from './session.ts'
@@ -45,7 +45,7 @@ export function releaseLease(addressOrId: string, options: CommonOptions): Promi
 
 /** Reads the CNI results that container runtimes have cached, and tells the agent which addresses are in use. */
 export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<number> {
-  const found = await readCniResults(options.from)
+  const found = await readLeasesFromCniCache(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...placeholderLeaseFields, ...each }))
   return callAndPrint(options, 'AdoptLeases', { leases }, printableMessageOf)

@@ -1,7 +1,7 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
 import { describePath } from '../core/text/path.ts'
-import { formatMultiaddr, truncateToSeconds } from '../messages/status/facts.ts'
+import { multiaddrToHostAndPort, truncateToSeconds } from '../messages/status/facts.ts'
 import { formatPathState, formatRtt, formatTimeSinceLastReply } from '../messages/status/path.ts'
 import { formatPeerStateInDetail, isUnresponsive } from '../messages/status/peer.ts'
 import { formatKernelRoute, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'
@@ -98,7 +98,7 @@ const peerColumns: readonly TableColumn<PeerInfo>[] = [
   { title: 'SUBNET', text: ({ subnets }) => subnets.join(' ') || '-' },
   {
     title: 'ADDRESS',
-    text: ({ address }) => formatMultiaddr(address) || '-',
+    text: ({ address }) => multiaddrToHostAndPort(address) || '-',
     shorten: { to: 12, keep: 'start' },
   },
   { title: 'NODE ID', text: ({ node }) => node, shorten: { to: 10, keep: 'end' } },

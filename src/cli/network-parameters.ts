@@ -1,6 +1,6 @@
 /** Queries the agent for the bridge, subnets and MTU that a Docker or podman network must use. */
 
-import { mtuOf } from '../adapters/host/mtu.ts'
+import { readInterfaceMtu } from '../adapters/host/mtu.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import {
   CommandError,
@@ -44,7 +44,7 @@ export async function withContainerNetworkParameters(
         'the agent manages no bridge: start it without --bridge none, so that the runtime does not make a bridge of its own'
       return reportFailure(options, 'no-bridge', message)
     }
-    return callback({ name, bridge, subnets, mtu: await mtuOf(uplink) })
+    return callback({ name, bridge, subnets, mtu: await readInterfaceMtu(uplink) })
   })
 }
 

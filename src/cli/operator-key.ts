@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { replaceFile } from '../adapters/host/atomic-file.ts'
+import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import { formatOperatorKey } from '../wire/credential.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
@@ -43,7 +43,7 @@ async function allocateSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')
   const last = Number(await readFile(file, 'utf8').catch(() => '0'))
   const serial = Math.max(Number.isSafeInteger(last) ? last + 1 : 0, Date.now())
-  await replaceFile(file, `${serial}\n`, 0o600)
+  await replaceFileAtomically(file, `${serial}\n`, 0o600)
   return serial
 }
 

@@ -29,7 +29,7 @@ export interface CommonOptions {
 }
 
 /** Looks for `--json` in the raw command-line arguments. Used by commands that parse their flags themselves. */
-export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, 'json'> =>
+export const parseJsonFlag = (args: readonly string[]): Pick<CommonOptions, 'json'> =>
   args.includes('--json') ? { json: true } : {}
 
 /**

@@ -4,13 +4,13 @@ import { existsSync } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
-import { replaceFile } from '../adapters/host/atomic-file.ts'
+import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import { readStoredPools } from '../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../api/client.ts'
 import { listenOnSocket, SocketError } from '../api/socket.ts'
-import { kubernetesSettingsFile, loadConfig } from '../config/config.ts'
-import { type Environment, readEnvironment } from '../config/environment.ts'
-import { configFileVariable, environmentVariableOf, flagNameOf } from '../config/names.ts'
+import { kubernetesSettingsFileName, loadConfig } from '../config/config.ts'
+import { type Environment, parseSettingsFromEnvironment } from '../config/environment.ts'
+import { configFileEnvVarName, environmentVariableOf, flagNameOf } from '../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../config/schema.ts'
 import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
 import { errorCodeOf } from '../ports/errors.ts'
@@ -55,8 +55,8 @@ export async function findSettingsFile(
     fetchRunningSettings(socket),
     readServiceEnvironment(),
   ])
-  const servicePath = service?.[configFileVariable] && resolve(service[configFileVariable])
-  const pathFromEnvironment = normalizeEnvironment(process.env)[configFileVariable]
+  const servicePath = service?.[configFileEnvVarName] && resolve(service[configFileEnvVarName])
+  const pathFromEnvironment = normalizeEnvironment(process.env)[configFileEnvVarName]
   const path = runningAgentSettings
     ? settingsFilePathOf(runningAgentSettings)
     : pathFromEnvironment
@@ -71,7 +71,7 @@ export async function findSettingsFile(
   const overrides = (runningAgentSettings ?? []).filter(
     ({ from }) => from === 'flag' || from === 'environment',
   )
-  const variables = readEnvironment(schema, normalizeEnvironment(env)).rawSettings
+  const variables = parseSettingsFromEnvironment(schema, normalizeEnvironment(env)).rawSettings
 
   const assertNotOverridden = (keys: readonly string[]): void => {
     for (const key of keys) {
@@ -119,7 +119,7 @@ export async function findSettingsFile(
     const input = {
       schema,
       args,
-      env: { ...env, [configFileVariable]: path },
+      env: { ...env, [configFileEnvVarName]: path },
       storedPools: readStoredPools,
     }
     const result = loadConfig(fileText === undefined ? input : { ...input, fileText })
@@ -142,7 +142,7 @@ async function fetchRunningSettings(socket: string): Promise<readonly SettingInf
 const settingsFilePathOf = (settings: readonly SettingInfo[]): string | undefined =>
   settings
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
-    .find((path) => basename(path) !== kubernetesSettingsFile)
+    .find((path) => basename(path) !== kubernetesSettingsFileName)
 
 /**
  * Runs `change` under a lock on this host's settings. The lock is a listening socket, so it is released if the process
@@ -172,7 +172,7 @@ export const temporaryFilePathOf = (path: string): string => `${path}.draft`
  * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its
  * target.
  */
-export async function rewriteFile(
+export async function replaceFileKeepingPermissions(
   path: string,
   contents: string | Buffer,
   referenceFile = path,
@@ -180,7 +180,10 @@ export async function rewriteFile(
   try {
     const target = existsSync(path) ? await realpath(path) : path
     const { mode, uid, gid } = await stat(referenceFile)
-    await replaceFile(target, contents, mode & 0o777, temporaryFilePathOf(target), { uid, gid })
+    await replaceFileAtomically(target, contents, mode & 0o777, temporaryFilePathOf(target), {
+      uid,
+      gid,
+    })
   } catch (thrown) {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)

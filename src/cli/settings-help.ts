@@ -2,7 +2,7 @@
 
 import { type Command, Option } from 'commander'
 import { defaultValuesOf } from '../config/field.ts'
-import { configFileFlag, configFileVariable, flagNameOf } from '../config/names.ts'
+import { configFileEnvVarName, configFileFlag, flagNameOf } from '../config/names.ts'
 import type { SettingsSchema } from '../config/schema.ts'
 import { commandsWithOwnFlagParsing } from './command-runner.ts'
 import { wrapHelpParagraph } from './help-layout.ts'
@@ -26,7 +26,7 @@ function addSettingOptions(command: Command, { keys, fieldOf }: SettingsSchema):
   command.addOption(
     new Option(
       `${configFileFlag} <path>`,
-      `YAML file with settings (${configFileVariable})`,
+      `YAML file with settings (${configFileEnvVarName})`,
     ).helpGroup(shown ? 'Settings:' : 'Settings file:'),
   )
   for (const key of keys) {

@@ -7,13 +7,18 @@ import type { Pool } from '../core/ip/pool.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
 import { deriveConfig, pairPoolsWithSubnetLengths } from './derived.ts'
 import { effectiveSettings, stringifySetting } from './effective.ts'
-import { type Environment, readEnvironment } from './environment.ts'
+import { type Environment, parseSettingsFromEnvironment } from './environment.ts'
 import { defaultValuesOf, type HostInfoForDefaults } from './field.ts'
 import type { BaseSettings } from './fields.ts'
-import { readKeyListFile, readSettingsFile, readYaml, worldReadableWarnings } from './file.ts'
-import { readFlags } from './flags.ts'
+import {
+  parseSettingsFromYaml,
+  readKeyListFile,
+  readSettingsFile,
+  worldReadableWarnings,
+} from './file.ts'
+import { parseSettingsFromFlags } from './flags.ts'
 import { readKeyHistory } from './key-changes.ts'
-import { configFileFlag, configFileVariable } from './names.ts'
+import { configFileEnvVarName, configFileFlag } from './names.ts'
 import { type ParsedSettings, validateSettings } from './rules.ts'
 import type { SettingsSchema } from './schema.ts'
 import {
@@ -49,11 +54,12 @@ export function loadConfig(input: {
 }): ConfigResult {
   const { schema, args, commandFlags = [], host = { hostname: hostname() } } = input
   const env = normalizeEnvironment(input.env)
-  const flags = readFlags(schema, args, commandFlags)
-  const path = flags.settingsFilePath ?? env[configFileVariable]
-  const namedBy = flags.settingsFilePath === undefined ? configFileVariable : configFileFlag
-  const sources: SettingsSource[] = [flags, readEnvironment(schema, env)]
-  if (path && input.fileText !== undefined) sources.push(readYaml(schema, input.fileText, path))
+  const flags = parseSettingsFromFlags(schema, args, commandFlags)
+  const path = flags.settingsFilePath ?? env[configFileEnvVarName]
+  const namedBy = flags.settingsFilePath === undefined ? configFileEnvVarName : configFileFlag
+  const sources: SettingsSource[] = [flags, parseSettingsFromEnvironment(schema, env)]
+  if (path && input.fileText !== undefined)
+    sources.push(parseSettingsFromYaml(schema, input.fileText, path))
   else if (path) sources.push(readSettingsFile(schema, path, namedBy))
   const installation = readKubernetesSettings(schema, sources, host)
   if (installation) sources.push(installation.source)
@@ -122,7 +128,7 @@ export function loadConfig(input: {
 }
 
 /** The file in the state directory that caches the cluster-wide settings of a Kubernetes installation. */
-export const kubernetesSettingsFile = 'kubernetes.yaml'
+export const kubernetesSettingsFileName = 'kubernetes.yaml'
 
 /**
  * Reads the cluster-wide settings of a Kubernetes installation, which have the lowest precedence. Skips the cluster
@@ -137,7 +143,7 @@ function readKubernetesSettings(
     resolveRawSetting(schema, key, among, host)
       .values.map(({ text }) => text)
       .join()
-  const path = join(textOf('stateDir'), kubernetesSettingsFile)
+  const path = join(textOf('stateDir'), kubernetesSettingsFileName)
   if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
   const source = readSettingsFile(schema, path, 'kubernetes')
   const rawSettings = new Map(source.rawSettings)

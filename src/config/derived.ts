@@ -6,7 +6,7 @@ import {
   type FirewallConfig,
   type TunnelConfig,
 } from '../core/config.ts'
-import { addressBits, type Family } from '../core/ip/address.ts'
+import { addressBitLength, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { AdvertisedWireguardSettings } from '../core/records/record.ts'
@@ -101,7 +101,7 @@ export const pairPoolsWithSubnetLengths = (
 
 /** True if the pool's subnets have at most 16 addresses, which is more likely a typo than intended. */
 export const hasUndersizedSubnets = ({ prefix, subnetLength }: Pool): boolean =>
-  addressBits(prefix.family) - subnetLength <= 4
+  addressBitLength(prefix.family) - subnetLength <= 4
 
 /**
  * Returns the pools whose subnets are undersized, and at most an eighth of the default size. Widening a pool can leave
@@ -116,7 +116,7 @@ export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Poo
     )
 
 function defaultSubnetLength({ family, length }: Prefix): number {
-  const maxDefaultLength = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]
+  const maxDefaultLength = family === 4 ? 30 : length < 64 ? 64 : maxSubnetPrefixLengthByFamily[6]
   return Math.min(length + 10, maxDefaultLength)
 }
 
@@ -124,7 +124,7 @@ function defaultSubnetLength({ family, length }: Prefix): number {
  * The longest prefix that a subnet may have. It leaves room for a network address, a gateway and at least one more
  * address.
  */
-export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
+export const maxSubnetPrefixLengthByFamily: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
  * Derives the firewall settings. Pass only those `acceptedPrefixes` that the operator configured explicitly, because

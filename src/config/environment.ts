@@ -1,7 +1,7 @@
 /** Reads settings from environment variables. */
 
 import {
-  configFileVariable,
+  configFileEnvVarName,
   didYouMean,
   environmentVariableOf,
   environmentVariablePrefix,
@@ -21,7 +21,7 @@ export type Environment = Readonly<Record<string, string | undefined>>
  * Reads the `STARLING_*` variables. An empty variable counts as unset, because Compose files and systemd units often
  * define variables without a value.
  */
-export function readEnvironment(
+export function parseSettingsFromEnvironment(
   { keys, fieldOf }: SettingsSchema,
   env: Environment,
 ): SettingsSource {
@@ -31,7 +31,7 @@ export function readEnvironment(
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
     if (!variable.startsWith(environmentVariablePrefix) || !value) continue
-    if (variable === configFileVariable || variable === invitationEnvVarName) continue
+    if (variable === configFileEnvVarName || variable === invitationEnvVarName) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
       problems.push(unknownVariableProblem(variable, value, [...keyByVariable.keys()]))
@@ -58,7 +58,7 @@ function unknownVariableProblem(
     }
   }
   const mend =
-    didYouMean(variable, [...variables, configFileVariable]) ??
+    didYouMean(variable, [...variables, configFileEnvVarName]) ??
     'unset it; docs/reference/configuration.md lists them all'
   return { where: variable, message: 'is an unknown variable', mend }
 }

@@ -30,7 +30,7 @@ import {
   simpleNameParser,
   withNoneKeyword,
 } from './parsers.ts'
-import { defaultSocket } from './socket-path.ts'
+import { defaultSocketPath } from './socket-path.ts'
 
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs
@@ -303,7 +303,7 @@ const processSettings = assignSettingsToGroup('Process', {
     isResourceLocation: true,
   }),
   socket: defineScalarSetting(absolutePathParser(107), {
-    default: [defaultSocket],
+    default: [defaultSocketPath],
     about: 'Unix socket of the operator API.',
     bounds: 'absolute path of at most 107 bytes',
   }),

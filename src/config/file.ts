@@ -21,7 +21,9 @@ export function readSettingsFile(
   namedBy: string,
 ): SettingsSource {
   const bytes = readBytesOrProblem(path, namedBy)
-  return 'mend' in bytes ? emptySource([bytes]) : readYaml(schema, decodeSettingsFile(bytes), path)
+  return 'mend' in bytes
+    ? emptySource([bytes])
+    : parseSettingsFromYaml(schema, decodeSettingsFile(bytes), path)
 }
 
 /**
@@ -97,7 +99,7 @@ function describeFileError(thrown: unknown): string {
   return errorMessageOf(thrown)
 }
 
-export function readYaml(
+export function parseSettingsFromYaml(
   { keys, fieldOf }: SettingsSchema,
   text: string,
   path: string,

@@ -17,7 +17,7 @@ export interface SettingsFromFlags extends SettingsSource {
 }
 
 /** Parses the settings in `args`. `commandFlags` lists the caller's own boolean flags, which are skipped. */
-export function readFlags(
+export function parseSettingsFromFlags(
   schema: SettingsSchema,
   args: readonly string[],
   commandFlags: readonly string[],

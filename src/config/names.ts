@@ -11,7 +11,7 @@ export const environmentVariablePrefix = 'STARLING_'
 
 /** The flag and the variable that select the settings file. They have no equivalent key in the file. */
 export const configFileFlag = '--config'
-export const configFileVariable = 'STARLING_CONFIG'
+export const configFileEnvVarName = 'STARLING_CONFIG'
 /** The environment variable that stands in for `starling up --join`. */
 export const invitationEnvVarName = 'STARLING_JOIN'
 

@@ -2,7 +2,7 @@
 
 import { isLoopback } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import { pairPoolsWithSubnetLengths, subnetLengthMax } from './derived.ts'
+import { maxSubnetPrefixLengthByFamily, pairPoolsWithSubnetLengths } from './derived.ts'
 import type { BaseSettings } from './fields.ts'
 import type { ListenEndpoint } from './parsers.ts'
 import type { InvalidSettingReporter, SettingsSchema } from './schema.ts'
@@ -176,7 +176,7 @@ function checkSubnetLengths(
     )
   }
   for (const { prefix, subnetLength } of pairPoolsWithSubnetLengths(prefixes, lengths)) {
-    const max = subnetLengthMax[prefix.family]
+    const max = maxSubnetPrefixLengthByFamily[prefix.family]
     if (subnetLength > prefix.length && subnetLength <= max) continue
     reportInvalid(
       'prefixLength',

@@ -5,11 +5,11 @@
 
 import { normalizeEnvironment } from '../wire/files/text.ts'
 
-export const defaultSocket = '/run/starling/starling.sock'
+export const defaultSocketPath = '/run/starling/starling.sock'
 
 /**
  * Returns the socket path for a command without `--socket`. An empty STARLING_SOCKET counts as unset, as it does for
  * the agent.
  */
-export const socketFromEnvironment = (): string =>
-  normalizeEnvironment(process.env).STARLING_SOCKET || defaultSocket
+export const socketPathFromEnvironment = (): string =>
+  normalizeEnvironment(process.env).STARLING_SOCKET || defaultSocketPath

@@ -23,7 +23,7 @@ import type { RecordPublisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { EvictionTracker } from './liveness/evictions.ts'
-import { isNodeDown } from './liveness/failure-reports.ts'
+import { isAgentOrHostDown } from './liveness/failure-reports.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import { shortenNodeName } from './records/node-name.ts'
 import type { OwnStateStore } from './records/own-state.ts'
@@ -283,7 +283,7 @@ export class CommandHandler {
       // Put the nodes that are down first, because the error message shows only the first few matches.
       const choices = matches
         .map(({ origin, name }) => ({ origin, name, state: liveness.stateOf(origin) }))
-        .sort((a, b) => Number(isNodeDown(b.state)) - Number(isNodeDown(a.state)))
+        .sort((a, b) => Number(isAgentOrHostDown(b.state)) - Number(isAgentOrHostDown(a.state)))
         .map(({ origin, name, state }) => `${origin} (${name}, ${state})`)
       return refusalResult(
         'ambiguous-node',

@@ -38,7 +38,7 @@ import { OwnRecord, type PartialNodeRecord } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
 import { ConnectedPeers } from './records/peers.ts'
 import { recordUnlessTombstone } from './records/record.ts'
-import { RecordCache } from './records/record-cache.ts'
+import { RecordDiskCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
 import { SettingsRollout } from './records/staged-settings.ts'
 import type { AgentContext } from './step/context.ts'
@@ -93,7 +93,7 @@ export function createAgentComponents(
     recordMapLimitsOf(config),
     callbacks.onRecordChange,
   )
-  const cache = new RecordCache(context, records)
+  const cache = new RecordDiskCache(context, records)
   const lists = new ContainerListReplicator(context, restored, {
     records,
     peers,

@@ -5,13 +5,13 @@ import { formatConfigProblems, loadConfig } from '../config/config.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
-import type { AgentExit } from './hooks.ts'
+import type { AgentExitCodeOrSignal } from './hooks.ts'
 
 export async function runAgentCommand(
   args: readonly string[],
   stop: AbortSignal,
   loadFeatureList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
-): Promise<AgentExit> {
+): Promise<AgentExitCodeOrSignal> {
   const { features } = await loadFeatureList()
   const schema = settingsSchemaOf(features)
   const isDryRun = args.includes('--dry-run')

@@ -6,7 +6,7 @@ import type { Config } from '../config/derived.ts'
 import { readKeyHistory } from '../config/key-changes.ts'
 import { formatConfigProblem } from '../config/source.ts'
 import type { Keyring } from '../core/admission/keyring.ts'
-import { createClusterKey, createKeyring } from '../wire/cluster-key.ts'
+import { clusterKeyFromHex, createKeyring } from '../wire/cluster-key.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
 
 export class ClusterKeys {
@@ -37,7 +37,7 @@ export class ClusterKeys {
 
   #add({ key, changes }: KeyHistory): Keyring {
     for (const each of [key, ...changes.map(({ former }) => former)])
-      this.#secretsById.set(createClusterKey(each).id, Buffer.from(each, 'hex'))
+      this.#secretsById.set(clusterKeyFromHex(each).id, Buffer.from(each, 'hex'))
     return createKeyring(key, changes)
   }
 }

@@ -9,8 +9,8 @@ import { createRequire, getCompileCacheDir } from 'node:module'
 import { join } from 'node:path'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
-import { replaceFile } from '../adapters/host/atomic-file.ts'
-import type { AgentExit } from './hooks.ts'
+import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
+import type { AgentExitCodeOrSignal } from './hooks.ts'
 
 const bundleFileName = 'agent.js'
 /**
@@ -25,7 +25,7 @@ const headerBytes = 8
  * take it as an argument.
  */
 interface AgentBundleExports {
-  runAgentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
+  runAgentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExitCodeOrSignal>
 }
 
 export const runAgentCommand: AgentBundleExports['runAgentCommand'] = async (args, stop) => {
@@ -91,7 +91,7 @@ function readCodeCache({ path, checksum }: CodeCacheFile): Buffer | undefined {
 
 /** Saves V8's code cache to disk. Ignores errors, because the agent also works without the cache. */
 const saveCodeCache = ({ path, checksum }: CodeCacheFile, data: Buffer): Promise<void> =>
-  replaceFile(path, Buffer.concat([buildCacheHeader(checksum, data), data]), 0o644).catch(
+  replaceFileAtomically(path, Buffer.concat([buildCacheHeader(checksum, data), data]), 0o644).catch(
     () => undefined,
   )
 

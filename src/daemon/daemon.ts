@@ -10,7 +10,7 @@ import { hostContainerInspector } from '../adapters/host/containers.ts'
 import { findMissingPrivileges, hasNetAdmin } from '../adapters/host/limitations.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { UdpProbeSender } from '../adapters/host/udp-probes.ts'
-import { libp2pTransport } from '../adapters/libp2p/transport.ts'
+import { createLibp2pTransport } from '../adapters/libp2p/transport.ts'
 import { createKernelInspector, type KernelInspector } from '../adapters/netlink/inspection.ts'
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
 import { NftablesListener } from '../adapters/netlink/nftables-listener.ts'
@@ -52,13 +52,13 @@ import { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import { deriveWireguardKey } from '../wire/wireguard-key.ts'
 import { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
-import type { AgentExit, DaemonContext, RunningFeature } from './hooks.ts'
+import type { AgentExitCodeOrSignal, DaemonContext, RunningFeature } from './hooks.ts'
 import {
+  buildAgentConfig,
+  buildLibp2pOptions,
+  buildNetlinkOptions,
   type CoreDeps,
-  coreConfig,
   createDiscovery,
-  netlinkOptions,
-  transportOptions,
   wallClockOffsetMs,
 } from './wiring.ts'
 
@@ -70,7 +70,7 @@ export async function runAgent(
   { config, settings, warnings }: LoadedConfig,
   features: LoadedFeatures,
   stop: AbortSignal,
-): Promise<AgentExit> {
+): Promise<AgentExitCodeOrSignal> {
   const log = createLogger({ ...config.log, clock: systemClock, describe: features.describe })
   for (const warning of warnings) log.warn(warning)
   try {
@@ -153,7 +153,7 @@ class Daemon {
   readonly #deliver = (event: AgentEvent): void => this.#loop.push(event)
   readonly #reportProblem = (report: ProblemReport): void =>
     this.#deliver({ type: 'problem-reported', report })
-  #exit: (outcome: AgentExit) => void = () => undefined
+  #exit: (outcome: AgentExitCodeOrSignal) => void = () => undefined
 
   constructor(deps: DaemonDeps) {
     this.#deps = deps
@@ -161,7 +161,7 @@ class Daemon {
     this.#telemetry = createLogNoteBroadcaster([log, this.#recentNotes], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
-    const netlink = netlinkOptions(config, keys.id)
+    const netlink = buildNetlinkOptions(config, keys.id)
     this.#kernelInspector = createKernelInspector(netlink.scope)
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: deps.wireguardKey?.privateKey })
     this.#firewall = createFirewall({
@@ -171,9 +171,9 @@ class Daemon {
       listen: (handlers) => new NftablesListener(handlers),
     })
     this.#probes = new UdpProbeSender(config.port, this.#deliver)
-    const agent = new Agent(coreConfig(deps), snapshot, Math.random, systemClock.now())
-    const options = transportOptions(deps, agent, this.#traffic)
-    this.#transport = libp2pTransport(options)
+    const agent = new Agent(buildAgentConfig(deps), snapshot, Math.random, systemClock.now())
+    const options = buildLibp2pOptions(deps, agent, this.#traffic)
+    this.#transport = createLibp2pTransport(options)
     this.#discovery = createDiscovery(deps, options)
     this.#commandChannel = new AgentCommandChannel({
       view: () => agent.view(),
@@ -212,9 +212,9 @@ class Daemon {
     })
   }
 
-  async run(stop: AbortSignal): Promise<AgentExit> {
+  async run(stop: AbortSignal): Promise<AgentExitCodeOrSignal> {
     const { config, log, bootId, settings, features } = this.#deps
-    const ended = new Promise<AgentExit>((resolve) => {
+    const ended = new Promise<AgentExitCodeOrSignal>((resolve) => {
       this.#exit = resolve
     })
     const offers: ApisOfferedByFeatures = {}

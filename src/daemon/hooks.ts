@@ -30,7 +30,7 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
    * Runs before the final settings are loaded, and may supply some of them. If it returns an exit code or signal, the
    * agent does not start.
    */
-  prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExit | undefined>
+  prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExitCodeOrSignal | undefined>
   /** Tells the core about sources of peers other than the seeds. */
   readonly coreConfigOverrides?: Pick<CoreConfig, 'isDiscoveryEnabled' | 'hasInventory'>
   createDiscovery?(options: DiscoveryOptions): Discovery
@@ -61,7 +61,7 @@ export interface MetricSample {
 }
 
 /** An exit code, or the signal that stopped the agent. */
-export type AgentExit = number | NodeJS.Signals
+export type AgentExitCodeOrSignal = number | NodeJS.Signals
 
 export interface RunningFeature extends ClosableListener {
   /** Finishes pending requests. Called before `close`, while the core is still running. */

@@ -16,7 +16,7 @@ import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
 import { createHealthReportCodec } from '../wire/health.ts'
-import { hashText } from '../wire/lists.ts'
+import { truncatedSha256 } from '../wire/lists.ts'
 import { createEntrySigner, type KeyPair } from '../wire/signature.ts'
 import { verifyWireguardKeyOwnership, type WireguardKey } from '../wire/wireguard-key.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
@@ -34,7 +34,7 @@ export interface CoreDeps {
   readonly features: LoadedFeatures
 }
 
-export const netlinkOptions = (config: Config, node: string): NetlinkOptions => ({
+export const buildNetlinkOptions = (config: Config, node: string): NetlinkOptions => ({
   node,
   scope: {
     table: config.table,
@@ -54,7 +54,7 @@ export const netlinkOptions = (config: Config, node: string): NetlinkOptions => 
 const kubernetesNodeAddress = ({ kubernetes }: Config): string[] =>
   kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
-export const transportOptions = (
+export const buildLibp2pOptions = (
   { config, keys, clusterKeys, admission }: CoreDeps,
   agent: Agent,
   traffic: TrafficCounters,
@@ -82,7 +82,7 @@ export const transportOptions = (
   traffic,
 })
 
-export function coreConfig(deps: CoreDeps): AgentConfig {
+export function buildAgentConfig(deps: CoreDeps): AgentConfig {
   const { keys, wireguardKey, snapshot, bootId, admission, features } = deps
   // Strip the secrets from the configuration, so that the core never sees them.
   const {
@@ -107,7 +107,7 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     self: keys.id,
     software: version,
     signEntry: createEntrySigner(keys),
-    hash: hashText,
+    hash: truncatedSha256,
     healthCodec: createHealthReportCodec(keys, features.describe),
     ...(keyring && { keyring }),
     ...(table !== mainRoutingTableId && { table }),

@@ -60,8 +60,9 @@ const isMessage = (
 /** Returns the message for a built-in log event. Does not cover the events that features define. */
 export const defaultNoteFormatter: LogNoteFormatter = buildMessageCatalogue([]).describe
 
-export const isProblem = (definition: LogEventDefinition): definition is ProblemDefinition =>
-  'check' in definition
+export const isProblemDefinition = (
+  definition: LogEventDefinition,
+): definition is ProblemDefinition => 'check' in definition
 
 /** Returns the log levels that a message can have. Most messages have only one. */
 export const logLevelsOf = (definition: LogEventDefinition): readonly SeverityLevel[] => [

@@ -4,7 +4,7 @@
  */
 
 import { credentialLimits } from '../core/admission/credential.ts'
-import { addressBits } from '../core/ip/address.ts'
+import { addressBitLength } from '../core/ip/address.ts'
 import { isAddressListWellFormed, type PackedAddressList } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { containerListLimits } from '../core/lists/pages.ts'
@@ -47,7 +47,7 @@ import {
 /** The protocol version that this code writes. Bodies of newer versions are still read, ignoring unknown fields. */
 const protocolVersion = 1
 
-export interface Envelope {
+export interface SignedEnvelope {
   readonly payload: Uint8Array
   /** A raw Ed25519 key of 32 bytes. */
   readonly publicKey: Uint8Array
@@ -55,7 +55,7 @@ export interface Envelope {
   readonly signature: Uint8Array
 }
 
-export function encodeEnvelope(envelope: Envelope): Uint8Array {
+export function encodeEnvelope(envelope: SignedEnvelope): Uint8Array {
   return pack([envelope.payload, envelope.publicKey, envelope.signature])
 }
 
@@ -63,7 +63,7 @@ export function encodeEnvelope(envelope: Envelope): Uint8Array {
  * Decodes a signed payload with its public key and signature. Throws on malformed input, but does not verify the
  * signature.
  */
-export function decodeEnvelope(packed: Uint8Array): Envelope {
+export function decodeEnvelope(packed: Uint8Array): SignedEnvelope {
   const fields = unpack(packed)
   if (!Array.isArray(fields)) return throwMalformed('the envelope is not a list')
   const publicKey = expectBytes(fields[1], 32, 'the public key')
@@ -333,7 +333,7 @@ function decodePool(value: unknown, parseCache: AddressParseCache): Pool {
   const [packedPrefix, length] = expectTuple(value, 2, 'a pool')
   const prefix = parseCache.prefix(packedPrefix, 'a pool')
   const subnetLength = expectNonNegativeInteger(length, 'a subnet length')
-  return subnetLength >= prefix.length && subnetLength <= addressBits(prefix.family)
+  return subnetLength >= prefix.length && subnetLength <= addressBitLength(prefix.family)
     ? { prefix, subnetLength }
     : throwMalformed('a pool that cannot be divided so')
 }

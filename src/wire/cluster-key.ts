@@ -28,7 +28,7 @@ export interface AppliedKeyChange extends ClusterKeyChange {
   readonly former: string
 }
 
-export function createClusterKey(hex: string): ClusterKey {
+export function clusterKeyFromHex(hex: string): ClusterKey {
   const secret = Buffer.from(hex, 'hex')
   const mac = (message: string): Buffer => createHmac('sha256', secret).update(message).digest()
   return {
@@ -38,18 +38,18 @@ export function createClusterKey(hex: string): ClusterKey {
 }
 
 export const createKeyring = (key: string, changes: readonly AppliedKeyChange[]): Keyring => ({
-  key: createClusterKey(key),
+  key: clusterKeyFromHex(key),
   rotations: changes.map((change) => ({
     serial: change.serial,
-    key: createClusterKey(change.key),
-    previousKey: createClusterKey(change.former),
+    key: clusterKeyFromHex(change.key),
+    previousKey: clusterKeyFromHex(change.former),
     roster: new Set(change.roster),
     lockedOut: change.lockedOut,
   })),
 })
 
 export function hashNodeIdsWithKey(key: string, nodes: readonly NodeId[]): string[] {
-  const clusterKey = createClusterKey(key)
+  const clusterKey = clusterKeyFromHex(key)
   return nodes.map((node) => keyedHashOfNodeId(clusterKey, node))
 }
 

@@ -48,7 +48,7 @@ export type DecodeResult<T> =
  * Decodes and verifies a signed record or tombstone from gossip. Each signature that is not in the `verified` cache
  * counts against the sender's rate limit, `limit`.
  */
-export function decodeEntry(
+export function decodeAndVerifyEntry(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
@@ -121,7 +121,7 @@ function decodeWithoutVerifying(
   return { entry, unchecked: [...nestedUnverified, { entry, payload, signature, author }] }
 }
 
-export function encodeMessage(message: SyncMessage): Uint8Array {
+export function encodeSyncMessage(message: SyncMessage): Uint8Array {
   switch (message.type) {
     case 'probe':
     case 'match':
@@ -178,7 +178,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
  * Decodes a sync message. Undecodable entries are skipped, so that an entry from a newer version does not block the
  * rest.
  */
-export function decodeMessage(
+export function decodeSyncMessage(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
@@ -210,7 +210,7 @@ export function splitDeltaMessage(packed: Uint8Array, entriesMax: number): Uint8
       return pack([type, all.slice(end - entriesMax, end), ...ending, ...rest])
     })
   } catch {
-    // Return a malformed message unchanged, so that `decodeMessage` reports the error.
+    // Return a malformed message unchanged, so that `decodeSyncMessage` reports the error.
     return [packed]
   }
 }
@@ -353,7 +353,7 @@ export function decodeSignedEntryWithTtl(
 ): SignedEntryWithTtl | undefined {
   const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
   const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')
-  const decoded = decodeEntry(packed, verified, limit)
+  const decoded = decodeAndVerifyEntry(packed, verified, limit)
   if (!decoded.ok) return undefined
   return {
     entry: decoded.value,

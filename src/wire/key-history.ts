@@ -4,7 +4,7 @@ import type { NodeId } from '../core/records/record.ts'
 import {
   type AppliedKeyChange,
   type ClusterKeyChange,
-  createClusterKey,
+  clusterKeyFromHex,
   hashNodeIdsWithKey,
 } from './cluster-key.ts'
 
@@ -22,7 +22,7 @@ export const keyRotationsInProgress = (
   changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
 ): AppliedKeyChange[] =>
-  changes.filter(({ former }) => keyIds.includes(createClusterKey(former).id))
+  changes.filter(({ former }) => keyIds.includes(clusterKeyFromHex(former).id))
 
 export interface KeyRotationRequest {
   /** The new, randomly generated key. */
@@ -72,7 +72,7 @@ export function classifyKeyChange(
   { key, changes }: KeyHistory,
 ): KeyChangeClassification {
   const formerKeys = changes.map(({ former }) => former)
-  const isReplaced = (each: string) => change.replaces.includes(createClusterKey(each).id)
+  const isReplaced = (each: string) => change.replaces.includes(clusterKeyFromHex(each).id)
   if (change.key === key) return 'applied'
   if (formerKeys.includes(change.key)) return 'earlier'
   if (isReplaced(key)) return 'next'

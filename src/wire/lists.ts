@@ -28,7 +28,7 @@ import {
  * The first 128 bits of SHA-256. The buffer is truncated before encoding, because a sliced string would keep the full
  * string in memory.
  */
-export const hashText: StringHasher = (text) =>
+export const truncatedSha256: StringHasher = (text) =>
   hash('sha256', text, 'buffer').toString('base64url', 0, 16)
 
 export function packListSyncMessage(message: ListSyncMessage): unknown[] {

@@ -2,7 +2,7 @@
 
 import { isIP } from 'node:net'
 
-export interface SeedAddress {
+export interface SeedEndpoint {
   /** A host name or an IP address. */
   readonly host: string
   /** Undefined if the seed address was written without a port. */
@@ -10,7 +10,7 @@ export interface SeedAddress {
 }
 
 /** Accepts `host`, `host:port`, `[v6]:port` and TCP multiaddrs. */
-export function parseSeedEndpoint(text: string): SeedAddress | undefined {
+export function parseSeedEndpoint(text: string): SeedEndpoint | undefined {
   if (text.startsWith('/')) {
     const [, kind, host, port] =
       /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/([0-9]{1,5})(?:\/p2p\/[A-Za-z0-9]+)?$/.exec(
@@ -30,7 +30,7 @@ export function parseSeedEndpoint(text: string): SeedAddress | undefined {
   return rest.length === 0 && isHost(host) ? toSeedAddress(host, port) : undefined
 }
 
-function toSeedAddress(host: string, portText: string | undefined): SeedAddress | undefined {
+function toSeedAddress(host: string, portText: string | undefined): SeedEndpoint | undefined {
   if (portText === undefined) return { host, port: undefined }
   const port = Number(portText)
   return /^[0-9]{1,5}$/.test(portText) && port >= 1 && port <= 65_535 ? { host, port } : undefined

@@ -6,15 +6,15 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
-import { createFlowInspector, serveForwardedCalls } from '../../src/api/forward.ts'
+import { createRemoteFlowInspector, serveForwardedCalls } from '../../src/api/forward.ts'
 import { buildOperatorGrpcService, findGrpcMethodOrThrow } from '../../src/api/service.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
-import { addressOf, fakeHostInspector, healthyView, nodeB } from '../cli/fake-agent.ts'
+import { fakeHostInspector, healthyView, nodeB, parseAddressOrThrow } from '../cli/fake-agent.ts'
 
-const from = addressOf('172.16.4.7')
-const to = addressOf('172.16.0.9')
+const from = parseAddressOrThrow('172.16.4.7')
+const to = parseAddressOrThrow('172.16.0.9')
 
 /** A second agent on the host of `healthyView`, and the questions that wait there. */
 function otherAgent() {
@@ -39,12 +39,12 @@ function otherAgent() {
     },
   }
   serveForwardedCalls(peerRpc, [], { agentControl, inspector: fakeHostInspector, clock })
-  return { ask: createFlowInspector(peerRpc), waiting }
+  return { ask: createRemoteFlowInspector(peerRpc), waiting }
 }
 
 /** Answers every question with the same bytes. */
 const askWho = (answer: Uint8Array) =>
-  createFlowInspector({ call: async () => answer, setCallHandler: () => undefined })
+  createRemoteFlowInspector({ call: async () => answer, setCallHandler: () => undefined })
 
 const record = healthyView().own
 const way = { from, to }
@@ -102,7 +102,7 @@ describe('the path between two addresses', () => {
 
   test('between two addresses of one host asks that host once', async () => {
     const asked: string[] = []
-    const ends = { from: addressOf('172.16.4.7'), to: addressOf('172.16.4.8') }
+    const ends = { from: parseAddressOrThrow('172.16.4.7'), to: parseAddressOrThrow('172.16.4.8') }
     await explainPath(healthyView(), ends, async ({ name }) => {
       asked.push(name)
       return { there: [], back: [] }

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { readCniResults } from '../../src/cli/adopt.ts'
+import { readLeasesFromCniCache } from '../../src/cli/adopt.ts'
 
 const attachment = { containerId: 'default-web', ifName: 'eth0', networkName: 'starling' }
 const adopted = { door: 'cni', network: 'starling', id: 'default-web', interface: 'eth0' }
@@ -46,7 +46,7 @@ describe('the cache of libcni', () => {
   ] as const) {
     it(`has the addresses from a result of ${version}`, async () => {
       remember({ cniVersion: version, ...result, dns: {} })
-      assert.deepEqual(await readCniResults(directory), [
+      assert.deepEqual(await readLeasesFromCniCache(directory), [
         { address: '172.16.8.5', ...adopted },
         { address: 'fd00:10::5', ...adopted },
       ])
@@ -65,18 +65,20 @@ describe('the cache of libcni', () => {
     ] as const) {
       writeFileSync(join(directory, name), text)
     }
-    assert.deepEqual(await readCniResults(directory), [{ address: '172.16.8.5', ...adopted }])
+    assert.deepEqual(await readLeasesFromCniCache(directory), [
+      { address: '172.16.8.5', ...adopted },
+    ])
   })
 
   it('reports a file that cannot be read, because its address may be in use', async () => {
     remember({ ips: [{ address: '172.16.8.5/22' }] })
     symlinkSync(join(directory, 'loop'), join(directory, 'loop'))
-    assert.match(String(await readCniResults(directory)), /cannot read .*\(ELOOP\)/)
+    assert.match(String(await readLeasesFromCniCache(directory)), /cannot read .*\(ELOOP\)/)
   })
 
   it('is empty if nothing runs, and says what to do if it does not exist', async () => {
-    assert.deepEqual(await readCniResults(directory), [])
-    const none = await readCniResults(join(directory, 'none'))
+    assert.deepEqual(await readLeasesFromCniCache(directory), [])
+    const none = await readLeasesFromCniCache(join(directory, 'none'))
     assert.match(String(none), /none \(ENOENT\): name the cache of the CNI runtime with --from/)
   })
 })

@@ -8,7 +8,14 @@ import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
 import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../src/core/view.ts'
-import { addressOf, fakePathTo, healthyView, nodeA, nodeB, prefixOf } from './fake-agent.ts'
+import {
+  fakePathTo,
+  healthyView,
+  nodeA,
+  nodeB,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+} from './fake-agent.ts'
 
 export interface FakeClusterViewOptions {
   readonly nodes: number
@@ -23,7 +30,7 @@ export interface FakeClusterViewOptions {
   readonly name?: (index: number) => string
 }
 
-export const defaultPool: Pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }
+export const defaultPool: Pool = { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 }
 
 /** Returns a fake node id of realistic length. */
 export const fakeNodeId = (index: number): NodeId =>
@@ -93,7 +100,7 @@ function nodeView(
       pools: [pool],
       claims: [claim],
       nextHops: [nextHopOf(index)],
-      exclusions: index === 0 ? excluded.map(prefixOf) : [],
+      exclusions: index === 0 ? excluded.map(parsePrefixOrThrow) : [],
       draining: leaving.includes(index),
       software: version,
     },
@@ -108,7 +115,7 @@ function nodeView(
   }
 }
 
-const nextHopOf = (index: number) => addressOf(`10.0.${1 + (index >> 8)}.${index & 255}`)
+const nextHopOf = (index: number) => parseAddressOrThrow(`10.0.${1 + (index >> 8)}.${index & 255}`)
 
 function routeView(
   { origin, name, claims, nextHops }: NodeRecord,

@@ -12,7 +12,7 @@ import { fetchCompletions } from '../../src/cli/completion/complete.ts'
 import { buildCompletionScript } from '../../src/cli/completion/completion.ts'
 import type { DynamicCompletionKind } from '../../src/cli/completion/grammar.ts'
 import { features } from '../../src/features/features.ts'
-import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
+import { type FakeAgent, healthyView, parsePrefixOrThrow, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess as start } from './run.ts'
 
 const run = promisify(execFile)
@@ -92,7 +92,7 @@ describe('starling complete', () => {
     const named = (name: string) => ({ ...own, record: { ...own.record, name } })
     agent = await startFakeAgent({
       ...healthy,
-      own: { ...healthy.own, extras: [prefixOf('fd00:5::/48')] },
+      own: { ...healthy.own, extras: [parsePrefixOrThrow('fd00:5::/48')] },
       nodes: [...healthy.nodes, named('$(touch evil)'), named('-rf'), named('a b')],
     })
   })

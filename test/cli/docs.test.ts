@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { buildOwnHealthReport } from '../../src/core/health.ts'
-import { createClusterKey, encodeKeyChange } from '../../src/wire/cluster-key.ts'
+import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { testNode } from '../core/fixtures.ts'
 import {
   type CommandWithJsonOutput,
@@ -24,7 +24,7 @@ import { messageCatalogue } from '../product.ts'
 import {
   type FakeAgent,
   fakeContainerNamesView,
-  servicesView,
+  fakeServicesView,
   startFakeAgent,
   viewWithProblems,
 } from './fake-agent.ts'
@@ -50,7 +50,7 @@ before(async () => {
   agent = await startFakeAgent({
     ...view,
     names: fakeContainerNamesView,
-    services: servicesView,
+    services: fakeServicesView,
     own,
   })
   const report = {
@@ -91,7 +91,7 @@ const { port } = seed.address() as AddressInfo
 const alone = ['--listen', '127.0.0.1', '--seed', `127.0.0.1:${port}`, '--join-timeout-ms', '700']
 const state = ['--state-dir', join(directory, 'state'), '--socket', join(directory, 'none.sock')]
 
-const replaces = [createClusterKey(initialClusterKey).id]
+const replaces = [clusterKeyFromHex(initialClusterKey).id]
 const newKey = { key: 'ab'.repeat(32), serial: 1, replaces, roster: [], lockedOut: [] }
 
 /** These commands need a settings file. */

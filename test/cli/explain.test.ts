@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import {
-  addressOf,
   type FakeAgent,
   fakeContainerNamesView,
   healthyView,
   nodeA,
   nodeB,
   nodeC,
+  parseAddressOrThrow,
   startFakeAgent,
   viewWithProblems,
 } from './fake-agent.ts'
@@ -113,7 +113,7 @@ describe('explain', { concurrency: false }, () => {
     { names: ['shop-web-1', 'web.shop'], addresses: ['172.16.0.9', 'fd00::9'], node: nodeA },
     { names: ['shop-db-1', 'db.shop', 'b'], addresses: ['172.16.4.7'], node: nodeB },
     { names: ['shop-db-2', 'db.shop'], addresses: ['172.16.8.7'], node: nodeC },
-  ].map((each) => ({ ...each, addresses: each.addresses.map(addressOf) }))
+  ].map((each) => ({ ...each, addresses: each.addresses.map(parseAddressOrThrow) }))
   const withNames = () => ({
     ...healthyView(),
     names: { ...fakeContainerNamesView, all: () => containers },

@@ -28,13 +28,13 @@ export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as N
 export const nodeB = '12D3KooWB2222222222222222222222222222222222222222222' as NodeId
 export const nodeC = '12D3KooWC3333333333333333333333333333333333333333333' as NodeId
 
-export function prefixOf(text: string): Prefix {
+export function parsePrefixOrThrow(text: string): Prefix {
   const parsed = parsePrefix(text)
   if (!parsed) throw new Error(`no prefix: ${text}`)
   return parsed
 }
 
-export function addressOf(text: string): Address {
+export function parseAddressOrThrow(text: string): Address {
   const parsed = parseAddress(text)
   if (!parsed) throw new Error(`no address: ${text}`)
   return parsed
@@ -138,7 +138,7 @@ export async function startFakeAgent(
 }
 
 export function fakeRecord(origin: NodeId, name: string, index: number): NodeRecord {
-  const pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }
+  const pool = { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 }
   return {
     kind: 'record',
     origin,
@@ -146,20 +146,20 @@ export function fakeRecord(origin: NodeId, name: string, index: number): NodeRec
     version: { incarnation: 3, seqno: 7 },
     name,
     bootedAtMs: Date.UTC(2026, 0, 2, 3, 4, 5),
-    nextHops: [addressOf(`10.0.1.${70 + index}`)],
+    nextHops: [parseAddressOrThrow(`10.0.1.${70 + index}`)],
     addresses: [`/ip4/10.0.1.${70 + index}/tcp/7871`],
     pools: [pool],
     claims: [
       {
-        prefix: prefixOf(`172.16.${4 * index}.0/22`),
+        prefix: parsePrefixOrThrow(`172.16.${4 * index}.0/22`),
         fence: 0,
         state: 'confirmed',
         used: index === 0,
         confirmedAtMs: Date.UTC(2026, 0, 2, 3, 4, 6),
       },
     ],
-    extras: index === 2 ? [prefixOf('10.9.0.0/16')] : [],
-    exclusions: index === 1 ? [prefixOf('172.16.64.0/22')] : [],
+    extras: index === 2 ? [parsePrefixOrThrow('10.9.0.0/16')] : [],
+    exclusions: index === 1 ? [parsePrefixOrThrow('172.16.64.0/22')] : [],
     witnessed: [],
     observed: [],
     kept: [],
@@ -184,8 +184,12 @@ export const fakePathTo = (endpoint: Address): PathView => ({
 const answeredAtMs = Date.now() - 2_000
 
 export function fakeInstalledRoute(index: number, origin: NodeId, name: string): RouteView {
-  const key = { prefix: prefixOf(`172.16.${4 * index}.0/22`), metric: 0 }
-  const target = { type: 'via', nextHop: addressOf(`10.0.1.${70 + index}`), ifindex: 1 } as const
+  const key = { prefix: parsePrefixOrThrow(`172.16.${4 * index}.0/22`), metric: 0 }
+  const target = {
+    type: 'via',
+    nextHop: parseAddressOrThrow(`10.0.1.${70 + index}`),
+    ifindex: 1,
+  } as const
   return {
     prefix: key.prefix,
     origin,
@@ -229,7 +233,7 @@ export const failingPeerRpc: PeerRpc = {
 export const fakeHostInspector: HostInspector = {
   lookUpRoute: async (to) => {
     const found = { isOwned: true, isDown: false, error: '' }
-    return containsAddress(prefixOf('172.16.0.0/22'), to)
+    return containsAddress(parsePrefixOrThrow('172.16.0.0/22'), to)
       ? {
           ...found,
           type: 'link',
@@ -244,7 +248,7 @@ export const fakeHostInspector: HostInspector = {
           route: `${to.text} via 10.0.1.71 dev eth0`,
           ifindex: 1,
           interface: 'eth0',
-          nextHop: addressOf('10.0.1.71'),
+          nextHop: parseAddressOrThrow('10.0.1.71'),
         }
   },
   lookUpIncomingRoute: async () => ({ ok: true }),
@@ -263,10 +267,10 @@ export const fakeContainerNamesView: ContainerNamesView = {
   hasSubdomains: () => false,
   nameOf: () => undefined,
   ownerOf: () => undefined,
-  all: () => [{ names: ['db'], addresses: [addressOf('172.16.4.7')], node: nodeB }],
+  all: () => [{ names: ['db'], addresses: [parseAddressOrThrow('172.16.4.7')], node: nodeB }],
 }
 
-export const servicesView: ServicesView = {
+export const fakeServicesView: ServicesView = {
   revision: 1,
   size: 1,
   addressesOf: () => [],
@@ -348,8 +352,8 @@ export function healthyView(): AgentView {
       {
         lease: {
           attachment: { door: 'cni', network: 'pods', id: '77ab01', ifname: 'eth0' },
-          address: addressOf('172.16.8.9'),
-          subnet: prefixOf('172.16.8.0/22'),
+          address: parseAddressOrThrow('172.16.8.9'),
+          subnet: parsePrefixOrThrow('172.16.8.0/22'),
           name: 'default/db',
           sinceMs: Date.UTC(2026, 0, 2, 3, 4, 5),
           witness: { bootId: '', path: '', inode: '' },
@@ -362,8 +366,8 @@ export function healthyView(): AgentView {
     ipam: {
       subnets: [
         {
-          prefix: prefixOf('172.16.0.0/22'),
-          gateway: addressOf('172.16.0.1'),
+          prefix: parsePrefixOrThrow('172.16.0.0/22'),
+          gateway: parseAddressOrThrow('172.16.0.1'),
           size: 1_021n,
           used: 12,
           resting: 3,
@@ -374,8 +378,8 @@ export function healthyView(): AgentView {
       leases: () => [
         {
           attachment: { door: 'cni', network: 'pods', id: '4f2a61', ifname: 'eth0' },
-          address: addressOf('172.16.0.9'),
-          subnet: prefixOf('172.16.0.0/22'),
+          address: parseAddressOrThrow('172.16.0.9'),
+          subnet: parsePrefixOrThrow('172.16.0.0/22'),
           name: 'default/web',
           sinceMs: Date.UTC(2026, 0, 2, 3, 4, 5),
           witness: { bootId: '', path: '', inode: '' },
@@ -395,8 +399,8 @@ export function healthyView(): AgentView {
 /** Returns a view with one example of everything that can be wrong with routes, claims and peers. */
 export function viewWithProblems(): AgentView {
   const healthy = healthyView()
-  const extra = { prefix: prefixOf('10.9.0.0/16'), metric: 0 }
-  const via = { type: 'via', nextHop: addressOf('10.0.1.72'), ifindex: 1 } as const
+  const extra = { prefix: parsePrefixOrThrow('10.9.0.0/16'), metric: 0 }
+  const via = { type: 'via', nextHop: parseAddressOrThrow('10.0.1.72'), ifindex: 1 } as const
   const base = {
     origin: nodeC,
     name: 'c',
@@ -407,10 +411,16 @@ export function viewWithProblems(): AgentView {
   }
   const other = { ...extra, target: { type: 'other', ifindex: 1, text: '' } as const, owned: false }
   const claimed = (text: string, wanted: RouteView['wanted']) =>
-    ({ ...base, prefix: prefixOf(text), kind: 'claim', wanted, kernel: undefined }) as const
+    ({
+      ...base,
+      prefix: parsePrefixOrThrow(text),
+      kind: 'claim',
+      wanted,
+      kernel: undefined,
+    }) as const
   return {
     ...healthy,
-    own: { ...healthy.own, extras: [prefixOf('10.8.0.0/16')] },
+    own: { ...healthy.own, extras: [parsePrefixOrThrow('10.8.0.0/16')] },
     routes: [
       fakeInstalledRoute(1, nodeB, 'b'),
       {
@@ -431,13 +441,13 @@ export function viewWithProblems(): AgentView {
       { ...claimed('172.16.16.0/22', via), state: 'failed', error: 'ENOMEM' },
       {
         ...base,
-        prefix: prefixOf('172.16.20.0/22'),
+        prefix: parsePrefixOrThrow('172.16.20.0/22'),
         origin: undefined,
         name: '',
         kind: 'leftover',
         wanted: undefined,
         kernel: {
-          prefix: prefixOf('172.16.20.0/22'),
+          prefix: parsePrefixOrThrow('172.16.20.0/22'),
           metric: 0,
           target: { type: 'unreachable' },
           owned: true,

@@ -11,7 +11,7 @@ import { allMessageCodes, helpCommand } from '../../src/cli/help.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { flagNameOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
-import { isProblem } from '../../src/messages/catalogue.ts'
+import { isProblemDefinition } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
 import { failures, messageCatalogue, messages, settingsSchema } from '../product.ts'
 import { leafCommands, subcommandThatWouldRun } from './command-line.ts'
@@ -115,7 +115,7 @@ describe('starling help CODE', () => {
 
   test('says for every problem what to do, and how to find its cause', () => {
     for (const [name, definition] of messages) {
-      if (!isProblem(definition)) continue
+      if (!isProblemDefinition(definition)) continue
       assert.match(helpOf(name), /^ +-> \S.*\n(.*\n)*Check: \S/m, name)
     }
   })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { statSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { createClusterKey, encodeKeyChange } from '../../src/wire/cluster-key.ts'
+import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { initialClusterKey, SettingsFixture } from './settings-place.ts'
 
 const keyOf = (serial: number): string => `${serial}`.padStart(64, 'a')
@@ -12,7 +12,7 @@ const wordOf = (serial: number, former = initialClusterKey): string =>
   encodeKeyChange({
     key: keyOf(serial),
     serial,
-    replaces: [createClusterKey(former).id],
+    replaces: [clusterKeyFromHex(former).id],
     roster: [],
     lockedOut: [],
   })

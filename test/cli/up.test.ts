@@ -17,7 +17,7 @@ import { encodeInvitation, parseInvitation } from '../../src/config/invitation.t
 import type { RawSettingValues } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import { settingsSchema } from '../product.ts'
-import { addressOf, healthyView } from './fake-agent.ts'
+import { healthyView, parseAddressOrThrow } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 
 const key = '12'.repeat(32)
@@ -93,7 +93,7 @@ describe('an invitation', () => {
     assert.deepEqual(await replaceDeadSeeds([], nodes), [])
     const left = ['10.0.1.8', '10.0.1.9']
     assert.deepEqual(await replaceDeadSeeds(left, nodes), ['10.0.1.71'])
-    const nat = { outside: addressOf('203.0.113.7'), site: 1 }
+    const nat = { outside: parseAddressOrThrow('203.0.113.7'), site: 1 }
     const hidden = toPeerInfo({ ...second, record: { ...second.record, nat } })
     assert.deepEqual(await replaceDeadSeeds(left, [hidden]), [])
   })

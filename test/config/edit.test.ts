@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { editSettings } from '../../src/config/edit.ts'
-import { readYaml } from '../../src/config/file.ts'
+import { parseSettingsFromYaml } from '../../src/config/file.ts'
 import { settingsSchema } from '../product.ts'
 
 const edited = (text: string, edits: Record<string, readonly string[] | undefined>): string =>
@@ -46,7 +46,7 @@ test('any value reads back as it was given, whatever the file held', () => {
   for (const text of ['', '# Nothing yet.\n', '{}\n', 'name: a\r\nseed: b # one\r\n', commented])
     for (const value of ['no', '007', 'a: b', '#1', '*', '[::1]:7871', "it's", '~', 'null']) {
       const after = edited(text, { name: [value], seed: [value, 'h2'] })
-      const { rawSettings, problems } = readYaml(settingsSchema, after, 'file')
+      const { rawSettings, problems } = parseSettingsFromYaml(settingsSchema, after, 'file')
       const read = (key: string) => rawSettings.get(key)?.values.map((each) => each.text)
       assert.deepEqual([problems, read('name'), read('seed')], [[], [value], [value, 'h2']], after)
     }

@@ -5,12 +5,12 @@ import { describe, it } from 'node:test'
 import type { OwnNodeState, StoredContainerLists } from '../../src/core/effect.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import { emptyList, replaceAllLinesOfList } from '../../src/core/lists/pages.ts'
+import { emptyPagedList, replaceAllLinesOfList } from '../../src/core/lists/pages.ts'
 import type { NodeRecord, SignedEntry, Tombstone } from '../../src/core/records/record.ts'
 import { createTombstoneFor } from '../../src/core/records/record.ts'
 import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
-import { hashText } from '../../src/wire/lists.ts'
+import { truncatedSha256 } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 
 export interface StoreFixture {
@@ -64,7 +64,9 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       withFixture(async ({ store, crashAndReopen }) => {
         const listsOf = (index: number, line: string): StoredContainerLists => ({
           node: testKeyPair(index).id,
-          lists: [['names', replaceAllLinesOfList(emptyList, [line, 'größe 1'], hashText)]],
+          lists: [
+            ['names', replaceAllLinesOfList(emptyPagedList, [line, 'größe 1'], truncatedSha256)],
+          ],
         })
         for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
         await store.persistLists(listsOf(2, 'new line'))

@@ -1,6 +1,6 @@
 /** fast-check generators for the core's types, such as addresses, prefixes and node records. */
 
-import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
+import { type Address, address, addressBitLength, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   NodeRecord,
@@ -10,7 +10,13 @@ import type {
 } from '../../src/core/records/record.ts'
 import { createTombstoneFor } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
-import { defaultPool, findNodeFixture, makeRecord, prefixOf, testNode } from './fixtures.ts'
+import {
+  defaultPool,
+  findNodeFixture,
+  makeRecord,
+  parsePrefixOrThrow,
+  testNode,
+} from './fixtures.ts'
 
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
@@ -24,7 +30,7 @@ export const anyFamily = fc.constantFrom<Family>(4, 6)
 export const anyAddressOfFamily = (family: Family): fc.Arbitrary<Address> =>
   fc
     .oneof(
-      fc.bigInt(0n, (1n << BigInt(addressBits(family))) - 1n),
+      fc.bigInt(0n, (1n << BigInt(addressBitLength(family))) - 1n),
       // Also generate addresses with many zero groups, because runs of zeros are the hardest case for formatting.
       fc
         .array(fc.constantFrom<bigint[]>(0n, 0n, 0n, 1n, 0x80n, 0xffn, 0xffffn), {
@@ -40,15 +46,15 @@ export const anyAddress = anyFamily.chain(anyAddressOfFamily)
 /** Generates prefixes that often contain or equal each other. Only the first byte and the prefix length vary. */
 export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((family) =>
   fc
-    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBits(family) }))
+    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBitLength(family) }))
     .map(([value, length]) =>
-      prefix(family, BigInt(value) << BigInt(addressBits(family) - 8), length),
+      prefix(family, BigInt(value) << BigInt(addressBitLength(family) - 8), length),
     ),
 )
 
 export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((family) =>
   fc
-    .tuple(anyAddressOfFamily(family), fc.integer({ min: 0, max: addressBits(family) }))
+    .tuple(anyAddressOfFamily(family), fc.integer({ min: 0, max: addressBitLength(family) }))
     .map(([{ value }, length]) => prefix(family, value, length)),
 )
 
@@ -56,7 +62,7 @@ export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((family) =>
 export const anyOverlappingSubnet: fc.Arbitrary<Prefix> = fc
   .tuple(fc.integer({ min: 0, max: 63 }), fc.constantFrom(19, 20, 22, 22, 22, 24))
   .map(([index, length]) =>
-    prefix(4, prefixOf('172.16.0.0/18').first + (BigInt(index) << 8n), length),
+    prefix(4, parsePrefixOrThrow('172.16.0.0/18').first + (BigInt(index) << 8n), length),
   )
 
 export const anyClaim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({

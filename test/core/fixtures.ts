@@ -16,29 +16,29 @@ import type {
 import { createTombstoneFor as endOf } from '../../src/core/records/record.ts'
 import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
-import { hashText } from '../../src/wire/lists.ts'
+import { truncatedSha256 } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 
 export const testClusterName = 'specimens'
 
-export function prefixOf(text: string): Prefix {
+export function parsePrefixOrThrow(text: string): Prefix {
   const parsed = parsePrefix(text)
   assert.ok(parsed, `${text} is no prefix`)
   return parsed
 }
 
-export function addressOf(text: string): Address {
+export function parseAddressOrThrow(text: string): Address {
   const parsed = parseAddress(text)
   assert.ok(parsed, `${text} is no address`)
   return parsed
 }
 
-export const poolOf = (text: string, subnetLength: number): Pool => ({
-  prefix: prefixOf(text),
+export const makePool = (text: string, subnetLength: number): Pool => ({
+  prefix: parsePrefixOrThrow(text),
   subnetLength,
 })
 
-export const defaultPool = poolOf('172.16.0.0/12', 22)
+export const defaultPool = makePool('172.16.0.0/12', 22)
 
 /** A test node. Its keys and its 10.0.x.y address are derived deterministically from its number. */
 export interface NodeFixture {
@@ -61,7 +61,7 @@ export function testNode(number: number): NodeFixture {
     keys,
     id: keys.id,
     name: `node-${number}`,
-    nextHop: addressOf(`10.0.${(number >>> 8) + 1}.${number & 255}`),
+    nextHop: parseAddressOrThrow(`10.0.${(number >>> 8) + 1}.${number & 255}`),
     signer: createEntrySigner(keys),
   }
   fixtures.set(number, fixture)
@@ -80,11 +80,11 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   cluster: testClusterName,
   software: 'test',
   signEntry: node.signer,
-  hash: hashText,
+  hash: truncatedSha256,
   healthCodec: createHealthReportCodec(node.keys, defaultNoteFormatter),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
-  accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
+  accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(parsePrefixOrThrow),
   announce: [],
   reserve: [],
   bootId: 'boot',
@@ -97,7 +97,7 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
 })
 
 export const makeClaim = (prefix: string, overrides: Partial<SubnetClaim> = {}): SubnetClaim => ({
-  prefix: prefixOf(prefix),
+  prefix: parsePrefixOrThrow(prefix),
   fence: 0,
   state: 'confirmed',
   used: false,

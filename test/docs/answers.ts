@@ -63,7 +63,7 @@ export const jsonOutputShapes = {
   'cni install': shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'printInstallResult'),
   'cni uninstall': removedFilesShape,
   'admin init': shapeOfJsonPrintedBy('src/cli/admin.ts', 'initOperatorKey'),
-  'admin admit': shapeOfJsonPrintedBy('src/cli/admin.ts', 'admitNode'),
+  'admin admit': shapeOfJsonPrintedBy('src/cli/admin.ts', 'issueNodeCertificate'),
   'admin revoke': shapeOfJsonPrintedBy('src/cli/admin.ts', 'revokeCredential'),
   'admin token': shapeOfJsonPrintedBy('src/cli/admin.ts', 'createJoinTokens'),
   'admin show': shapeOfJsonPrintedBy('src/cli/admin.ts', 'showCredentials'),
@@ -75,5 +75,5 @@ export type CommandWithJsonOutput = keyof typeof jsonOutputShapes
 export const jsonShapeOfFailure = shapeOfJsonPrintedBy('src/cli/session.ts', 'reportFailure')
 export const jsonShapeOfConfigErrors = shapeOfJsonPrintedBy(
   'src/cli/config.ts',
-  'loadConfigOrReport',
+  'loadConfigOrPrintProblems',
 )

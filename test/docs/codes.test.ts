@@ -3,7 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LogEventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
-import { fieldNamesOfLogEvent, isProblem, logLevelsOf } from '../../src/messages/catalogue.ts'
+import {
+  fieldNamesOfLogEvent,
+  isProblemDefinition,
+  logLevelsOf,
+} from '../../src/messages/catalogue.ts'
 import { failures, topics } from '../product.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
@@ -24,9 +28,9 @@ function topic(
   messages: readonly (readonly [string, LogEventDefinition])[],
 ): string {
   const problems = messages.flatMap(([code, definition]) =>
-    isProblem(definition) ? [problem(code, definition)] : [],
+    isProblemDefinition(definition) ? [problem(code, definition)] : [],
   )
-  const others = messages.filter(([, definition]) => !isProblem(definition))
+  const others = messages.filter(([, definition]) => !isProblemDefinition(definition))
   const events = table(
     ['other events', 'level', 'meaning', 'facts'],
     others.map(([code, definition]) => [

@@ -2,14 +2,14 @@
 
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { configFileVariable, environmentVariableOf } from '../../src/config/names.ts'
+import { configFileEnvVarName, environmentVariableOf } from '../../src/config/names.ts'
 import { settingsSchema } from '../product.ts'
 import { assertGeneratedPageIsCurrent } from './generated.ts'
 
 test('the compose file passes every setting on to the agent', () => {
   const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url)
   const [head] = readFileSync(file, 'utf8').split(/(?<=^ {4}environment:\n)/m)
-  const variables = [configFileVariable, ...settingsSchema.keys.map(environmentVariableOf)].sort()
+  const variables = [configFileEnvVarName, ...settingsSchema.keys.map(environmentVariableOf)].sort()
   assertGeneratedPageIsCurrent(
     file,
     `${head}${variables.map((name) => `      ${name}:\n`).join('')}`,

@@ -1,12 +1,12 @@
 /** Checks that docs/reference/doctor.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
-import { allCheckGroups, allChecks } from '../../src/cli/doctor/checks.ts'
+import { allCheckGroups, collectDoctorChecks } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
-const checks = allChecks(await loadFeatureChecks(features))
+const checks = collectDoctorChecks(await loadFeatureChecks(features))
 
 const path = new URL('../../docs/reference/doctor.md', import.meta.url)
 

@@ -9,7 +9,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import type { CheckVerdict, GatewayProbe, ReportLine } from '../../src/cli/doctor/check.ts'
-import { allChecks } from '../../src/cli/doctor/checks.ts'
+import { collectDoctorChecks } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { projectRoot } from '../tiers.ts'
@@ -22,7 +22,7 @@ import {
   withLab,
 } from './lab.ts'
 
-const checks = allChecks(await loadFeatureChecks(features))
+const checks = collectDoctorChecks(await loadFeatureChecks(features))
 
 interface Report {
   readonly verdict: CheckVerdict

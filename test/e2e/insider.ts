@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import type { Connection } from '@libp2p/interface'
 import { HostileMember } from '../../simulations/hostile/member.ts'
 import { badlySignedRecord, RecordForger } from '../../simulations/insider/forge.ts'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
 import type { NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
@@ -35,7 +35,7 @@ export interface CommandForHostileMember {
 type EntryFactory = (victim: NodeRecord | undefined) => SignedEntry[]
 
 const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as HostileMemberSettings
-const clusterPool = { prefix: prefixOf(pool), subnetLength }
+const clusterPool = { prefix: parsePrefixOrThrow(pool), subnetLength }
 const member = await HostileMember.start({
   attack: '',
   cluster: 'starling',

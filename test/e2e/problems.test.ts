@@ -17,7 +17,7 @@ import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import type { ProblemCode } from '../../src/core/note.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
 import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
@@ -117,7 +117,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
           node: node as NodeId,
           name: host.name,
           pinned: [],
-          announce: announce.map(prefixOf),
+          announce: announce.map(parsePrefixOrThrow),
           notAfterMs,
         },
         operator,

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { run } from '../../simulations/lab/programs.ts'
-import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { formatEndpoint } from '../../src/adapters/netlink/wireguard/control.ts'
 import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
@@ -19,17 +19,19 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
   const control = new KernelWireguardControl('many')
   const makePrefixes = (length: number, at: number) =>
     Array.from({ length }, (_, index) =>
-      prefixOf(`fd00:${at + 1}:${(index + 1).toString(16)}::/64`),
+      parsePrefixOrThrow(`fd00:${at + 1}:${(index + 1).toString(16)}::/64`),
     )
   const peers = Array.from(
     { length: 1_000 },
     (_, at): WireguardPeer => ({
       publicKey: randomBytes(32).toString('base64'),
       allowed: [
-        prefixOf(`10.${at >> 8}.${at & 255}.0/24`),
+        parsePrefixOrThrow(`10.${at >> 8}.${at & 255}.0/24`),
         ...makePrefixes(at === 500 ? 1_999 : 1, at),
       ],
-      endpoints: [{ address: addressOf(at % 2 ? '192.0.2.1' : '2001:db8::1'), port: 1 + at }],
+      endpoints: [
+        { address: parseAddressOrThrow(at % 2 ? '192.0.2.1' : '2001:db8::1'), port: 1 + at },
+      ],
       keepaliveSeconds: at % 3 ? 25 : 0,
       failures: 0,
     }),

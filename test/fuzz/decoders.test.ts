@@ -13,7 +13,7 @@ import {
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import { isRecord, type RecordOrTombstone } from '../../src/core/records/record.ts'
 import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
-import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
+import { decodeAndVerifyEntry, decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import {
   formatCredential,
   formatJoinToken,
@@ -31,11 +31,11 @@ import {
   verifyTestCredential,
 } from '../core/admission/operator.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../core/fixtures.ts'
 import { fuzz, ignoreExpectedErrors } from './fuzz.ts'
@@ -46,13 +46,13 @@ const bodies: readonly RecordOrTombstone[] = [
   makeRecord(author, {
     claims: [makeClaim('172.16.4.0/22'), makeClaim('fd00:0:0:4::/64', { state: 'tentative' })],
     pools: [
-      { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
-      { prefix: prefixOf('fd00::/48'), subnetLength: 64 },
+      { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 },
+      { prefix: parsePrefixOrThrow('fd00::/48'), subnetLength: 64 },
     ],
-    nextHops: [addressOf('10.0.1.1'), addressOf('fd00::1')],
+    nextHops: [parseAddressOrThrow('10.0.1.1'), parseAddressOrThrow('fd00::1')],
     addresses: ['/ip4/10.0.1.1/tcp/7871', '/ip6/fd00::1/tcp/7871'],
-    extras: [prefixOf('10.9.0.0/16'), prefixOf('fd09::/64')],
-    exclusions: [prefixOf('172.16.0.0/24')],
+    extras: [parsePrefixOrThrow('10.9.0.0/16'), parsePrefixOrThrow('fd09::/64')],
+    exclusions: [parsePrefixOrThrow('172.16.0.0/24')],
     certificate: certificateFor(author),
   }),
   makeRecord(author, {
@@ -61,9 +61,9 @@ const bodies: readonly RecordOrTombstone[] = [
       probePort: 7871,
       mtu: 1_500,
       publicAddresses: [],
-      alternates: [addressOf('10.0.2.1')],
+      alternates: [parseAddressOrThrow('10.0.2.1')],
     },
-    nat: { outside: addressOf('203.0.113.7'), site: 7 },
+    nat: { outside: parseAddressOrThrow('203.0.113.7'), site: 7 },
     wireguard: {
       ...deriveWireguardKey(new Uint8Array(32), author.id).publicKeyWithProof,
       port: 7873,
@@ -83,21 +83,21 @@ const carried = entries.map((entry) => ({
 }))
 const digest = '0123456789abcdef'
 const messages = [
-  encodeMessage({ type: 'probe', root: digest }),
-  encodeMessage({ type: 'buckets', root: digest, buckets: [digest, digest] }),
-  encodeMessage({
+  encodeSyncMessage({ type: 'probe', root: digest }),
+  encodeSyncMessage({ type: 'buckets', root: digest, buckets: [digest, digest] }),
+  encodeSyncMessage({
     type: 'summary',
     buckets: [1, 2],
     stamps: [{ id: author.id, version: [1, 1], hash: digest }],
     last: true,
   }),
-  encodeMessage({ type: 'delta', carried, want: [author.id], last: true }),
-  encodeMessage({
+  encodeSyncMessage({ type: 'delta', carried, want: [author.id], last: true }),
+  encodeSyncMessage({
     type: 'nat',
     dialled: '/ip4/10.0.1.1/tcp/7871',
-    outside: addressOf('203.0.113.7'),
+    outside: parseAddressOrThrow('203.0.113.7'),
   }),
-  encodeMessage({
+  encodeSyncMessage({
     type: 'path',
     step: 'check',
     family: 4,
@@ -106,14 +106,14 @@ const messages = [
     mtu: 1_420,
     relayed: { from: author.id, to: testNode(2).id },
   }),
-  encodeMessage({ type: 'trust', digest, asks: true }),
-  encodeMessage({ type: 'papers', credentials: [certificateFor(author)] }),
+  encodeSyncMessage({ type: 'trust', digest, asks: true }),
+  encodeSyncMessage({ type: 'papers', credentials: [certificateFor(author)] }),
 ]
 const own = {
   entry: entries[0],
   incarnation: 3,
-  announced: [prefixOf('10.9.0.0/16')],
-  gateways: [{ link: 'starling0', address: addressOf('172.16.4.1'), length: 22 }],
+  announced: [parsePrefixOrThrow('10.9.0.0/16')],
+  gateways: [{ link: 'starling0', address: parseAddressOrThrow('172.16.4.1'), length: 22 }],
   certificate: certificateFor(author),
   credentials: [makeRevocation(author)],
 }
@@ -137,7 +137,7 @@ const row = {
 const context: EntryDecodingContext = {
   parseCache: new AddressParseCache(),
   decodeRevokedRecord(envelope) {
-    const decoded = decodeEntry(envelope)
+    const decoded = decodeAndVerifyEntry(envelope)
     if (!decoded.ok || !isRecord(decoded.value)) throw new MalformedError('no record')
     return decoded.value
   },
@@ -158,7 +158,9 @@ const packedChange = (value: unknown, random: FuzzRandom): Uint8Array =>
 
 fuzz({
   envelope(random) {
-    const decoded = decodeEntry(packedChange(unpack(random.pick(entries).envelope), random))
+    const decoded = decodeAndVerifyEntry(
+      packedChange(unpack(random.pick(entries).envelope), random),
+    )
     if (decoded.ok) assert.ok(entries.some(({ hash }) => hash === decoded.value.hash))
   },
   body(random) {
@@ -169,9 +171,9 @@ fuzz({
     if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, context), body)
   },
   message(random) {
-    const decoded = decodeMessage(packedChange(unpack(random.pick(messages)), random))
+    const decoded = decodeSyncMessage(packedChange(unpack(random.pick(messages)), random))
     if (!decoded.ok) return
-    assert.deepEqual(decodeMessage(encodeMessage(decoded.value)), decoded)
+    assert.deepEqual(decodeSyncMessage(encodeSyncMessage(decoded.value)), decoded)
   },
   beat(random) {
     const bytes = mutateBytes(encodeHeartbeat({ isPing: true, digest }), random)

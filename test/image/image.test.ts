@@ -16,11 +16,11 @@ import { ComposeHost } from '../../simulations/chaos/host.ts'
 import { buildImage } from '../../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../../simulations/chaos/settle.ts'
 import type { DockerCli } from '../../simulations/lab/docker.ts'
-import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
+import { cleanUpIsolatedDockerd, Dockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import type { ObservedHost } from '../../simulations/lab/observed.ts'
 import { type LabProgramResult, run, runAllowingFailure } from '../../simulations/lab/programs.ts'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
 
@@ -42,7 +42,7 @@ describe('the image', () => {
     requireRootAndIproute()
     await requireDocker()
     // Must come before the footprint, so that the remains of a killed run do not count as part of the machine.
-    await removeDockerd(name)
+    await cleanUpIsolatedDockerd(name)
     untouched = await snapshotMachine(name)
     daemon = await Dockerd.startIsolated(name)
     docker = daemon.docker
@@ -303,7 +303,7 @@ describe('the image', () => {
 function avoids(networks: readonly string[], hosts: readonly ObservedHost[]): void {
   for (const { name: host, status } of hosts) {
     for (const [claim, network] of status.claims.flatMap(({ prefix }) =>
-      networks.map((each) => [prefixOf(prefix), prefixOf(each)] as const),
+      networks.map((each) => [parsePrefixOrThrow(prefix), parsePrefixOrThrow(each)] as const),
     )) {
       assert.ok(!overlaps(claim, network), `${host} has ${claim.text}, compose ${network.text}`)
     }

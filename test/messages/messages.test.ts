@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { StoreErrorCode } from '../../src/adapters/store/store-error.ts'
 import type { SocketError } from '../../src/api/socket.ts'
 import type { FailureCode } from '../../src/core/note.ts'
-import { isProblem } from '../../src/messages/catalogue.ts'
+import { isProblemDefinition } from '../../src/messages/catalogue.ts'
 import { failures, messages, topics } from '../product.ts'
 
 /** The type checker verifies that these codes are among the failures of a start. */
@@ -21,7 +21,7 @@ test('every code is declared once', () => {
 
 test('each problem says how to check it, and what to do', () => {
   for (const [code, definition] of messages) {
-    if (!isProblem(definition)) continue
+    if (!isProblemDefinition(definition)) continue
     assert.match(definition.check, /`[^`]+`/, `${code}: a command that checks`)
     for (const note of definition.examples) assert.notEqual(definition.describe(note).fix, '', code)
   }

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { unpackDebian } from '../../packaging/debian-root.ts'
 import { runInArm64Vm } from '../../simulations/lab/emulator.ts'
 import { run } from '../../simulations/lab/programs.ts'
-import { debPathFor, imageArchive, tarballPathFor } from './files.ts'
+import { debPathFor, imageArchivePath, tarballPathFor } from './files.ts'
 
 const packages = [
   ...['linux-image-arm64', 'kmod', 'busybox-static', 'coreutils', 'dash', 'mount'],
@@ -25,7 +25,7 @@ test('a container reaches another host through the tunnel on arm64', async (t) =
     tar --extract --file "$2" --directory tarball --strip-components 1
     skopeo copy --insecure-policy --override-arch arm64 "oci-archive:$3" dir:layers
     tar --extract --file "layers/$(ls -S layers | head -n 1)" --directory image`
-  const files = [debPathFor('arm64'), tarballPathFor('arm64'), imageArchive]
+  const files = [debPathFor('arm64'), tarballPathFor('arm64'), imageArchivePath]
   await run(['sh', '-ec', unpack, 'sh', ...files], { cwd: root })
   await copyFile(join(import.meta.dirname, 'arm64.sh'), join(root, 'test.sh'))
 

@@ -10,14 +10,16 @@ import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
 import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
-import { debPathFor, imageArchive, releaseDirectory, tarballPathFor } from './files.ts'
+import { debPathFor, imageArchivePath, releaseDirectory, tarballPathFor } from './files.ts'
 
 const architectures = platforms.map(({ architecture }) => architecture)
 
 describe('the release', () => {
   it('has a checksum for each of its files', async () => {
     const packages = architectures.flatMap((each) => [debPathFor(each), tarballPathFor(each)])
-    const names = [...packages, imageArchive, 'starling.yaml'].map((path) => basename(path)).sort()
+    const names = [...packages, imageArchivePath, 'starling.yaml']
+      .map((path) => basename(path))
+      .sort()
     const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], { cwd: releaseDirectory })
     assert.equal(checked, names.map((name) => `${name}: OK\n`).join(''))
     assert.deepEqual((await readdir(releaseDirectory)).sort(), ['SHA256SUMS', ...names])
@@ -36,7 +38,7 @@ describe('the release', () => {
   })
 
   it('has one image for both architectures', async () => {
-    const index = await run(['skopeo', 'inspect', '--raw', `oci-archive:${imageArchive}`])
+    const index = await run(['skopeo', 'inspect', '--raw', `oci-archive:${imageArchivePath}`])
     const { manifests } = JSON.parse(index) as { manifests: { platform: object }[] }
     assert.deepEqual(
       manifests.map(({ platform }) => platform),

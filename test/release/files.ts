@@ -5,7 +5,7 @@ import { version } from '../../src/config/version.ts'
 import { projectRoot } from '../tiers.ts'
 
 export const releaseDirectory = join(projectRoot, 'release')
-export const imageArchive = join(releaseDirectory, `starling-${version}.oci.tar`)
+export const imageArchivePath = join(releaseDirectory, `starling-${version}.oci.tar`)
 export const debPathFor = (architecture: string): string =>
   join(releaseDirectory, `starling_${version}_${architecture}.deb`)
 export const tarballPathFor = (architecture: string): string =>

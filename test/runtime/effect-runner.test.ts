@@ -11,7 +11,7 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
 import type { Transport } from '../../src/ports/transport.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
-import { addressOf, makeRecord, prefixOf, testNode } from '../core/fixtures.ts'
+import { makeRecord, parseAddressOrThrow, parsePrefixOrThrow, testNode } from '../core/fixtures.ts'
 
 const node = testNode(1)
 const entry = node.signer(makeRecord(node))
@@ -26,9 +26,12 @@ const persist = (incarnation: number): Effect => ({ type: 'persist-own', own: ow
 const publish: Effect = { type: 'publish', entry }
 const reply: Effect = { type: 'reply', id: 7, result: { ok: true, message: '' } }
 const dump: Effect = { type: 'dump-kernel' }
-const change: RouteChange = { type: 'remove', key: { prefix: prefixOf('10.0.0.0/8'), metric: 0 } }
+const change: RouteChange = {
+  type: 'remove',
+  key: { prefix: parsePrefixOrThrow('10.0.0.0/8'), metric: 0 },
+}
 const apply: Effect = { type: 'apply-routes', changes: [change] }
-const question = { nextHop: addressOf('10.0.0.1'), ifindex: 0 }
+const question = { nextHop: parseAddressOrThrow('10.0.0.1'), ifindex: 0 }
 const lookUp: Effect = { type: 'look-up-next-hops', questions: [question] }
 const bridge: Effect = {
   type: 'reconcile',

@@ -11,7 +11,11 @@ import { startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
-import { assertConnected, containerIpv4Address, runSetupAndStartAgent } from './pair.ts'
+import {
+  assertContainersConnectWithoutNat,
+  containerIpv4Address,
+  runSetupAndStartAgent,
+} from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
 const found = readCodeBlockFromGuide('docs/guides/encryption.md', 'Encryption and NAT')
@@ -44,7 +48,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       await runSetupAndStartAgent(home, join)
       await home.sh(join)
       for (const machine of [server, home]) await machine.sh(runWeb)
-      await assertConnected([home, server], exec)
+      await assertContainersConnectWithoutNat([home, server], exec)
     })
 
     await t.test('no packet is lost while the pool is widened', async () => {
@@ -61,8 +65,8 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       await joinWithOlderInvitation(twin, await joinLine())
       await twin.sh(runWeb)
       assert.match(await twin.sh('starling status --wait'), / has 10\.32\.0\.0\/22/)
-      await assertConnected([twin, server], exec)
-      await assertConnected([home, twin], exec)
+      await assertContainersConnectWithoutNat([twin, server], exec)
+      await assertContainersConnectWithoutNat([home, twin], exec)
       assert.match(await home.sh('starling status --wait'), /encrypt +required.*behind NAT/s)
     })
 

@@ -37,11 +37,14 @@ export const runOnBothMachines = <T>(
   step: (machine: IsolatedMachine) => Promise<T>,
 ): Promise<[T, T]> => Promise.all([step(a), step(b)])
 
-export const prepareHost = (machine: IsolatedMachine): Promise<string> =>
+export const prepareHostAsGuideDescribes = (machine: IsolatedMachine): Promise<string> =>
   machine.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Prepare the host'))
 
 /** Asserts that the containers on the two machines reach each other without source NAT. */
-export async function assertConnected(pair: MachinePair, execPrefix: string): Promise<void> {
+export async function assertContainersConnectWithoutNat(
+  pair: MachinePair,
+  execPrefix: string,
+): Promise<void> {
   const [first, second] = await runOnBothMachines(pair, (each) =>
     containerIpv4Address(each, execPrefix),
   )

@@ -8,7 +8,7 @@ import { webImage } from './images.ts'
 import { eventually, type IsolatedMachine } from './machine.ts'
 import { assertNameResolvesQuickly, commandToIdentifyWebServer } from './names.ts'
 import {
-  assertConnected,
+  assertContainersConnectWithoutNat,
   containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
@@ -82,7 +82,8 @@ test('starling up connects the containers of two hosts', (t) =>
         await machine.sh(readme(1, { nginx: webImage }))
         await machine.sh(readme(1, { docker: 'podman', nginx: webImage }))
       })
-      for (const runtime of ['docker', 'podman']) await assertConnected(pair, `${runtime} exec web`)
+      for (const runtime of ['docker', 'podman'])
+        await assertContainersConnectWithoutNat(pair, `${runtime} exec web`)
       const ctr = 'ctr --address /run/docker/containerd/containerd.sock'
       await first.sh(`${ctr} images import '${images}'`)
       const exec = `${ctr} run --rm --cni --cgroup ${first.controlGroup}/c docker.io/library/${webImage} c$RANDOM`

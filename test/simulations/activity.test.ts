@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool } from '../../simulations/sim/scenario.ts'
@@ -28,7 +28,7 @@ const strangersOf = (host: SimulatedHost): SimulatedHost[] =>
   cluster.hosts.filter((other) => other !== host && !nodeAsSeenBy(host, other)?.connected)
 
 const subnetsOf = (hosts: readonly SimulatedHost[]) =>
-  hosts.map((host) => address(4, prefixOf(cluster.subnetOf(host) ?? '').first))
+  hosts.map((host) => address(4, parsePrefixOrThrow(cluster.subnetOf(host) ?? '').first))
 
 function talk(host: SimulatedHost, to: readonly SimulatedHost[], answering = to): void {
   host.kernel.recentTraffic = { sent: subnetsOf(to), heard: subnetsOf(answering) }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
 import {
   checkClaimsDoNotOverlap,
   checkClaimWasLostFairly,
@@ -21,7 +21,7 @@ import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 
-const pool = { prefix: prefixOf('172.16.0.0/21'), subnetLength: 22 }
+const pool = { prefix: parsePrefixOrThrow('172.16.0.0/21'), subnetLength: 22 }
 const subnets = ['172.16.0.0/22', '172.16.4.0/22'] as const
 
 interface Sketch {
@@ -103,10 +103,11 @@ const record = (origin: NodeId, claims: readonly SubnetClaim[]): NodeRecord => (
   software: 'test',
 })
 
-const hopOf = (origin: string) => addressOf(origin === 'a' ? '192.168.0.1' : '192.168.0.2')
+const hopOf = (origin: string) =>
+  parseAddressOrThrow(origin === 'a' ? '192.168.0.1' : '192.168.0.2')
 
 const claim = (text: string, confirmedAtMs = 1): SubnetClaim => ({
-  prefix: prefixOf(text),
+  prefix: parsePrefixOrThrow(text),
   fence: 0,
   state: confirmedAtMs > 0 ? 'confirmed' : 'tentative',
   used: false,
@@ -114,7 +115,7 @@ const claim = (text: string, confirmedAtMs = 1): SubnetClaim => ({
 })
 
 const route = (text: string, to: 'a' | 'b', owned = true): KernelRoute => ({
-  prefix: prefixOf(text),
+  prefix: parsePrefixOrThrow(text),
   metric: 0,
   target: { type: 'via', nextHop: hopOf(to), ifindex: 2 },
   owned,
@@ -252,7 +253,7 @@ describe('a swarm', () => {
     guarantee: 'something is broken by hand',
     nodesMin: 1,
     seeds: () => [0],
-    pool: () => ({ prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }),
+    pool: () => ({ prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 }),
     run,
   })
   const checkersOf = (play: Scenario['run']): string[] => {
@@ -286,7 +287,7 @@ describe('a swarm', () => {
   it('reports an alien that somebody removed', () => {
     const found = checkersOf((cluster) => {
       const alien = {
-        prefix: prefixOf('172.20.0.0/16'),
+        prefix: parsePrefixOrThrow('172.20.0.0/16'),
         metric: 0,
         target: { type: 'other', ifindex: 2, text: '' },
       } as const

@@ -16,7 +16,7 @@ import {
   type Scenario,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { type ClusterKeyChange, createClusterKey } from '../../src/wire/cluster-key.ts'
+import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import { randomSeed as first } from '../seed.ts'
 import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
@@ -59,7 +59,7 @@ function assertFinished(cluster: SimulatedCluster, { key }: ClusterKeyChange): v
   cluster.monitor.runUnmeasured(5_000)
   cluster.settle('rotated')
   for (const host of cluster.running) {
-    assert.deepEqual(host.agent?.view().keyIds, [createClusterKey(key).id], host.name)
+    assert.deepEqual(host.agent?.view().keyIds, [clusterKeyFromHex(key).id], host.name)
     assert.deepEqual(problemCodesOf(host), [], host.name)
   }
 }
@@ -102,7 +102,7 @@ story(
     assert.equal(
       b.agent?.transportView.admitsKey(
         disguised.config.self,
-        createClusterKey(a.keyHistory?.key ?? '').id,
+        clusterKeyFromHex(a.keyHistory?.key ?? '').id,
       ),
       false,
     )

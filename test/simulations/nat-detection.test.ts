@@ -1,7 +1,7 @@
 /** Tests how hosts find out whether they are hidden and who shares their site, and that they change their minds. */
 
 import assert from 'node:assert/strict'
-import { addressOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
@@ -14,8 +14,8 @@ import {
   testWithEncryptedCluster,
 } from './stories.ts'
 
-const home = locationBehindNat(addressOf('203.0.113.77'))
-const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
+const home = locationBehindNat(parseAddressOrThrow('203.0.113.77'))
+const guests = locationBehindNat(parseAddressOrThrow('203.0.113.1'), 'guests')
 const natOf = ({ agent }: SimulatedHost) => agent?.view().own.nat
 const outsides = ({ running }: SimulatedCluster) => running.map((host) => natOf(host)?.outside.text)
 
@@ -82,7 +82,7 @@ testWithEncryptedCluster(
     const host = cluster.host(0)
     cluster.crash(host)
     // Its record does not name this address, and its peers cannot dial the one that it names.
-    host.sourceAddress = addressOf('10.0.0.2')
+    host.sourceAddress = parseAddressOrThrow('10.0.0.2')
     host.kernel.addAddress({
       ifindex: host.kernel.addLink('private'),
       address: host.sourceAddress,
@@ -128,7 +128,10 @@ testWithEncryptedCluster(
   "a guest network behind the office's own address reaches the office",
   { nodes: 4 },
   (cluster) => {
-    cluster.relocate(cluster.host(3), locationBehindNat(addressOf('198.51.100.1'), 'guests'))
+    cluster.relocate(
+      cluster.host(3),
+      locationBehindNat(parseAddressOrThrow('198.51.100.1'), 'guests'),
+    )
     cluster.monitor.runUnmeasured(60_000)
     assertWell(cluster)
   },
@@ -188,7 +191,7 @@ for (const [what, sharesAddress] of [
           },
           { withinMs, everyMs: 10 },
         )
-      second.location = { ...second.location, natAddress: addressOf('203.0.113.99') }
+      second.location = { ...second.location, natAddress: parseAddressOrThrow('203.0.113.99') }
       if (sharesAddress)
         second.setUplinkAddresses([
           ...first.uplinkAddresses.slice(0, 1),

@@ -1,12 +1,12 @@
 /** Tests that a silent encrypted path falls back to a relay, stays there through restarts, and returns. */
 
 import assert from 'node:assert/strict'
-import { addressOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
-import { natSiteFaults } from '../../simulations/sim/sites.ts'
+import { natSiteFaultInjectors } from '../../simulations/sim/sites.ts'
 import {
   canReach,
   crashAndRestart,
@@ -15,7 +15,7 @@ import {
   testWithEncryptedCluster,
 } from './stories.ts'
 
-const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
+const guests = locationBehindNat(parseAddressOrThrow('203.0.113.1'), 'guests')
 const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeAsSeenBy(a, b)?.paths[0]
 
 function assertPath(
@@ -89,7 +89,7 @@ testWithEncryptedCluster(
   (cluster) => {
     const server = cluster.host(1)
     const hidden = cluster.host(2)
-    natSiteFaults['blocked-port'](cluster, [server])
+    natSiteFaultInjectors['blocked-port'](cluster, [server])
     cluster.onNote = ({ code }) => cluster.expect(code !== 'path-changed', code)
     cluster.monitor.runUnmeasured(120_000)
     assert.deepEqual(
@@ -104,7 +104,7 @@ testWithEncryptedCluster(
   { nodes: 5, publicHostCount: 1 },
   (cluster) => {
     const [host, guest] = separate(cluster, 1)
-    natSiteFaults['blocked-port'](cluster, [guest])
+    natSiteFaultInjectors['blocked-port'](cluster, [guest])
     cluster.monitor.runUnmeasured(90_000)
     assert.deepEqual(
       [pathOf(host, guest)?.kind, pathOf(host, guest)?.state],

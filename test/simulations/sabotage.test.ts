@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import { compareWithFreshCluster } from '../../simulations/sim/fresh-cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
@@ -40,7 +40,7 @@ interface Story {
 }
 
 const settleMs = 10_000
-const contested = addressOf('172.16.0.9')
+const contested = parseAddressOrThrow('172.16.0.9')
 
 const coldStart: Story = {
   play: (cluster, harm) => {
@@ -60,8 +60,8 @@ const later = (act: (cluster: SimulatedCluster, host: SimulatedHost) => void): S
 })
 
 const announcement = later((cluster) => {
-  cluster.command(cluster.host(0), { type: 'announce', prefix: prefixOf('10.9.0.0/24') })
-  cluster.command(cluster.host(0), { type: 'withdraw', prefix: prefixOf('10.9.0.0/24') })
+  cluster.command(cluster.host(0), { type: 'announce', prefix: parsePrefixOrThrow('10.9.0.0/24') })
+  cluster.command(cluster.host(0), { type: 'withdraw', prefix: parsePrefixOrThrow('10.9.0.0/24') })
 })
 const containers = later((cluster, host) => cluster.allocate(host, 2))
 const quietMinute = later((cluster) => cluster.monitor.expectNoActivity('idle'))
@@ -269,8 +269,12 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
       const { killSwitch = assert.fail('no kill switch') } = kernel.firewall
       host.adapterFaults.set('firewall', 'hung')
       kernel.firewall = { ...kernel.firewall, killSwitch: { ...killSwitch, deliveries: [] } }
-      const target = { type: 'via', nextHop: addressOf('192.168.9.9'), ifindex: 2 } as const
-      const prefix = prefixOf(cluster.subnetOf(host) ?? '')
+      const target = {
+        type: 'via',
+        nextHop: parseAddressOrThrow('192.168.9.9'),
+        ifindex: 2,
+      } as const
+      const prefix = parsePrefixOrThrow(cluster.subnetOf(host) ?? '')
       kernel.putRoute({ prefix, metric: 0, target, otherTable: 52, owned: false })
       kernel.setRule(52, 'present')
     },
@@ -362,7 +366,10 @@ function start(cluster: SimulatedCluster): void {
 }
 
 function giveUpAtResync(host: SimulatedHost, cluster: SimulatedCluster): void {
-  const command = { type: 'give-up', prefix: prefixOf(cluster.subnetOf(host) ?? '') } as const
+  const command = {
+    type: 'give-up',
+    prefix: parsePrefixOrThrow(cluster.subnetOf(host) ?? ''),
+  } as const
   onStep(host, (event, step) => step(event.type === 'command' ? { ...event, command } : event))
 }
 

@@ -1,11 +1,11 @@
 /** Plays single stories of encryption and NAT with simulated hosts. */
 
 import assert from 'node:assert/strict'
-import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { locationBehindNat, publicInternetLocation } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
-import { natSiteFaults } from '../../simulations/sim/sites.ts'
-import { leasesOf } from '../../simulations/sim/stored.ts'
+import { natSiteFaultInjectors } from '../../simulations/sim/sites.ts'
+import { loadStoredLeases } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
 import {
   canReach,
@@ -44,12 +44,12 @@ testWithEncryptedCluster(
   (cluster) => {
     const host = cluster.host(1)
     host.adapterFaults.set('firewall', 'hung')
-    natSiteFaults.reboot(cluster, [host])()
+    natSiteFaultInjectors.reboot(cluster, [host])()
     cluster.monitor.runUnmeasured(5_000)
     cluster.allocateWithoutWaiting(host)
     cluster.monitor.runUnmeasured(30_000)
     assert.deepEqual(
-      [leasesOf(host), host.kernel.linkIndex('starling0'), host.kernel.isForwarding],
+      [loadStoredLeases(host), host.kernel.linkIndex('starling0'), host.kernel.isForwarding],
       [[], undefined, false],
     )
     host.adapterFaults.clear()
@@ -60,8 +60,8 @@ testWithEncryptedCluster(
 )
 
 for (const [fault, harm] of [
-  ['port is blocked', natSiteFaults['blocked-port']],
-  ['device dies with its agent', natSiteFaults['deleted-device']],
+  ['port is blocked', natSiteFaultInjectors['blocked-port']],
+  ['device dies with its agent', natSiteFaultInjectors['deleted-device']],
 ] as const) {
   testWithEncryptedCluster(
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
@@ -182,7 +182,7 @@ testWithEncryptedCluster(
       cluster.assignNewAddresses(leaver)
     })
     crashAndRestart(cluster, traveller, () => {
-      traveller.location = locationBehindNat(addressOf('203.0.113.2'))
+      traveller.location = locationBehindNat(parseAddressOrThrow('203.0.113.2'))
       cluster.assignNewAddresses(traveller)
     })
     cluster.monitor.runUnmeasured(90_000)
@@ -216,7 +216,7 @@ testWithEncryptedCluster(
     const beside = cluster.running.filter(
       (host) => host !== guest && host.location.site === guest.location.site,
     )
-    cluster.relocate(guest, locationBehindNat(addressOf('203.0.113.1'), 'guests'))
+    cluster.relocate(guest, locationBehindNat(parseAddressOrThrow('203.0.113.1'), 'guests'))
     const isRelayed = () => beside.every((host) => canReach(cluster, guest, host))
     assert.ok(cluster.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
   },
@@ -254,12 +254,16 @@ testWithEncryptedCluster(
         ({ prefix, links }) => `${prefix.text} ${links}`,
       )
     }
-    const lan = { ifindex: kernel.addLink('lan'), address: addressOf('10.50.0.2'), length: 24 }
+    const lan = {
+      ifindex: kernel.addLink('lan'),
+      address: parseAddressOrThrow('10.50.0.2'),
+      length: 24,
+    }
     kernel.addAddress(lan)
     for (const text of ['10.50.0.0/24', '10.60.0.0/24'])
-      cluster.command(host, { type: 'announce', prefix: prefixOf(text) })
+      cluster.command(host, { type: 'announce', prefix: parsePrefixOrThrow(text) })
     assert.deepEqual(allowed(), [`${subnet} `, '10.50.0.0/24 lan'])
-    const part = { prefix: prefixOf(subnet.replace('/22', '/24')), metric: 0 }
+    const part = { prefix: parsePrefixOrThrow(subnet.replace('/22', '/24')), metric: 0 }
     const over = (name: string) =>
       ({ type: 'other', ifindex: kernel.addLink(name), text: '' }) as const
     cluster.addAlienRoute(host, { ...part, target: over('virbr0') })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
@@ -56,7 +56,7 @@ export function canReach(cluster: SimulatedCluster, a: SimulatedHost, b: Simulat
   const socketOf = (host: SimulatedHost) => ({
     kernel: host.kernel,
     wireguard: host.wireguard,
-    address: gatewayOf(prefixOf(cluster.subnetOf(host) ?? '')),
+    address: gatewayOf(parsePrefixOrThrow(cluster.subnetOf(host) ?? '')),
   })
   return canExchangePackets(socketOf(a), socketOf(b))
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { prefixOf } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/literal.ts'
 import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 
@@ -17,7 +17,7 @@ test('no crash leads to two different records of one version', () => {
       world,
       nodes: 3,
       faults: { latencyMs: [0.1, 2], lossRate: 0, duplicateRate: 0 },
-      pool: { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
+      pool: { prefix: parsePrefixOrThrow('172.16.0.0/12'), subnetLength: 22 },
       seeds: [0],
     })
     cluster.start(cluster.hosts, 5)
@@ -25,7 +25,7 @@ test('no crash leads to two different records of one version', () => {
     for (let round = 0; round < 30; round += 1) {
       const host = world.random.sample(cluster.hosts, 1)[0]
       if (!host?.isRunning) continue
-      const prefix = prefixOf(`192.168.${round % 8}.0/24`)
+      const prefix = parsePrefixOrThrow(`192.168.${round % 8}.0/24`)
       host.command({ type: round % 3 === 2 ? 'withdraw' : 'announce', prefix })
       // A write takes some milliseconds, so many kills interrupt one, including the first write of a start.
       world.runFor(world.random.between(0, 8))

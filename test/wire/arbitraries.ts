@@ -1,7 +1,7 @@
 /** Generates random node records and messages for property tests. All stay within the limits of the wire format. */
 
 import { credentialLimits } from '../../src/core/admission/credential.ts'
-import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
+import { type Address, address, addressBitLength, type Family } from '../../src/core/ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { pathTestMessageKinds } from '../../src/core/paths/probe.ts'
@@ -57,7 +57,7 @@ const anyMultiaddr: fc.Arbitrary<string> = fc
 
 const pool: fc.Arbitrary<Pool> = fc.tuple(anyPrefix, fc.nat(128)).map(([prefix, seed]) => ({
   prefix,
-  subnetLength: prefix.length + (seed % (addressBits(prefix.family) - prefix.length + 1)),
+  subnetLength: prefix.length + (seed % (addressBitLength(prefix.family) - prefix.length + 1)),
 }))
 
 const claim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({

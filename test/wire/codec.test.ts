@@ -14,10 +14,10 @@ import {
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
-  decodeEntry,
-  decodeMessage,
+  decodeAndVerifyEntry,
   decodeSignedEntryWithTtl,
-  encodeMessage,
+  decodeSyncMessage,
+  encodeSyncMessage,
   packSignedEntryWithTtl,
 } from '../../src/wire/codec.ts'
 import { hashEnvelope } from '../../src/wire/signature.ts'
@@ -25,12 +25,12 @@ import { VerifiedEntryCache } from '../../src/wire/verified.ts'
 import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import { anySignedEntry } from '../core/arbitraries.ts'
 import {
-  addressOf,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
@@ -42,7 +42,7 @@ const author = testNode(1)
 const stranger = testNode(2)
 
 const codeOf = (packed: Uint8Array) => {
-  const decoded = decodeEntry(packed)
+  const decoded = decodeAndVerifyEntry(packed)
   return decoded.ok ? 'ok' : decoded.code
 }
 
@@ -66,7 +66,7 @@ describe('an entry', () => {
           const entry = of.signer(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
           for (const verified of [new VerifiedEntryCache(), lasting]) {
-            const decoded = decodeEntry(entry.envelope, verified)
+            const decoded = decodeAndVerifyEntry(entry.envelope, verified)
             assert.ok(decoded.ok, decoded.ok ? '' : decoded.reason)
             assert.deepEqual(decoded.value, entry)
             assert.equal(decoded.value.hash, hashEnvelope(entry.envelope))
@@ -78,7 +78,7 @@ describe('an entry', () => {
 
   it('fits with all that it may contain', () => {
     const prefix = (index: number) =>
-      prefixOf(`2001:db8:aaaa:bbbb:cccc:dddd:${(0x1000 + index).toString(16)}:1111/128`)
+      parsePrefixOrThrow(`2001:db8:aaaa:bbbb:cccc:dddd:${(0x1000 + index).toString(16)}:1111/128`)
     const ids = nodesInIdOrder(recordLimits.observed).map(({ id }) => id)
     const many = <T>(count: number, item: (index: number) => T) =>
       Array.from({ length: count }, (_, index) => item(index))
@@ -104,7 +104,7 @@ describe('an entry', () => {
       })),
       certificate: new Uint8Array(credentialLimits.bytes),
       nat: {
-        outside: addressOf('2001:db8:aaaa:bbbb::'),
+        outside: parseAddressOrThrow('2001:db8:aaaa:bbbb::'),
         site: most,
         isSeen: true,
         former: Array(recordLimits.formerSites).fill(most),
@@ -130,7 +130,7 @@ describe('an entry', () => {
   it('keeps no reference to the bytes that it was read from', () => {
     const { envelope, hash } = author.signer(makeRecord(author))
     const received = new Uint8Array(envelope)
-    const decoded = decodeEntry(received)
+    const decoded = decodeAndVerifyEntry(received)
     received.fill(0)
     assert.ok(decoded.ok)
     assert.equal(hashEnvelope(decoded.value.envelope), hash)
@@ -139,7 +139,7 @@ describe('an entry', () => {
 
   it('keeps the fields of a newer version, byte for byte', () => {
     const envelope = altered(makeRecord(author), { protocol: 2, weather: { wind: [1, 'NW'] } })
-    const decoded = decodeEntry(envelope)
+    const decoded = decodeAndVerifyEntry(envelope)
     assert.ok(decoded.ok)
     assert.deepEqual(decoded.value.body, makeRecord(author))
     assert.deepEqual(decoded.value.envelope, envelope)
@@ -152,7 +152,7 @@ describe('an entry', () => {
   it('is accepted with an extension that is too long or no text, which then counts as absent', () => {
     const field = { name: 'names', bytesMax: 100 }
     const read = (names: unknown) => {
-      const decoded = decodeEntry(altered(makeRecord(author), { names }))
+      const decoded = decodeAndVerifyEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
       return readLegacyContainerList(recordUnlessTombstone(decoded.value), field)
     }
@@ -162,7 +162,7 @@ describe('an entry', () => {
 
   it('reads a bounded number of extensions', () => {
     const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
-    const decoded = decodeEntry(altered(makeRecord(author), Object.fromEntries(many)))
+    const decoded = decodeAndVerifyEntry(altered(makeRecord(author), Object.fromEntries(many)))
     assert.deepEqual(
       decoded.ok && recordUnlessTombstone(decoded.value)?.extensions,
       many.slice(0, recordLimits.extensions),
@@ -171,7 +171,7 @@ describe('an entry', () => {
 
   it('keeps what a newer version appends to a claim', () => {
     const claims = [['172.16.4.0/22', 0, true, false, 1_000, 'more', 7]]
-    const decoded = decodeEntry(altered(makeRecord(author), { claims }))
+    const decoded = decodeAndVerifyEntry(altered(makeRecord(author), { claims }))
     assert.ok(decoded.ok && decoded.value.body.kind === 'record')
     assert.equal(decoded.value.body.claims[0]?.prefix.text, '172.16.4.0/22')
   })
@@ -181,7 +181,7 @@ describe('an entry', () => {
   })
 
   it("belongs to its key's node, even if its record names another origin", () => {
-    const decoded = decodeEntry(altered(makeRecord(author), { origin: stranger.id }))
+    const decoded = decodeAndVerifyEntry(altered(makeRecord(author), { origin: stranger.id }))
     assert.ok(decoded.ok)
     assert.equal(decoded.value.body.origin, author.id)
   })
@@ -207,13 +207,13 @@ describe('a decoder', () => {
   it('verifies an entry once, and never confuses a different one with it', () => {
     const verified = new VerifiedEntryCache()
     const { envelope } = author.signer(makeRecord(author))
-    const first = decodeEntry(envelope, verified)
-    const again = decodeEntry(new Uint8Array(envelope), verified)
+    const first = decodeAndVerifyEntry(envelope, verified)
+    const again = decodeAndVerifyEntry(new Uint8Array(envelope), verified)
     assert.ok(first.ok && again.ok && again.value === first.value)
     for (let at = 0; at < envelope.length; at += 1) {
       const changed = new Uint8Array(envelope)
       changed[at] = (changed[at] ?? 0) ^ 1
-      assert.ok(!decodeEntry(changed, verified).ok, `byte ${at}`)
+      assert.ok(!decodeAndVerifyEntry(changed, verified).ok, `byte ${at}`)
     }
   })
 
@@ -254,7 +254,11 @@ describe('a decoder', () => {
       { name: 'n'.repeat(recordLimits.nameLength + 1) },
       { addresses: [...addresses, longestAddress] },
       { addresses: [`${longestAddress}0`] },
-      { extras: Array.from({ length: recordLimits.extras + 1 }, () => prefixOf('10.0.0.0/8')) },
+      {
+        extras: Array.from({ length: recordLimits.extras + 1 }, () =>
+          parsePrefixOrThrow('10.0.0.0/8'),
+        ),
+      },
       { nextHops: [author.nextHop, stranger.nextHop] },
     ]) {
       assert.equal(codeOf(author.signer(makeRecord(author, more)).envelope), 'malformed')
@@ -316,9 +320,12 @@ describe('a decoder', () => {
     const { publicKey } = author.keys
     const { payload } = decodeEnvelope(author.signer(makeRecord(author)).envelope)
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
-    assert.equal(decodeEntry(forgery, verified).ok, false)
+    assert.equal(decodeAndVerifyEntry(forgery, verified).ok, false)
     assert.notEqual(verified.signerFor(publicKey), verified.signerFor(publicKey))
-    assert.equal(decodeEntry(author.signer(makeRecord(author)).envelope, verified).ok, true)
+    assert.equal(
+      decodeAndVerifyEntry(author.signer(makeRecord(author)).envelope, verified).ok,
+      true,
+    )
     assert.equal(verified.signerFor(publicKey), verified.signerFor(publicKey))
   })
 
@@ -336,12 +343,12 @@ describe('a decoder', () => {
     const { payload } = decodeEnvelope(envelope)
     const { publicKey } = author.keys
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
-    const refused = decodeEntry(forgery, verified, limit(false))
+    const refused = decodeAndVerifyEntry(forgery, verified, limit(false))
     assert.equal(refused.ok ? 'ok' : refused.code, 'overdrawn')
-    const forged = decodeEntry(forgery, verified, limit(true))
+    const forged = decodeAndVerifyEntry(forgery, verified, limit(true))
     assert.equal(forged.ok ? 'ok' : forged.code, 'forged')
-    assert.equal(decodeEntry(envelope, verified, limit(true)).ok, true)
-    assert.equal(decodeEntry(envelope, verified, limit(false)).ok, true)
+    assert.equal(decodeAndVerifyEntry(envelope, verified, limit(true)).ok, true)
+    assert.equal(decodeAndVerifyEntry(envelope, verified, limit(false)).ok, true)
     assert.deepEqual(reported, ['asked', 'asked', 'forged', 'asked'])
   })
 
@@ -350,11 +357,11 @@ describe('a decoder', () => {
     for (const body of [makeRecord(author), makeTombstone(makeRecord(author))]) {
       for (const field of Object.keys(fieldsOf(body))) {
         for (const value of strange) {
-          const decoded = decodeEntry(altered(body, { [field]: value }))
+          const decoded = decodeAndVerifyEntry(altered(body, { [field]: value }))
           if (!decoded.ok) continue
           // If it is accepted, it must be a valid value of that type.
           assert.deepEqual(
-            decodeEntry(signedEnvelope(author, encodeEntryBody(decoded.value.body))).ok,
+            decodeAndVerifyEntry(signedEnvelope(author, encodeEntryBody(decoded.value.body))).ok,
             true,
           )
         }
@@ -384,14 +391,14 @@ describe('a decoder', () => {
       assert.notEqual(codeOf(signedEnvelope(author, extended.pack(value))), 'ok')
       const fields = { ...fieldsOf(makeRecord(author)), name: value }
       assert.equal(codeOf(signedEnvelope(author, extended.pack(fields))), 'malformed')
-      assert.ok(!decodeMessage(extended.pack(value)).ok)
-      assert.ok(!decodeMessage(extended.pack(['probe', value])).ok)
+      assert.ok(!decodeSyncMessage(extended.pack(value)).ok)
+      assert.ok(!decodeSyncMessage(extended.pack(['probe', value])).ok)
     }
     // Record definitions, and an unused type byte.
     for (const bytes of [[0xd4, 0x72, 0x40, 0x90], [0xc1], [0xc7, 0, 0x72], [0xd9, 0xff]]) {
       assert.equal(codeOf(signedEnvelope(author, new Uint8Array(bytes))), 'malformed')
       assert.equal(codeOf(new Uint8Array(bytes)), 'malformed')
-      assert.ok(!decodeMessage(new Uint8Array(bytes)).ok)
+      assert.ok(!decodeSyncMessage(new Uint8Array(bytes)).ok)
     }
   })
 
@@ -406,7 +413,7 @@ describe('a decoder', () => {
       const nested = new Uint8Array(depth + 1).fill(0x91)
       nested[depth] = 0xc0
       assert.equal(codeOf(nested), 'malformed')
-      assert.ok(!decodeMessage(nested).ok)
+      assert.ok(!decodeSyncMessage(nested).ok)
       assert.notEqual(codeOf(signedEnvelope(author, nested.subarray(0, 16_000))), 'ok')
     }
   })
@@ -417,15 +424,15 @@ describe('a decoder', () => {
     ]) {
       const bytes = new Uint8Array([type, 0xff, 0xff, 0xff, 0xff])
       assert.equal(codeOf(bytes), 'malformed')
-      assert.ok(!decodeMessage(bytes).ok)
+      assert.ok(!decodeSyncMessage(bytes).ok)
     }
   })
 
   it('never throws, whatever bytes it is given', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
-        assert.ok(!decodeEntry(bytes).ok)
-        decodeMessage(bytes)
+        assert.ok(!decodeAndVerifyEntry(bytes).ok)
+        decodeSyncMessage(bytes)
       }),
       { numRuns: 2_000 },
     )
@@ -437,9 +444,9 @@ describe('a decoder', () => {
       fc.property(anySignedEntry, damage, fc.nat(), ({ envelope }, changes, cut) => {
         const damaged = new Uint8Array(envelope)
         for (const [at, value] of changes) damaged[at % damaged.length] = value
-        if (Buffer.compare(damaged, envelope) !== 0) assert.ok(!decodeEntry(damaged).ok)
-        assert.ok(!decodeEntry(envelope.subarray(0, cut % envelope.length)).ok)
-        assert.ok(!decodeEntry(new Uint8Array([...envelope, 0xc0])).ok)
+        if (Buffer.compare(damaged, envelope) !== 0) assert.ok(!decodeAndVerifyEntry(damaged).ok)
+        assert.ok(!decodeAndVerifyEntry(envelope.subarray(0, cut % envelope.length)).ok)
+        assert.ok(!decodeAndVerifyEntry(new Uint8Array([...envelope, 0xc0])).ok)
       }),
       { numRuns: 500 },
     )
@@ -450,7 +457,10 @@ describe('a message', () => {
   it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(anySyncMessage, (original) => {
-        assert.deepEqual(decodeMessage(encodeMessage(original)), { ok: true, value: original })
+        assert.deepEqual(decodeSyncMessage(encodeSyncMessage(original)), {
+          ok: true,
+          value: original,
+        })
       }),
     )
   })
@@ -458,10 +468,10 @@ describe('a message', () => {
   it('never throws when it was damaged', () => {
     fc.assert(
       fc.property(anySyncMessage, fc.nat(), fc.nat(255), (original, at, value) => {
-        const packed = encodeMessage(original)
+        const packed = encodeSyncMessage(original)
         packed[at % packed.length] = value
-        decodeMessage(packed)
-        decodeMessage(packed.subarray(0, at % packed.length))
+        decodeSyncMessage(packed)
+        decodeSyncMessage(packed.subarray(0, at % packed.length))
       }),
       { numRuns: 500 },
     )
@@ -478,7 +488,7 @@ describe('a message', () => {
       [],
       true,
     ])
-    const decoded = decodeMessage(packed)
+    const decoded = decodeSyncMessage(packed)
     assert.ok(decoded.ok && decoded.value.type === 'delta')
     assert.deepEqual(
       decoded.value.carried.map(({ entry }) => entry.hash),
@@ -487,7 +497,7 @@ describe('a message', () => {
   })
 
   it('of an unknown type is unsupported', () => {
-    const decoded = decodeMessage(packr.pack(['gossip', 1, 2]))
+    const decoded = decodeSyncMessage(packr.pack(['gossip', 1, 2]))
     assert.equal(decoded.ok ? '' : decoded.code, 'unsupported')
   })
 
@@ -501,10 +511,10 @@ describe('a message', () => {
       ['probe', 'x'.repeat(65)],
       ['buckets', 'x', Array.from({ length: syncLimits.buckets + 1 }, () => 'x')],
     ]) {
-      assert.equal(decodeMessage(packr.pack(fields)).ok, false, String(fields[0]))
+      assert.equal(decodeSyncMessage(packr.pack(fields)).ok, false, String(fields[0]))
     }
     const long = packr.pack(['probe', 'x', 'y'.repeat(syncLimits.messageBytes)])
-    assert.equal(decodeMessage(long).ok, false)
+    assert.equal(decodeSyncMessage(long).ok, false)
   })
 })
 

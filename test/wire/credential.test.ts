@@ -30,7 +30,7 @@ import {
   verifyTestCredential,
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
-import { prefixOf, testClusterName, testNode } from '../core/fixtures.ts'
+import { parsePrefixOrThrow, testClusterName, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 import { signedEnvelope } from './signed.ts'
 
@@ -77,15 +77,18 @@ describe('a certificate', () => {
 
   it('fits with all that it may contain', () => {
     const announce = Array.from({ length: 32 }, (_, index) =>
-      prefixOf(`fd00:1111:2222:3333:4444:5555:6666:${(4096 + index).toString(16)}/128`),
+      parsePrefixOrThrow(`fd00:1111:2222:3333:4444:5555:6666:${(4096 + index).toString(16)}/128`),
     )
-    const pinned = [prefixOf('172.16.252.0/22'), prefixOf('fd00:1111:2222:3333::/64')]
+    const pinned = [
+      parsePrefixOrThrow('172.16.252.0/22'),
+      parsePrefixOrThrow('fd00:1111:2222:3333::/64'),
+    ]
     const bytes = certificateFor(a, { name: 'n'.repeat(64), announce, pinned, notAfterMs: 2 ** 50 })
     assert.equal(certificateIn(bytes).announce.length, 32)
   })
 
   it('with any bit changed is invalid', () => {
-    const bytes = certificateFor(a, { pinned: [prefixOf('172.16.4.0/22')] })
+    const bytes = certificateFor(a, { pinned: [parsePrefixOrThrow('172.16.4.0/22')] })
     for (let index = 0; index < bytes.length; index += 1) {
       const copy = new Uint8Array(bytes)
       copy[index] = (copy[index] ?? 0) ^ (1 << (index % 8))
@@ -147,7 +150,7 @@ describe('a certificate', () => {
   })
 
   it('pins at most one subnet of each family', () => {
-    const pinned = [prefixOf('172.16.4.0/22'), prefixOf('172.16.8.0/22')]
+    const pinned = [parsePrefixOrThrow('172.16.4.0/22'), parsePrefixOrThrow('172.16.8.0/22')]
     assert.equal(verifyTestCredential(certificateFor(a, { pinned })), 'malformed')
   })
 })

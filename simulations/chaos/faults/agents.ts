@@ -6,7 +6,7 @@ import { connect, type Socket } from 'node:net'
 import { availableParallelism } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { poll } from '../../lab/poll.ts'
-import { descriptorCount } from '../../lab/processes.ts'
+import { countOpenFileDescriptors } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
@@ -193,11 +193,11 @@ export const limitAgentMemory: FaultInjector = async ({ cluster, host }) => {
 
 export const limitOpenFiles: FaultInjector = async ({ host }) => {
   const pid = await runningAgentPid(host)
-  const open = descriptorCount(pid)
+  const open = countOpenFileDescriptors(pid)
   const before = await readOpenFileLimit(pid)
   await setOpenFileLimit(pid, open)
   const sockets = await exhaustDescriptors(host)
-  const left = open - descriptorCount(pid)
+  const left = open - countOpenFileDescriptors(pid)
   return async () => {
     for (const socket of sockets) socket.destroy()
     await setOpenFileLimit(pid, before).catch(() => undefined)

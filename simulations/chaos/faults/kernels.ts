@@ -18,7 +18,7 @@ export const deleteRoutes: FaultInjector = async ({ host }) => {
   return async () => ({ what: 'routes deleted', count })
 }
 
-export const flushRoutes: FaultInjector = async ({ host }) => {
+export const flushRoutesInsidePool: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip(`route flush root ${chaosAddressPool} proto 83`)
   return async () => ({ what: 'routes flushed', count })

@@ -22,7 +22,7 @@ export const announcePrefixesRepeatedly: FaultInjector = async ({ host }) => {
 }
 
 /** Asks another host's agent to evict this host's node. The agent must refuse, because the node is still running. */
-export const evictRunningNode: FaultInjector = async ({ cluster, host }) => {
+export const tryToEvictRunningNode: FaultInjector = async ({ cluster, host }) => {
   const other = cluster.hosts[(host.number + 1) % cluster.hosts.length]
   if (!other) throw new FaultNotApplicable('there is no other host')
   const { node } = await host.callApi('Status', {}, callTimeoutMs).catch(throwAgentUnresponsive)
@@ -43,7 +43,7 @@ export const evictRunningNode: FaultInjector = async ({ cluster, host }) => {
 /** A non-default metric, which forces the agent to rewrite every route. */
 const nonDefaultMetric = 77
 
-export const changeSettings: FaultInjector = async ({ cluster, host }) => {
+export const changeRouteMetricSetting: FaultInjector = async ({ cluster, host }) => {
   await cluster.change(host, { environment: { STARLING_METRIC: `${nonDefaultMetric}` } })
   await host.waitForConvergence()
   const changed = (await host.routes()).filter(({ metric }) => metric === nonDefaultMetric)
@@ -57,7 +57,7 @@ export const changeSettings: FaultInjector = async ({ cluster, host }) => {
  * Tells the agent to remove its routes from the kernel. The agent does not reinstall them until the repair requests a
  * resync.
  */
-export const purgeRoutes: FaultInjector = async ({ host }) => {
+export const askAgentToPurgeRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.callApi('Purge', {}, callTimeoutMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length

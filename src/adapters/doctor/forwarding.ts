@@ -5,10 +5,14 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
-import { type RulesetReader, readBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
 import {
-  type IptablesVariant,
-  readIptablesVariants,
+  type RulesetReader,
+  readForeignBaseChains,
+  readNftBaseChains,
+} from '../firewall/forwarded.ts'
+import {
+  dumpIptablesVariants,
+  type IptablesVariantDump,
   tablesManagedByIptables,
 } from '../firewall/iptables-variants.ts'
 import {
@@ -40,7 +44,7 @@ export interface ContainerPoolsAndInterfaces {
 
 /** Evaluates sample container packets against the nftables chains that iptables does not manage. */
 export async function evaluateForwardChains(
-  iptables: HostFact<readonly IptablesVariant[]>,
+  iptables: HostFact<readonly IptablesVariantDump[]>,
   network: ContainerPoolsAndInterfaces,
   ownTables: readonly NftTableDefinition[],
 ): Promise<HostFact<readonly ForwardingChain[]>> {
@@ -79,7 +83,7 @@ export async function evaluateForwardChains(
  * Returns the address families in which starling has turned the host into an open router: it enabled forwarding, and no
  * firewall rule restricts it.
  */
-export async function findUnrestrictedForwarding(
+export async function findFamiliesWithOpenForwarding(
   ownTables: readonly NftTableDefinition[],
 ): Promise<Family[]> {
   const unrestricted: Family[] = []
@@ -88,9 +92,12 @@ export async function findUnrestrictedForwarding(
     const to = address(family, sampleAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
     // Skip this address family if its firewall rules cannot be read. Other `doctor` checks report that failure.
-    const chains = await readBaseChains(family, ownTables, listRules, isOnForwardingPath).catch(
-      () => undefined,
-    )
+    const chains = await readForeignBaseChains(
+      family,
+      ownTables,
+      listRules,
+      isOnForwardingPath,
+    ).catch(() => undefined)
     if (chains && evaluateChains(chains, packet).verdict === 'pass') unrestricted.push(family)
   }
   return unrestricted
@@ -122,9 +129,9 @@ export function makeSamplePacketsForPool(
  * Reads the rules of all iptables variants for both families. The result is unknown if any variant is unreadable or
  * none is installed.
  */
-export async function readIptables(): Promise<HostFact<readonly IptablesVariant[]>> {
+export async function readIptables(): Promise<HostFact<readonly IptablesVariantDump[]>> {
   try {
-    const all = await Promise.all(([4, 6] as const).map((family) => readIptablesVariants(family)))
+    const all = await Promise.all(([4, 6] as const).map((family) => dumpIptablesVariants(family)))
     const unread = all.find((each) => each.readError !== undefined)?.readError
     const found = all.flatMap((each) => each.found)
     if (unread === undefined && found.length > 0) return knownFact(found)

@@ -4,7 +4,7 @@ import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.
 import type { IptablesTable as Filter } from './iptables-variants.ts'
 import {
   hasDockerChains,
-  hasExemptionChain,
+  hasStarlingPassChain,
   rulesAcceptingBridgeTraffic,
 } from './transit/pass-chain.ts'
 
@@ -43,7 +43,7 @@ export function scriptToAddAcceptRules(
   { bridge, relay, pools }: RulesToAcceptForwardedTraffic,
 ): string {
   const { chain, jump } = ours
-  const hasDockersPolicy = hasDockerChains(filter) || hasExemptionChain(filter)
+  const hasDockersPolicy = hasDockerChains(filter) || hasStarlingPassChain(filter)
   const accepts = rulesAcceptingBridgeTraffic(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = chooseParentChains(filter, ours).map((parent) => {

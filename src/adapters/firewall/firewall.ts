@@ -5,7 +5,7 @@
 
 import type {
   DesiredForwardPolicy,
-  FirewallRequest,
+  FirewallReconcileRequest,
   FirewallSurveyRequest,
   ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
@@ -154,7 +154,7 @@ export function createFirewall({
     if (forwardPolicy.hasChain) await catchUp()
     return {}
   }
-  const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
+  const remove = async ({ resource, table }: FirewallReconcileRequest): Promise<Outcome> => {
     // List the agent's tables and rules in the kernel. Concurrent removals share the listing, so nft runs only once.
     listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
       listing = undefined
@@ -170,7 +170,7 @@ export function createFirewall({
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
   const apply = async (
-    request: Exclude<FirewallRequest, { resource: 'survey' | 'transit' }>,
+    request: Exclude<FirewallReconcileRequest, { resource: 'survey' | 'transit' }>,
   ): Promise<Outcome> => {
     if (!request.desired) return remove(request)
     writtenResources.add(request.resource)

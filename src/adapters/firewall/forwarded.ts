@@ -7,7 +7,7 @@ import type { Family } from '../../core/ip/address.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { parseIptablesChains } from './iptables-chains.ts'
-import { readIptablesVariants, tablesManagedByIptables } from './iptables-variants.ts'
+import { dumpIptablesVariants, tablesManagedByIptables } from './iptables-variants.ts'
 import {
   type IptablesTableNames,
   type NftBaseChain,
@@ -37,7 +37,8 @@ export async function evaluateForwardedPacket(
 ): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
   const chains =
-    pendingReads.get(family) ?? readBaseChains(family, ownTables, readRuleset, isOnForwardingPath)
+    pendingReads.get(family) ??
+    readForeignBaseChains(family, ownTables, readRuleset, isOnForwardingPath)
   pendingReads.set(family, chains)
   try {
     const { isOpenable, ...evaluated } = evaluateChains(await chains, packet)
@@ -56,13 +57,13 @@ export type RulesetReader = (commandLine: readonly [string, ...string[]]) => Pro
 /**
  * Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError on failure.
  */
-export async function readBaseChains(
+export async function readForeignBaseChains(
   family: Family,
   ownTables: readonly NftTableDefinition[],
   read: RulesetReader,
   isWanted: typeof isOnForwardingPath = () => true,
 ): Promise<readonly BaseChain[]> {
-  const { found, readError } = await readIptablesVariants(family, { read })
+  const { found, readError } = await dumpIptablesVariants(family, { read })
   if (readError !== undefined) throw new ProgramError(readError, true)
   const chains = [
     ...found.flatMap(({ saveOutput }) => parseIptablesChains(saveOutput, isWanted)),

@@ -4,7 +4,7 @@ import type { Family } from '../../core/ip/address.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { maxRulesetDumpLength, type RulesetReader, readBaseChains } from './forwarded.ts'
+import { maxRulesetDumpLength, type RulesetReader, readForeignBaseChains } from './forwarded.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { isStarlingTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
@@ -86,7 +86,7 @@ export class HostFirewallRulesCache {
    */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
-      const chains = await readBaseChains(family, this.#ownTables, this.#readCached).catch(
+      const chains = await readForeignBaseChains(family, this.#ownTables, this.#readCached).catch(
         catchProgramError,
       )
       this.#chains.set(family, chains instanceof ProgramError ? undefined : chains)

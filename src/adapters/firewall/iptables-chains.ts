@@ -8,7 +8,7 @@ import {
   type FirewallFlow,
   type FirewallRule,
   isOnForwardingPath,
-  matchesAddrtype,
+  matchesKernelAddressType,
   matchesRuleAddress,
   type RuleAction,
   threeValuedAnd,
@@ -34,7 +34,7 @@ const builtInChains = [
  * True if this nftables base chain is an iptables built-in chain. iptables ignores other base chains, even in its own
  * tables.
  */
-export const isIptablesChain = (chain: {
+export const isBuiltInIptablesChain = (chain: {
   readonly table: string
   readonly name: string
   readonly hook: string
@@ -168,7 +168,9 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
           value
             .toLowerCase()
             .split(',')
-            .map((type) => matchesAddrtype(flow, option === '--src-type' ? 'from' : 'to', type)),
+            .map((type) =>
+              matchesKernelAddressType(flow, option === '--src-type' ? 'from' : 'to', type),
+            ),
         )
     case '--tcp-flags':
       // In `--tcp-flags MASK SET`, `value` is MASK and `second` is SET. Match them against a connection's first

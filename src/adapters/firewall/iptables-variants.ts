@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import type { Family } from '../../core/ip/address.ts'
 import { ignoreMissingProgram, runProgram } from './program.ts'
 
-export interface IptablesVariant {
+export interface IptablesVariantDump {
   readonly family: Family
   /** `iptables-nft`, `ip6tables-legacy` and so on. */
   readonly program: string
@@ -31,15 +31,15 @@ export function parseIptablesTable(saveOutput: string, name: string): IptablesTa
   return { chains: new Map(chains), rules: new Map(texts) }
 }
 
-export interface IptablesVariants {
-  readonly found: readonly IptablesVariant[]
+export interface IptablesVariantDumps {
+  readonly found: readonly IptablesVariantDump[]
   /** An error message if the kernel has rules that no installed program can list. Undefined if all rules were read. */
   readonly readError: string | undefined
 }
 
 /** Returns the nftables tables that appear in the `iptables-save` output, named as in nft, such as `ip filter`. */
 export const tablesManagedByIptables = (
-  variants: readonly IptablesVariant[],
+  variants: readonly IptablesVariantDump[],
 ): ReadonlySet<string> =>
   new Set(
     variants
@@ -55,7 +55,7 @@ export const tablesManagedByIptables = (
  * Reads the rules of each installed iptables variant. Skips the legacy variant unless its tables are loaded, because
  * running it would load them. Rejects with a ProgramError on failure.
  */
-export async function readIptablesVariants(
+export async function dumpIptablesVariants(
   family: Family,
   {
     table,
@@ -66,9 +66,9 @@ export async function readIptablesVariants(
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly readLoadedTables?: (family: Family) => Promise<readonly string[]>
   } = {},
-): Promise<IptablesVariants> {
+): Promise<IptablesVariantDumps> {
   const plain = family === 4 ? 'iptables' : 'ip6tables'
-  const found: IptablesVariant[] = []
+  const found: IptablesVariantDump[] = []
   const add = async (program: string): Promise<boolean> => {
     const words = [`${program}-save`, ...(table ? ['-t', table] : [])] as const
     const saveOutput = await read(words).catch(ignoreMissingProgram)

@@ -5,9 +5,9 @@ import { iptablesChainOfAgent } from './filter.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { nameOfAcceptChain } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
-import { ignoreMissingProgram, tryRunProgram } from './program.ts'
+import { ignoreMissingProgram, runProgramAllowingNonzeroExit } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
-import { exemptionChainName } from './transit/pass-chain.ts'
+import { starlingPassChainName } from './transit/pass-chain.ts'
 import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface LeftoverFirewallRules {
@@ -38,7 +38,7 @@ export async function findFirewallLeftovers(
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
-    lines?.has(`chain ${exemptionChainName(name)} {`) || didAgentSetIpv6DropPolicy()
+    lines?.has(`chain ${starlingPassChainName(name)} {`) || didAgentSetIpv6DropPolicy()
   const hasAny = mayHaveAcceptRules || hasForwardPolicy || tables.length > 0
   return { mayHaveAcceptRules, hasTable, filtersBridge, hasAny }
 }
@@ -70,6 +70,8 @@ async function isLegacyFilterLoaded(): Promise<boolean> {
  * fast even for a large firewall.
  */
 async function listChains(): Promise<ReadonlySet<string> | undefined> {
-  const listed = await tryRunProgram(['nft', 'list', 'chains']).catch(ignoreMissingProgram)
+  const listed = await runProgramAllowingNonzeroExit(['nft', 'list', 'chains']).catch(
+    ignoreMissingProgram,
+  )
   return listed && new Set(listed.stdout.split('\n').map((line) => line.trim()))
 }

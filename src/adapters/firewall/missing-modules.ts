@@ -8,7 +8,7 @@ import { release } from 'node:os'
 import { flattenTableParts } from '../../core/kernel/tables/parts.ts'
 import type { NftTableContents } from '../../core/kernel/tables/table.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
-import { tryRunProgram } from './program.ts'
+import { runProgramAllowingNonzeroExit } from './program.ts'
 
 interface Probe {
   /** Matches the text of nftables rules that need the kernel module being probed. */
@@ -84,7 +84,9 @@ async function isRejectedByKernel({
   chainBody,
 }: Omit<Probe, 'rulePattern'>): Promise<boolean> {
   const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chainBody && `${chainBody};`} }; }`
-  const outcome = await tryRunProgram(['nft', '--check', script]).catch(() => undefined)
+  const outcome = await runProgramAllowingNonzeroExit(['nft', '--check', script]).catch(
+    () => undefined,
+  )
   return outcome?.exitCode !== 0 && missingFeaturePattern.test(outcome?.stderr ?? '')
 }
 

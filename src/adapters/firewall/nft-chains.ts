@@ -2,7 +2,7 @@
 
 import type { Family } from '../../core/ip/address.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
-import { isIptablesChain } from './iptables-chains.ts'
+import { isBuiltInIptablesChain } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
 import {
   type BaseChain,
@@ -12,7 +12,7 @@ import {
   type FirewallFlow,
   type FirewallRule,
   isOnForwardingPath,
-  matchesAddrtype,
+  matchesKernelAddressType,
   matchesRuleAddress,
   type NetfilterHook,
   netfilterHooks,
@@ -132,7 +132,7 @@ function parseBaseChainInfo(
   const table = `${chain.table}`
   const name = `${chain.name}`
   const base = { family, table, name, hook, priority: Number(chain.prio) }
-  return iptablesTables.has(`${family} ${table}`) && isIptablesChain(base) ? undefined : base
+  return iptablesTables.has(`${family} ${table}`) && isBuiltInIptablesChain(base) ? undefined : base
 }
 
 /** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */
@@ -220,7 +220,7 @@ function matchesFibType(
 ): boolean | undefined {
   const field = String(flags)
   if (result !== 'type' || !/^[sd]addr$/.test(field) || !isLiteral(value)) return undefined
-  return matchesAddrtype(packet, field === 'saddr' ? 'from' : 'to', value)
+  return matchesKernelAddressType(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
 function matchesValue(

@@ -19,7 +19,12 @@ import {
   tablesWithChain,
 } from './nft-chains.ts'
 import { isStarlingTable } from './own-tables.ts'
-import { type FirewallCommandRunner, ProgramError, runProgram, tryRunProgram } from './program.ts'
+import {
+  type FirewallCommandRunner,
+  ProgramError,
+  runProgram,
+  runProgramAllowingNonzeroExit,
+} from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
 export const nameOfAcceptChain = (name: string): string => `${name}-opening`
@@ -249,7 +254,12 @@ const qualifiedTableNames = (
  * iptables calls would hit the same error, and it is reported there.
  */
 async function listChains(): Promise<string> {
-  const { exitCode, stdout } = await tryRunProgram(['nft', '--json', 'list', 'chains'])
+  const { exitCode, stdout } = await runProgramAllowingNonzeroExit([
+    'nft',
+    '--json',
+    'list',
+    'chains',
+  ])
   return exitCode === 0 ? stdout : '{}'
 }
 

@@ -15,9 +15,9 @@ import {
   scriptToRemoveAcceptRules,
 } from './filter.ts'
 import {
-  type IptablesVariant,
+  dumpIptablesVariants,
+  type IptablesVariantDump,
   parseIptablesTable,
-  readIptablesVariants,
   tablesManagedByIptables,
 } from './iptables-variants.ts'
 import { NftAcceptRuleInstaller } from './nft-opening.ts'
@@ -108,5 +108,5 @@ export class AcceptRuleInstaller {
 }
 
 /** Returns the `filter` table of each iptables variant (legacy or nft) in use. */
-const readFilterVariants = async (family: 4 | 6): Promise<readonly IptablesVariant[]> =>
-  (await readIptablesVariants(family, { table: 'filter' })).found
+const readFilterVariants = async (family: 4 | 6): Promise<readonly IptablesVariantDump[]> =>
+  (await dumpIptablesVariants(family, { table: 'filter' })).found

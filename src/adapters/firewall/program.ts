@@ -25,7 +25,7 @@ export class ProgramExitError extends ProgramError {}
  * Runs a program and resolves regardless of its exit code. Rejects with a ProgramError if it cannot start, crashes,
  * times out or prints too much.
  */
-export async function tryRunProgram(
+export async function runProgramAllowingNonzeroExit(
   commandLine: CommandLine,
   input = '',
   outputLengthMax = Number.POSITIVE_INFINITY,
@@ -115,7 +115,7 @@ export async function runProgram(
   input = '',
   outputLengthMax?: number,
 ): Promise<string> {
-  const outcome = await tryRunProgram(commandLine, input, outputLengthMax)
+  const outcome = await runProgramAllowingNonzeroExit(commandLine, input, outputLengthMax)
   if (outcome.exitCode === 0) return outcome.stdout
   const message = `${commandLine.join(' ')}: ${firstErrorLine(outcome)}`
   // An exit code above 128 is how a shell reports that the program was killed by a signal.

@@ -5,7 +5,7 @@
 
 import type { NftTableObjects } from '../../core/kernel/tables/table.ts'
 import { diffByIdentity } from '../../core/step/difference.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 
 type TableSet = NftTableObjects['sets'][number]
 
@@ -27,7 +27,7 @@ export function scriptToRewriteTableInPlace(
 ): string {
   const known = new Map(intact.map((set) => [set.name, set]))
   const same = new Set(
-    contents.sets.filter((set) => kindOf(set) === 'set' && isEqual(set, known.get(set.name))),
+    contents.sets.filter((set) => kindOf(set) === 'set' && isDeepEqual(set, known.get(set.name))),
   )
   const unwritten = contents.sets.map((set) => (same.has(set) ? { ...set, elements: [] } : set))
   const found = [...listing.matchAll(/^\t(chain|set|map) (\S+) \{$/gm)]

@@ -17,7 +17,7 @@ import {
   ignoreMissingProgram,
   ProgramExitError,
   runProgram,
-  tryRunProgram,
+  runProgramAllowingNonzeroExit,
 } from './program.ts'
 import {
   scriptToApplyTableDiff,
@@ -161,7 +161,13 @@ export class ManagedNftTable {
     const listings = sets
       .filter(({ type, elements }) => type.endsWith('; counter') && elements.length > 0)
       .map(async ({ name }) => {
-        const { stdout } = await tryRunProgram(['nft', 'list', 'set', ...table, name])
+        const { stdout } = await runProgramAllowingNonzeroExit([
+          'nft',
+          'list',
+          'set',
+          ...table,
+          name,
+        ])
         return [name, stdout] as const
       })
     return new Map(await Promise.all(listings))
@@ -227,7 +233,13 @@ async function listObjects(table: string): Promise<string | undefined> {
  * other error, rejects with a ProgramError.
  */
 async function listTable(table: string): Promise<string | undefined> {
-  const outcome = await tryRunProgram(['nft', '-st', 'list', 'table', ...table.split(' ')])
+  const outcome = await runProgramAllowingNonzeroExit([
+    'nft',
+    '-st',
+    'list',
+    'table',
+    ...table.split(' '),
+  ])
   if (outcome.exitCode === 0) return outcome.stdout
   if (outcome.stderr.includes('No such file or directory')) return undefined
   throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)

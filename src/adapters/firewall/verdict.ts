@@ -207,7 +207,7 @@ export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string
  * Whether the flow's source or destination (`end`) has the kernel address type `type`, such as `local` or `broadcast`.
  * Undefined if unknown.
  */
-export function matchesAddrtype(
+export function matchesKernelAddressType(
   { destinationKind }: FirewallFlow,
   end: 'from' | 'to',
   type: string,

@@ -39,7 +39,7 @@ const createAtomicWriter =
   }
 
 /** Creates or replaces a file atomically. A program that has the old file open is not affected. */
-export const replaceFile: AtomicWriter = createAtomicWriter(rename)
+export const replaceFileAtomically: AtomicWriter = createAtomicWriter(rename)
 
 /** Creates a file atomically. Rejects with EEXIST if it already exists. */
-export const createFile: AtomicWriter = createAtomicWriter(link)
+export const createNewFileAtomically: AtomicWriter = createAtomicWriter(link)

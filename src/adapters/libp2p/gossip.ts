@@ -17,7 +17,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import { decodeEntry } from '../../wire/codec.ts'
+import { decodeAndVerifyEntry } from '../../wire/codec.ts'
 import type { RateLimitOnSignatureChecks, VerifiedEntryCache } from '../../wire/verified.ts'
 import type { InboundMessageQueue } from './inbox.ts'
 import { enableConcurrentStreamOpening } from './internals/gossip-streams.ts'
@@ -25,7 +25,7 @@ import { enableConcurrentStreamOpening } from './internals/gossip-streams.ts'
 /** The gossipsub protocol id that all agents of this version support. */
 export const gossipProtocol = multicodec
 
-export const gossipService =
+export const createGossipsubFactory =
   (topic: string) =>
   (components: Parameters<ReturnType<typeof gossipsub>>[0]): GossipSub => {
     const router = configureGossipsub(topic)(components)
@@ -65,7 +65,7 @@ const configureGossipsub = (topic: string) =>
     allowedTopics: [topic],
     // Size limit for one gossipsub RPC (a batch of messages). A batch for a lagging peer may hold hundreds of
     // messages. If a peer exceeds the limit, gossipsub drops the peer and `PeerLinks` closes the connection. The size
-    // of each message is limited separately, in `decodeEntry`.
+    // of each message is limited separately, in `decodeAndVerifyEntry`.
     maxInboundDataLength: 4 * 2 ** 20,
     // If a peer reads so slowly that this buffer fills up, it loses its gossip stream and `PeerLinks` closes the
     // connection.
@@ -219,7 +219,7 @@ export class GossipChannel {
 
   #validate(from: NodeId, data: Uint8Array, settle: PendingValidation['settle']): void {
     this.#expire()
-    const decoded = decodeEntry(data, this.#deps.verified, this.#deps.rateLimiterFor(from))
+    const decoded = decodeAndVerifyEntry(data, this.#deps.verified, this.#deps.rateLimiterFor(from))
     if (!decoded.ok) {
       return settle(
         decoded.code === 'unsupported' || decoded.code === 'overdrawn' ? 'ignore' : 'reject',

@@ -11,12 +11,12 @@ import { createHandshakeTimeoutSetter } from './internals/handshake-timeout.ts'
  * The usual handshake timeout, and the most that it can grow to under CPU starvation. A handshake normally takes tens
  * of ms, but can take seconds if a whole cluster starts on two cores.
  */
-export const handshakeTimeoutMs = { usual: 5_000, max: 25_000 } as const
+export const handshakeTimeoutRangeMs = { usual: 5_000, max: 25_000 } as const
 /** CPU starvation is considered over once it has not been observed for this long. */
 const starvationQuietPeriodMs = 30_000
 
 export class AdaptiveHandshakeTimeout {
-  currentMs: Millis = handshakeTimeoutMs.usual
+  currentMs: Millis = handshakeTimeoutRangeMs.usual
   readonly #clock: Clock
   readonly #setTimeout: (timeoutMs: Millis) => void
   #starvedSince: Millis | undefined
@@ -36,14 +36,14 @@ export class AdaptiveHandshakeTimeout {
     this.#starvedSince ??= now
     this.#set(
       Math.min(
-        handshakeTimeoutMs.max,
-        handshakeTimeoutMs.usual + Math.round(now - this.#starvedSince),
+        handshakeTimeoutRangeMs.max,
+        handshakeTimeoutRangeMs.usual + Math.round(now - this.#starvedSince),
       ),
     )
     this.#cancelReset?.()
     this.#cancelReset = this.#clock.schedule(now + starvationQuietPeriodMs, () => {
       this.#starvedSince = undefined
-      this.#set(handshakeTimeoutMs.usual)
+      this.#set(handshakeTimeoutRangeMs.usual)
     })
   }
 

@@ -7,12 +7,12 @@ import type { Connection, Stream } from '@libp2p/interface'
 import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { addToMessageCounts, type SyncMessageKind } from '../../ports/traffic.ts'
-import { handshakeTimeoutMs } from './handshake-limit.ts'
+import { handshakeTimeoutRangeMs } from './handshake-limit.ts'
 import { type HeartbeatDeps, HeartbeatMonitor } from './heartbeats.ts'
 import type { InboundMessageQueue } from './inbox.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
 import { formatRemoteAddress } from './remote-address.ts'
-import { readSyncFrame, type SyncReaderDeps } from './sync-reader.ts'
+import { decodeAndDeliverSyncFrame, type SyncReaderDeps } from './sync-reader.ts'
 import { FrameSendQueue, readFrames } from './sync-stream.ts'
 
 export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
@@ -195,13 +195,13 @@ export class PeerLinks {
       isConnected: () => this.#links.get(peer) === link,
       disconnect: (reason: string) => this.#drop(link, reason),
     }
-    this.#deps.inbox.push(peer, readSyncFrame(frame, source, this.#deps), frame.length)
+    this.#deps.inbox.push(peer, decodeAndDeliverSyncFrame(frame, source, this.#deps), frame.length)
   }
 
   async #openStream(link: PeerLink, connection: PeerConnection): Promise<void> {
     try {
       const stream = await connection.connection.newStream(this.#deps.syncProtocol, {
-        signal: AbortSignal.timeout(handshakeTimeoutMs.max),
+        signal: AbortSignal.timeout(handshakeTimeoutRangeMs.max),
       })
       if (this.#links.get(link.peer)?.connections.get(connection.connection) !== connection) return
       connection.outbox.attachStream(stream)

@@ -12,8 +12,8 @@ import {
   createEncrypterFactories,
   type HandshakeCredentials,
 } from './certified.ts'
-import { gossipProtocol, gossipService } from './gossip.ts'
-import { handshakeTimeoutMs } from './handshake-limit.ts'
+import { createGossipsubFactory, gossipProtocol } from './gossip.ts'
+import { handshakeTimeoutRangeMs } from './handshake-limit.ts'
 import { createStubIdentifyService } from './internals/identify.ts'
 import { noiseWithSelfDialDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
@@ -42,10 +42,10 @@ interface NodeOptions extends Libp2pNodeSettings, CertificateCheckListener {
   readonly selfMet: (address: Address) => void
 }
 
-export type Libp2pNode = Awaited<ReturnType<typeof createNode>>
+export type Libp2pNode = Awaited<ReturnType<typeof createLibp2pNode>>
 
 /** Creates the libp2p node without starting it. */
-export function createNode(options: NodeOptions) {
+export function createLibp2pNode(options: NodeOptions) {
   const { keys, clusterKeys } = options
   return createLibp2p({
     start: false,
@@ -90,26 +90,29 @@ export function createNode(options: NodeOptions) {
       maxParallelDials: 32,
       maxDialQueueLength: 1_024,
       maxPeerAddrsToDial: 16,
-      addressDialTimeout: handshakeTimeoutMs.usual,
+      addressDialTimeout: handshakeTimeoutRangeMs.usual,
       dialTimeout: 30_000,
-      inboundUpgradeTimeout: handshakeTimeoutMs.usual,
+      inboundUpgradeTimeout: handshakeTimeoutRangeMs.usual,
       // Give protocol negotiation a generous timeout. It runs after the handshake, so giving up early would waste a
       // completed handshake.
-      inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
-      outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
+      inboundStreamProtocolNegotiationTimeout: handshakeTimeoutRangeMs.max,
+      outboundStreamProtocolNegotiationTimeout: handshakeTimeoutRangeMs.max,
     },
     // Disable libp2p's liveness checks. The heartbeats in heartbeats.ts are cheaper, and do not abort healthy
     // connections after a stall.
     connectionMonitor: { enabled: false },
     services: {
       identify: createStubIdentifyService(gossipProtocol),
-      gossip: gossipService(options.topic),
+      gossip: createGossipsubFactory(options.topic),
     },
   })
 }
 
 /** Starts the node, or rejects with a CodedError if it cannot listen. A host without IPv6 listens on IPv4 only. */
-export async function startNode(node: Libp2pNode, { listen, port }: NodeOptions): Promise<void> {
+export async function startLibp2pNode(
+  node: Libp2pNode,
+  { listen, port }: NodeOptions,
+): Promise<void> {
   try {
     await node.start()
   } catch (thrown) {

@@ -9,7 +9,7 @@ import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
-import { createClusterKey } from '../../wire/cluster-key.ts'
+import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
 import { RateLimitersByPeer } from './accounts.ts'
 import { callPeer, type PeerRpcServer, rpcStreamsMax } from './calls.ts'
@@ -26,7 +26,7 @@ import { GossipChannel } from './gossip.ts'
 import { AdaptiveHandshakeTimeout } from './handshake-limit.ts'
 import { InboundMessageQueue } from './inbox.ts'
 import { PeerLinks } from './links.ts'
-import { createNode, type Libp2pNode, startNode } from './node.ts'
+import { createLibp2pNode, type Libp2pNode, startLibp2pNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
 import type { HandshakeListener } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
@@ -98,7 +98,7 @@ export async function openTransportSession(
   const isKeyAdmitted = (peer: PeerId, connection: MultiaddrConnection): boolean => {
     const id = peer.toString() as NodeId
     const key = keysUsed.get(connection)
-    const keyId = key ? createClusterKey(Buffer.from(key).toString('hex')).id : ''
+    const keyId = key ? clusterKeyFromHex(Buffer.from(key).toString('hex')).id : ''
     if (setting.admitsKey?.(id, keyId) === false) return false
     if (key) keyIds.set(id, keyId)
     return true
@@ -178,7 +178,7 @@ export async function openTransportSession(
     admitted: (peer: NodeId, certificate: Uint8Array) => void certificates.set(peer, certificate),
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }
-  node = await createNode(nodeOptions)
+  node = await createLibp2pNode(nodeOptions)
   const handshakeTimeout = new AdaptiveHandshakeTimeout(clock, node)
   const gossip: GossipChannel = new GossipChannel(node.services.gossip, {
     clock,
@@ -209,7 +209,7 @@ export async function openTransportSession(
     maxInboundStreams: rpcStreamsMax,
     maxOutboundStreams: rpcStreamsMax,
   })
-  await startNode(node, nodeOptions)
+  await startLibp2pNode(node, nodeOptions)
   gossip.start()
   links.start()
   const networks = new DialAllowlist(setting.dialNetworks, setting.isPublic, setting.isInInventory)

@@ -3,7 +3,7 @@
 import type { Connection } from '@libp2p/interface'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import { decodeMessage, splitDeltaMessage } from '../../wire/codec.ts'
+import { decodeSyncMessage, splitDeltaMessage } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
 import type { PeerRateLimiter } from './accounts.ts'
 import {
@@ -34,7 +34,7 @@ interface FrameSource {
  * Decodes one frame and delivers it to the core. A large `delta` message (a batch of records) is split up. The
  * generator yields after each piece, so that other work can run in between.
  */
-export function* readSyncFrame(
+export function* decodeAndDeliverSyncFrame(
   frame: Uint8Array,
   source: FrameSource,
   deps: SyncReaderDeps,
@@ -52,7 +52,7 @@ export function* readSyncFrame(
     if (!source.isConnected()) return
     link.replyConnection = connection
     const rateLimiter = deps.rateLimiterFor(connection.connection)
-    const decoded = decodeMessage(part, verified, rateLimiter)
+    const decoded = decodeSyncMessage(part, verified, rateLimiter)
     if (at === 0)
       addToMessageCounts(
         traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'],

@@ -5,17 +5,17 @@
 
 import type { PeerRpc } from '../../ports/peer-rpc.ts'
 import type { Transport } from '../../ports/transport.ts'
-import { encodeMessage } from '../../wire/codec.ts'
+import { encodeSyncMessage } from '../../wire/codec.ts'
 import { PeerRpcServer } from './calls.ts'
 import type { Libp2pOptions } from './options.ts'
 import { openTransportSession, type TransportSession } from './session.ts'
 
-export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
+export function createLibp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
   const rpcServer = new PeerRpcServer()
   let session: TransportSession | undefined
   let latestDigest: string | undefined
   const send: Transport['send'] = (peer, message) =>
-    session?.links.send(peer, message.type, encodeMessage(message))
+    session?.links.send(peer, message.type, encodeSyncMessage(message))
   return {
     async start(deliver) {
       session = await openTransportSession(options, rpcServer, deliver)

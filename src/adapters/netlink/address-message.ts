@@ -3,9 +3,9 @@
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import {
   addressAttribute,
+  addressFamilyNumbers,
   addressFlag,
-  familyNumber,
-  familyOf,
+  ipVersionFromAddressFamily,
   messageFlag,
   messageType,
   netlinkHeaderLength,
@@ -35,7 +35,7 @@ export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMes
   const { view } = message
   const at = message.start + netlinkHeaderLength
   if (at + addressHeaderBytes > message.end) return undefined
-  const family = familyOf(view.getUint8(at))
+  const family = ipVersionFromAddressFamily(view.getUint8(at))
   if (family === undefined) return undefined
   let local = 0
   let address = 0
@@ -94,7 +94,7 @@ export function encodeAddressChange(
     adding ? messageFlag.create | (lifetimeMs ? messageFlag.replace : messageFlag.exclusive) : 0,
   )
   const scope = address.role === 'hidden' ? routeScope.link : routeScope.universe
-  writer.u8(familyNumber[address.family], address.length, 0, scope)
+  writer.u8(addressFamilyNumbers[address.family], address.length, 0, scope)
   writer.u32(address.ifindex)
   writer.attributeAddress(addressAttribute.local, address.family, address.value)
   writer.attributeAddress(addressAttribute.address, address.family, address.value)

@@ -11,7 +11,7 @@ import type { LinkDetails } from '../../ports/links.ts'
 import type { BridgePortTracker } from './bridge-ports.ts'
 import { disableIpv6Autoconfig, ensureSysctl } from './forwarding.ts'
 import type { AddressWithLength, LinkEditor } from './link-editor.ts'
-import type { LinkChange } from './link-message.ts'
+import type { LinkAttributeChanges } from './link-message.ts'
 import type { DecodedNeighbourMessage } from './neighbour-message.ts'
 import type { KernelAddress } from './reader.ts'
 import { NetlinkError } from './socket.ts'
@@ -154,7 +154,7 @@ export class BridgeConfigurator {
     const addresses = await this.#editor.addresses()
     const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#editor.protocol)
     const isHeld = (each: AddressWithLength) =>
-      addresses.some((one) => one.ifindex === ifindex && isSameAddress(each, one))
+      addresses.some((one) => one.ifindex === ifindex && isSameAddressAndPrefixLength(each, one))
     const mustWait = (each: AddressWithLength) =>
       obsolete.some((one) => overlaps(networkOf(one), networkOf(each)))
     const missing = ifindex === 0 ? [] : wanted.addresses.filter((each) => !isHeld(each))
@@ -164,7 +164,7 @@ export class BridgeConfigurator {
     for (const each of missing) if (mustWait(each)) await add(each)
   }
 
-  #changeLink(failure: string, ifindex: number, change: LinkChange): Promise<void> {
+  #changeLink(failure: string, ifindex: number, change: LinkAttributeChanges): Promise<void> {
     return this.#editor.write(failure, { type: 'change', ifindex, change })
   }
 
@@ -260,8 +260,11 @@ function obsoleteAddresses(
 ): readonly KernelAddress[] {
   return held.addresses.filter((one) => {
     const link = held.links.find(({ ifindex }) => ifindex === one.ifindex)?.name
-    if (link === name && addresses.some((wanted) => isSameAddress(wanted, one))) return false
-    const isFormer = former.some((gone) => gone.link === link && isSameAddress(gone, one))
+    if (link === name && addresses.some((wanted) => isSameAddressAndPrefixLength(wanted, one)))
+      return false
+    const isFormer = former.some(
+      (gone) => gone.link === link && isSameAddressAndPrefixLength(gone, one),
+    )
     // Treat an address with protocol 0 as possibly ours. Kernels before 5.18 do not report the protocol, which
     // identifies who added the address.
     const mayBeOurs = one.protocol === ownProtocol || one.protocol === 0
@@ -291,7 +294,7 @@ function proxyChanges(
 const networkOf = ({ address: { family, value }, length }: AddressWithLength): Prefix =>
   prefix(family, value, length)
 
-export const isSameAddress = (a: AddressWithLength, b: AddressWithLength): boolean =>
+export const isSameAddressAndPrefixLength = (a: AddressWithLength, b: AddressWithLength): boolean =>
   a.address.text === b.address.text && a.length === b.length
 
 function describeError(thrown: unknown): string {

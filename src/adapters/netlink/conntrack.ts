@@ -69,7 +69,7 @@ export async function deleteConntrackEntries(
 }
 
 /** Checks that the kernel supports conntrack over netlink. Rejects with EINVAL if it does not. */
-export const checkConntrackSupport = (socket: NetlinkRequestSocket): Promise<void> =>
+export const requireConntrackSupport = (socket: NetlinkRequestSocket): Promise<void> =>
   socket.requestOrThrow('cannot read the statistics', (writer) => {
     writer.begin(messageType.statistics)
     writer.header(4)

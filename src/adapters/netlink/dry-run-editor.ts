@@ -6,7 +6,7 @@
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import type { LinkDetails } from '../../ports/links.ts'
-import { isSameAddress } from './bridge.ts'
+import { isSameAddressAndPrefixLength } from './bridge.ts'
 import { ensureSysctl, kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
 import type { KernelAddress, KernelReader } from './reader.ts'
@@ -140,7 +140,7 @@ const verbs = { add: 'add', remove: 'del' } as const
 type AddressOnLink = Pick<KernelAddress, 'ifindex' | 'address' | 'length'>
 
 const isSameAddressOnLink = (a: AddressOnLink, b: AddressOnLink): boolean =>
-  a.ifindex === b.ifindex && isSameAddress(a, b)
+  a.ifindex === b.ifindex && isSameAddressAndPrefixLength(a, b)
 
 class DryRunSysctls implements SysctlAccess {
   readonly #record: (command: string) => void

@@ -2,7 +2,7 @@
 
 import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
 import * as rt from './rtnetlink.ts'
-import { errorName, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
+import { errnoToName, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 /**
  * How many times to try a dump. The kernel marks a dump as interrupted if its objects change while they are being
@@ -28,7 +28,7 @@ export async function dumpObjects<T>(
       const thing = decode(message)
       if (thing !== undefined) found.push(thing)
     })
-    if (failure !== 0) throw new NetlinkError(errorName(failure), 'the kernel refuses a dump')
+    if (failure !== 0) throw new NetlinkError(errnoToName(failure), 'the kernel refuses a dump')
     if (!interrupted || tries >= dumpAttemptsMax) return found
   }
 }

@@ -9,11 +9,11 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { type AddressWriteRequest, encodeAddressChange } from './address-message.ts'
 import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import {
-  encodeLinkChange,
+  encodeLinkAttributeChanges,
+  encodeLinkCreation,
   encodeLinkRemoval,
-  encodeNewLink,
-  type LinkChange,
-  type NewLink,
+  type LinkAttributeChanges,
+  type LinkToCreate,
 } from './link-message.ts'
 import type { NetlinkRequestEncoder } from './message.ts'
 import {
@@ -40,11 +40,11 @@ export interface LinkEditor
 export type AddressWithLength = Omit<HostAddress, 'ifindex'>
 
 export type LinkEdit =
-  | NewLink
+  | LinkToCreate
   | (Pick<Link, 'ifindex'> &
       (
         | { readonly type: 'remove' }
-        | { readonly type: 'change'; readonly change: LinkChange }
+        | { readonly type: 'change'; readonly change: LinkAttributeChanges }
         | ({ readonly type: 'address'; readonly action: Action } & AddressWithLength &
             Pick<AddressWriteRequest, 'role'>)
         | { readonly type: 'proxy'; readonly action: Action; readonly address: Address }
@@ -102,11 +102,11 @@ const encoderForEdit =
       case 'bridge':
       case 'vxlan':
       case 'wireguard':
-        return encodeNewLink(writer, edit)
+        return encodeLinkCreation(writer, edit)
       case 'remove':
         return encodeLinkRemoval(writer, edit.ifindex)
       case 'change':
-        return encodeLinkChange(writer, edit.ifindex, edit.change)
+        return encodeLinkAttributeChanges(writer, edit.ifindex, edit.change)
       case 'address':
         return encodeAddressChange(writer, edit.action, { ...edit, ...edit.address, protocol })
       case 'proxy':

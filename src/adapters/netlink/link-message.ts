@@ -19,7 +19,7 @@ export function decodeLinkMessage(message: NetlinkMessage): LinkDetails | undefi
   const { view, data } = message
   const at = message.start + rt.netlinkHeaderLength
   // Ignore the AF_BRIDGE messages about bridge ports: a port that leaves its bridge still exists as a link.
-  if (at + linkHeaderBytes > message.end || view.getUint8(at) !== rt.familyNumber.any) {
+  if (at + linkHeaderBytes > message.end || view.getUint8(at) !== rt.addressFamilyNumbers.any) {
     return undefined
   }
   const flags = view.getUint32(at + 8, true)
@@ -86,7 +86,7 @@ export function encodeLinkQuery(
   if (namespaceId !== undefined) writer.attributeU32(rt.linkAttribute.targetNamespace, namespaceId)
 }
 
-export type NewLink =
+export type LinkToCreate =
   /**
    * Creates a bridge with a fixed MAC address. The bridge would otherwise adopt the address of one of its ports, which
    * changes as containers come and go.
@@ -103,7 +103,7 @@ export type NewLink =
  * Writes a request that creates a link, initially down. The kernel loads the module for the link type if it is
  * available.
  */
-export function encodeNewLink(writer: MessageWriter, link: NewLink): void {
+export function encodeLinkCreation(writer: MessageWriter, link: LinkToCreate): void {
   writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive)
   writer.header('any', 0, 0, 0)
   writer.attributeText(rt.linkAttribute.name, link.name)
@@ -126,7 +126,7 @@ export function encodeLinkRemoval(writer: MessageWriter, ifindex: number): void 
 }
 
 /** Changes to a link. Absent properties stay as they are. */
-export interface LinkChange {
+export interface LinkAttributeChanges {
   readonly up?: true
   /**
    * The MAC address to set. By default, a bridge takes its MAC address from one of its ports. Setting an address stops
@@ -139,10 +139,10 @@ export interface LinkChange {
   readonly isFiltered?: boolean
 }
 
-export function encodeLinkChange(
+export function encodeLinkAttributeChanges(
   writer: MessageWriter,
   ifindex: number,
-  { up, mac, master, mtu, isFiltered }: LinkChange,
+  { up, mac, master, mtu, isFiltered }: LinkAttributeChanges,
 ): void {
   const flags = up ? rt.linkFlagUp : 0
   writer.begin(rt.messageType.newLink)

@@ -4,7 +4,7 @@
  */
 
 import {
-  familyNumber,
+  addressFamilyNumbers,
   messageFlag,
   type NetlinkFamilyName,
   netlinkHeaderLength,
@@ -53,7 +53,7 @@ export class MessageWriter {
    * `rest`.
    */
   header(family: NetlinkFamilyName, ...rest: readonly number[]): void {
-    this.u32(familyNumber[family])
+    this.u32(addressFamilyNumbers[family])
     for (const word of rest) this.u32(word)
   }
 

@@ -1,6 +1,6 @@
 /** Encodes the monitor process's configuration, in a format that is easy to parse in C. */
 
-import { familyNumber, familyOf } from './rtnetlink.ts'
+import { addressFamilyNumbers, ipVersionFromAddressFamily } from './rtnetlink.ts'
 import {
   prefixFromMapKey,
   type SerializedPrefix,
@@ -45,7 +45,7 @@ export function encodeNetlinkMonitorConfig({
   for (const [index, number] of numbers.entries()) bytes.writeUInt32LE(number, 4 * index)
   for (const [index, prefix] of prefixes.entries()) {
     const at = headerBytes + index * prefixBytes
-    bytes[at] = familyNumber[prefix.family]
+    bytes[at] = addressFamilyNumbers[prefix.family]
     bytes[at + 1] = prefix.length
     bytes.set(prefix.bytes, at + 4)
   }
@@ -66,7 +66,7 @@ export function decodeNetlinkMonitorConfig(
     { length: interestCount + watchedCount },
     (_, index): SerializedPrefix => {
       const at = headerBytes + index * prefixBytes
-      const family = familyOf(bytes.readUInt8(at)) ?? 4
+      const family = ipVersionFromAddressFamily(bytes.readUInt8(at)) ?? 4
       const address = bytes.subarray(at + 4, at + (family === 4 ? 8 : 20))
       return { family, length: bytes.readUInt8(at + 1), bytes: [...address] }
     },

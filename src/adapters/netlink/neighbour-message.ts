@@ -43,7 +43,7 @@ export function decodeNeighbourMessage(
   const { view, data, type, start, end } = message
   const at = start + rt.netlinkHeaderLength
   if (type !== rt.messageType.newNeighbour || at + neighbourHeaderBytes > end) return undefined
-  if (view.getUint8(at) !== rt.familyNumber[table]) return undefined
+  if (view.getUint8(at) !== rt.addressFamilyNumbers[table]) return undefined
   const facts = { value: 0n, mac: '', protocol: 0 }
   walkAttributes(view, { from: at + neighbourHeaderBytes, end }, (attribute, from, until) => {
     const hex = data.toString('hex', from, until)
@@ -66,7 +66,7 @@ export function encodeProxyArpSetting(
   writer.begin(rt.messageType.newLink)
   writer.header('any', ifindex, 0, 0)
   writer.attributeNested(rt.linkAttribute.familySettings, () => {
-    writer.attributeNested(rt.familyNumber[4], () => {
+    writer.attributeNested(rt.addressFamilyNumbers[4], () => {
       writer.attributeNested(inetConfAttribute, () => {
         writer.attributeU32(proxyArpSettingIndex, on ? 1 : 0)
       })

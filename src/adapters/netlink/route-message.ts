@@ -1,6 +1,6 @@
 /** Encodes route requests, and decodes routes and policy rules. */
 
-import { type Address, addressBits } from '../../core/ip/address.ts'
+import { type Address, addressBitLength } from '../../core/ip/address.ts'
 import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
@@ -55,7 +55,7 @@ export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage
   const { view } = message
   const at = message.start + rt.netlinkHeaderLength
   if (at + routeHeaderBytes > message.end) return undefined
-  const family = rt.familyOf(view.getUint8(at))
+  const family = rt.ipVersionFromAddressFamily(view.getUint8(at))
   const type = view.getUint8(at + 7)
   if (family === undefined || rt.ignoredRouteTypes.has(type)) return undefined
   if (view.getUint8(at + 2) !== 0 || view.getUint8(at + 3) !== 0) return undefined
@@ -70,7 +70,7 @@ export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMes
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.netlinkHeaderLength
   if (at + routeHeaderBytes > message.end) return undefined
-  const family = rt.familyOf(message.view.getUint8(at))
+  const family = rt.ipVersionFromAddressFamily(message.view.getUint8(at))
   return family && decodeRouteFields(message, family)
 }
 
@@ -133,7 +133,7 @@ function decodeRouteFields(message: NetlinkMessage, family: 4 | 6): DecodedRoute
         break
       case rt.routeAttribute.encapsulationType:
         facts.wrapped = ([4, 6] as const).find(
-          (outside) => rt.encapsulationType[outside] === view.getUint16(value, true),
+          (outside) => rt.encapsulationTypeByFamily[outside] === view.getUint16(value, true),
         )
         break
       case rt.routeAttribute.encapsulation:
@@ -243,7 +243,14 @@ export function encodeRouteChange(
     adding ? rt.messageType.newRoute : rt.messageType.delRoute,
     adding ? rt.messageFlag.create | rt.messageFlag.exclusive : 0,
   )
-  writer.u8(rt.familyNumber[prefix.family], prefix.length, 0, 0, table > 255 ? 0 : table, protocol)
+  writer.u8(
+    rt.addressFamilyNumbers[prefix.family],
+    prefix.length,
+    0,
+    0,
+    table > 255 ? 0 : table,
+    protocol,
+  )
   writer.u8(adding ? scopeOf(change) : rt.routeScope.nowhere)
   writer.u8(adding ? typeOf(change) : rt.routeType.unspecified)
   writer.u32(0)
@@ -272,7 +279,7 @@ export function encodeBroadcastRouteRemoval(writer: MessageWriter, { value }: Ad
   const localTable = 255
   const kernelProtocol = 2
   writer.begin(rt.messageType.delRoute)
-  writer.u8(rt.familyNumber[4], 32, 0, 0, localTable, kernelProtocol)
+  writer.u8(rt.addressFamilyNumbers[4], 32, 0, 0, localTable, kernelProtocol)
   writer.u8(rt.routeScope.nowhere, rt.routeType.broadcast)
   writer.u32(0)
   writer.attributeAddress(rt.routeAttribute.destination, 4, value)
@@ -291,7 +298,7 @@ function writeTunnel(
 ): void {
   const { family } = far
   const { encapsulationAttribute: attribute } = rt
-  writer.attributeU16(rt.routeAttribute.encapsulationType, rt.encapsulationType[family])
+  writer.attributeU16(rt.routeAttribute.encapsulationType, rt.encapsulationTypeByFamily[family])
   writer.attributeNested(rt.routeAttribute.encapsulation, () => {
     // The tunnel id is a 64-bit number in network byte order.
     writer.attributeBytes(attribute.id, Uint8Array.of(0, 0, 0, 0, 0, 0, id >> 8, id))
@@ -325,9 +332,9 @@ export interface RouteQuery {
 
 export function encodeRouteLookup(writer: MessageWriter, query: RouteQuery): void {
   const { destination, oif, resultKind, incomingPacket } = query
-  const bits = addressBits(destination.family)
+  const bits = addressBitLength(destination.family)
   writer.begin(rt.messageType.getRoute)
-  writer.u8(rt.familyNumber[destination.family], bits, incomingPacket ? bits : 0, 0)
+  writer.u8(rt.addressFamilyNumbers[destination.family], bits, incomingPacket ? bits : 0, 0)
   writer.u32(0)
   writer.u32(resultKind === 'entry' ? rt.fibMatchFlag | rt.flagToIncludeTableIdInReply : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)

@@ -58,11 +58,11 @@ export const multicastGroup = {
   nexthop: 32,
 } as const
 
-export const familyNumber = { any: 0, 4: 2, bridge: 7, 6: 10 } as const
-export type NetlinkFamilyName = keyof typeof familyNumber
+export const addressFamilyNumbers = { any: 0, 4: 2, bridge: 7, 6: 10 } as const
+export type NetlinkFamilyName = keyof typeof addressFamilyNumbers
 
-export const familyOf = (number: number): 4 | 6 | undefined =>
-  number === familyNumber[4] ? 4 : number === familyNumber[6] ? 6 : undefined
+export const ipVersionFromAddressFamily = (number: number): 4 | 6 | undefined =>
+  number === addressFamilyNumbers[4] ? 4 : number === addressFamilyNumbers[6] ? 6 : undefined
 
 /** Route types (RTN_*), which are the same for IPv4 and IPv6. */
 export const routeType = {
@@ -117,7 +117,7 @@ export const encapsulationAttribute = {
   flags: 6,
 } as const
 /** The encapsulation type for each address family of the outer packet. */
-export const encapsulationType = { 4: 2, 6: 4 } as const
+export const encapsulationTypeByFamily = { 4: 2, 6: 4 } as const
 /** The flag that enables UDP checksums, in network byte order. IPv6 drops UDP packets without a checksum. */
 export const udpChecksumFlag = 0x0100
 

@@ -279,10 +279,10 @@ export class NetlinkRequestSocket {
 export function kernelErrorOf(message: NetlinkMessage): string | undefined {
   if (message.type !== messageType.error) return undefined
   const errno = errnoOf(message)
-  return errno === 0 ? undefined : errorName(errno)
+  return errno === 0 ? undefined : errnoToName(errno)
 }
 
-export const errorName = (errno: number): string => getSystemErrorName(-errno)
+export const errnoToName = (errno: number): string => getSystemErrorName(-errno)
 
 export const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
   ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),

@@ -3,7 +3,7 @@
  * not on the interface.
  */
 
-import { type Address, addressBits, includesAddress } from '../../core/ip/address.ts'
+import { type Address, addressBitLength, includesAddress } from '../../core/ip/address.ts'
 import type { DesiredTunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDeviceName } from '../../core/text/device-names.ts'
@@ -69,7 +69,7 @@ async function updateDeviceAddresses(
   { gateways, trialAddresses }: DesiredTunnelState,
 ): Promise<void> {
   const currentAddresses = (await editor.addresses()).flatMap(({ address, ...one }) =>
-    one.ifindex === ifindex && one.length === addressBits(address.family) ? address : [],
+    one.ifindex === ifindex && one.length === addressBitLength(address.family) ? address : [],
   )
   const write = (action: 'add' | 'remove', address: Address): Promise<void> => {
     const role = gateways.includes(address) ? 'source' : 'hidden'
@@ -78,7 +78,7 @@ async function updateDeviceAddresses(
       action,
       ifindex,
       address,
-      length: addressBits(address.family),
+      length: addressBitLength(address.family),
       role,
     })
   }

@@ -3,7 +3,7 @@
 import {
   type Address,
   address,
-  addressBits,
+  addressBitLength,
   compareAddresses,
   isLinkLocal,
   isUnroutable,
@@ -136,7 +136,7 @@ function findAlternateAddresses(
         !isSameAddress(own, one.address),
     )
     return (
-      (isVpn(link.kind) || (isLan && (length < addressBits(own.family) || isOnly))) &&
+      (isVpn(link.kind) || (isLan && (length < addressBitLength(own.family) || isOnly))) &&
       !nextHops.some((hop) => isSameAddress(hop, own))
     )
   })
@@ -220,7 +220,7 @@ const firstStableAddressInNetwork = (
       ifindex === seedAddress.ifindex &&
       own.family === seedAddress.address.family &&
       isStable &&
-      length < addressBits(own.family) &&
+      length < addressBitLength(own.family) &&
       containsAddress(prefix(own.family, own.value, length), seedAddress.address),
   ) ?? seedAddress
 

@@ -59,7 +59,7 @@ export const readIfPresent = (location: FileLocation): Promise<Buffer | undefine
   readUnlessMissing(pathOf(location), (path) => readFile(path))
 
 /** Creates a file atomically and durably. Returns false if the file already exists. */
-export async function createStateFile(
+export async function createStateFileIfAbsent(
   location: FileLocation,
   contents: Uint8Array,
 ): Promise<boolean> {

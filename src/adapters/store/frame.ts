@@ -11,7 +11,11 @@ import type { IpAddressOnInterface } from '../../core/kernel/route.ts'
 import type { StoredRelayChoice } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { SignedEntryWithTtl } from '../../core/sync-message.ts'
-import { decodeEntry, decodeSignedEntryWithTtl, packSignedEntryWithTtl } from '../../wire/codec.ts'
+import {
+  decodeAndVerifyEntry,
+  decodeSignedEntryWithTtl,
+  packSignedEntryWithTtl,
+} from '../../wire/codec.ts'
 import { packWithHeader, unpack } from '../../wire/packing.ts'
 import {
   expectBytes,
@@ -225,6 +229,8 @@ export function decodeCachedNodeEntries(contents: unknown): SignedEntryWithTtl[]
 }
 
 function decodeOwnEntry(value: unknown) {
-  const decoded = decodeEntry(expectBytes(value, recordLimits.envelopeBytes, 'the own entry'))
+  const decoded = decodeAndVerifyEntry(
+    expectBytes(value, recordLimits.envelopeBytes, 'the own entry'),
+  )
   return decoded.ok ? decoded.value : throwMalformed(`the own entry: ${decoded.reason}`)
 }

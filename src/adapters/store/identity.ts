@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import { invariant } from '../../core/step/invariant.ts'
 import { type KeyPair, keyPairFromSeed } from '../../wire/signature.ts'
 import {
-  createStateFile,
+  createStateFileIfAbsent,
   type FileLocation,
   listDirectory,
   pathOf,
@@ -36,7 +36,8 @@ export async function loadOrCreateIdentity(
   invariant(seed.length === 32, 'an Ed25519 seed has 32 bytes')
   const keys = keyPairFromSeed(seed)
   await createDirectoryDurably(directory)
-  if (await createStateFile(location, Buffer.from(formatIdentityFile(keys), 'latin1'))) return keys
+  if (await createStateFileIfAbsent(location, Buffer.from(formatIdentityFile(keys), 'latin1')))
+    return keys
   const first = await readIfPresent(location)
   if (!first) throw missingIdentityError(location, [])
   return parseIdentityFile(first.toString('latin1'), pathOf(location))

@@ -11,7 +11,7 @@ import {
   parseComposeName,
   type Workload,
 } from '../../core/addresses/workload.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 
 /**
@@ -90,7 +90,7 @@ function inferNomadWorkload({ name, naming, attachment: { ifname } }: Lease): Wo
     const group = parts.slice(at + 1).join('/')
     return nomadWorkload({ namespace, job, group })
   })
-  return candidates.findLast((each) => isEqual(nomadJobDnsNames(each), naming))
+  return candidates.findLast((each) => isDeepEqual(nomadJobDnsNames(each), naming))
 }
 
 function inferContainerWorkload({ names: [name = '', ...others], project }: DnsNames): Workload {

@@ -4,7 +4,7 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { createStateFile, pathOf, readIfPresent } from './durable-file.ts'
+import { createStateFileIfAbsent, pathOf, readIfPresent } from './durable-file.ts'
 import { StoreError } from './store-error.ts'
 
 const name = 'wireguard-secret'
@@ -16,7 +16,10 @@ const name = 'wireguard-secret'
 export async function loadOrCreateWireguardSecret(directory: string): Promise<Uint8Array> {
   const stored = await readWireguardSecret(directory)
   if (stored) return stored
-  await createStateFile({ directory, name }, Buffer.from(`${randomBytes(32).toString('hex')}\n`))
+  await createStateFileIfAbsent(
+    { directory, name },
+    Buffer.from(`${randomBytes(32).toString('hex')}\n`),
+  )
   return loadOrCreateWireguardSecret(directory)
 }
 

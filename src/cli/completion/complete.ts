@@ -4,7 +4,7 @@
  */
 
 import { type ApiClient, ApiError, withApiClient } from '../../api/client.ts'
-import { socketFromEnvironment } from '../../config/socket-path.ts'
+import { socketPathFromEnvironment } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
 import type { DynamicCompletionKind } from './grammar.ts'
 
@@ -61,5 +61,5 @@ function socketFromCommandLine(line: readonly string[]): string {
   const at = line.findIndex((word) => word === '--socket' || word.startsWith('--socket='))
   const word = line[at] ?? ''
   const given = word.includes('=') ? word.slice(word.indexOf('=') + 1) : line[at + 1]
-  return (at >= 0 && given) || socketFromEnvironment()
+  return (at >= 0 && given) || socketPathFromEnvironment()
 }

@@ -7,7 +7,7 @@ import { createHmac } from 'node:crypto'
 import {
   type Address,
   address,
-  addressBits,
+  addressBitLength,
   type Family,
   parseAddress,
 } from '../../core/ip/address.ts'
@@ -162,14 +162,14 @@ function createAddressAnonymizer(
     const text = toBinaryString(value, family)
     let mask = 0n
     for (let at = 0; at < bits; at += 1) {
-      mask |= flipBitFor(text.slice(0, at), family) << BigInt(addressBits(family) - 1 - at)
+      mask |= flipBitFor(text.slice(0, at), family) << BigInt(addressBitLength(family) - 1 - at)
     }
     return address(family, value ^ mask)
   }
   return (found, lengthText) => {
     const parsed = parseAddress(found.split('/')[0] ?? '')
     if (!parsed || unchangedBlocks.some((kept) => containsAddress(kept, parsed))) return found
-    const maxBits = addressBits(parsed.family) - preservedLowBits
+    const maxBits = addressBitLength(parsed.family) - preservedLowBits
     // For a network prefix, anonymize only the network bits, so that the host bits stay zero.
     const isNetwork = lengthText !== undefined && parsePrefix(found) !== undefined
     const bits = isNetwork ? Math.min(maxBits, Number(lengthText)) : maxBits
@@ -179,4 +179,4 @@ function createAddressAnonymizer(
 }
 
 const toBinaryString = (value: bigint, family: Family): string =>
-  value.toString(2).padStart(addressBits(family), '0')
+  value.toString(2).padStart(addressBitLength(family), '0')

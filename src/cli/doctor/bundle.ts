@@ -11,7 +11,7 @@ import { gzipSync } from 'node:zlib'
 import { createTar, type TarFileInput } from 'nanotar'
 import { knownFact, readProgramOutput } from '../../adapters/doctor/fact.ts'
 import { runProgram } from '../../adapters/firewall/program.ts'
-import { createFile } from '../../adapters/host/atomic-file.ts'
+import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type * as api from '../../wire/proto/starling.ts'
@@ -28,7 +28,7 @@ export interface DoctorReport {
   readonly reachability: readonly GatewayProbe[]
 }
 
-export interface BundleOptions {
+export interface SupportBundleOptions {
   readonly path: string
   readonly socket: string
   readonly anonymize: boolean
@@ -48,7 +48,9 @@ export const checkBundlePathIsFree = (path: string): string | undefined =>
  * Writes the support bundle, an archive of diagnostic data. Resolves with an error message, or with undefined on
  * success.
  */
-export async function writeBundle(options: BundleOptions): Promise<string | undefined> {
+export async function writeSupportBundle(
+  options: SupportBundleOptions,
+): Promise<string | undefined> {
   const { facts, path, socket } = options
   // Fetch leases and events here: no check uses them, so they are not in `facts`.
   const answers = await withApiClient(socket, (agent) =>
@@ -102,7 +104,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
     const attrs = { mode: '600', uid: 0, gid: 0 }
     // Append the two zero blocks that must end a tar archive. For some archive sizes, the library writes too few.
     const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
-    await createFile(path, gzipSync(archive), 0o600)
+    await createNewFileAtomically(path, gzipSync(archive), 0o600)
     return undefined
   } catch (thrown) {
     const code = errorCodeOf(thrown)

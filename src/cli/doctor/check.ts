@@ -11,7 +11,7 @@ import type {
   NetworkManagerFacts,
 } from '../../adapters/doctor/services.ts'
 import type { FsyncResult, StateDirectorySpace } from '../../adapters/doctor/state-directory.ts'
-import type { IptablesVariant } from '../../adapters/firewall/iptables-variants.ts'
+import type { IptablesVariantDump } from '../../adapters/firewall/iptables-variants.ts'
 import type { TcpProbeResult } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'
@@ -53,7 +53,7 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
  * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of
  * `gatherExtraFacts`.
  */
-export interface FeatureChecks {
+export interface FeatureDoctorHooks {
   readonly checks?: readonly DoctorCheck[]
   gatherExtraFacts?(facts: DoctorFacts): Promise<object>
   requiredModules?(setup: DoctorSettings): readonly KernelModuleRequirement[]
@@ -83,7 +83,7 @@ export interface DoctorFacts {
   readonly networkd: HostFact<NetworkdFacts>
   readonly networkManager: HostFact<NetworkManagerFacts>
   readonly docker: HostFact<DockerFacts>
-  readonly iptables: HostFact<readonly IptablesVariant[]>
+  readonly iptables: HostFact<readonly IptablesVariantDump[]>
   readonly forwarding: HostFact<readonly ForwardingChain[]>
   /**
    * The address families in which this host forwards anyone's packets: starling has enabled forwarding, and no

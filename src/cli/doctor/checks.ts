@@ -8,7 +8,7 @@ import type {
   CheckVerdict,
   DoctorCheck,
   DoctorFacts,
-  FeatureChecks,
+  FeatureDoctorHooks,
   ReportLine,
 } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
@@ -29,7 +29,7 @@ export const allCheckGroups = Object.keys(checksByGroup) as readonly CheckGroup[
 
 type GroupedCheck = DoctorCheck & { readonly group: CheckGroup }
 
-export const allChecks = (features: readonly FeatureChecks[]): GroupedCheck[] =>
+export const collectDoctorChecks = (features: readonly FeatureDoctorHooks[]): GroupedCheck[] =>
   allCheckGroups.flatMap((group) =>
     [
       ...checksByGroup[group],

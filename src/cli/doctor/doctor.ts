@@ -2,11 +2,11 @@
 
 import { stringifySetting } from '../../config/config.ts'
 import { extractOption } from '../../config/flags.ts'
-import { loadConfigOrReport } from '../config.ts'
+import { loadConfigOrPrintProblems } from '../config.ts'
 import { type CliFeatures, loadFeatureChecks } from '../feature.ts'
-import { exitCode, parseOutputFlags, printResult, reportFailure } from '../session.ts'
+import { exitCode, parseJsonFlag, printResult, reportFailure } from '../session.ts'
 import { parseDoctorSettings } from './check.ts'
-import { allChecks, runChecks, worstVerdict } from './checks.ts'
+import { collectDoctorChecks, runChecks, worstVerdict } from './checks.ts'
 import { gatherFacts } from './gather.ts'
 import { formatReport } from './report.ts'
 
@@ -21,13 +21,17 @@ export async function doctorCommand(
   const { value: bundle, rest } = extractOption(args, '--bundle')
   const all = rest.includes('--all')
   const anonymize = rest.includes('--anonymize')
-  const outputFlags = parseOutputFlags(rest)
+  const outputFlags = parseJsonFlag(rest)
   if (bundle === '')
     return reportFailure(outputFlags, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
   if (anonymize && bundle === undefined) {
     return reportFailure(outputFlags, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
-  const loaded = loadConfigOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
+  const loaded = loadConfigOrPrintProblems(
+    rest,
+    ['--json', '--all', '--anonymize', '--bundle'],
+    features,
+  )
   if (!loaded) return exitCode.usage
   const bundleModule = bundle === undefined ? undefined : await import('./bundle.ts')
   const bundlePathError =
@@ -40,7 +44,7 @@ export async function doctorCommand(
     all,
     features,
   )
-  const lines = runChecks(facts, allChecks(await loadFeatureChecks(features)))
+  const lines = runChecks(facts, collectDoctorChecks(await loadFeatureChecks(features)))
   const verdict = worstVerdict(lines)
   const { reachability } = facts
   const json = {
@@ -52,7 +56,7 @@ export async function doctorCommand(
   }
   printResult(outputFlags, json, formatReport(lines, reachability).join('\n'))
   if (bundle !== undefined && bundleModule) {
-    const failure = await bundleModule.writeBundle({
+    const failure = await bundleModule.writeSupportBundle({
       path: bundle,
       socket: loaded.config.socket,
       anonymize,

@@ -3,7 +3,7 @@
 import { type ForwardingChain, makeSamplePacketsForPool } from '../../adapters/doctor/forwarding.ts'
 import { parseIptablesChains } from '../../adapters/firewall/iptables-chains.ts'
 import {
-  type IptablesVariant,
+  type IptablesVariantDump,
   parseIptablesTable,
 } from '../../adapters/firewall/iptables-variants.ts'
 import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
@@ -173,7 +173,7 @@ function firewalldFixCommands({ setup, routes, uplink }: DoctorFacts): string {
   ].join(' && ')
 }
 
-function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): OneOrMoreFindings {
+function checkPolicies(all: readonly IptablesVariantDump[], facts: DoctorFacts): OneOrMoreFindings {
   const { setup } = facts
   const closed = variantsThatDropTraffic(all, facts)
   if (closed.length > 0) {
@@ -197,9 +197,9 @@ function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): One
  * that traffic through.
  */
 const variantsThatDropTraffic = (
-  all: readonly IptablesVariant[],
+  all: readonly IptablesVariantDump[],
   { setup, uplink }: DoctorFacts,
-): readonly IptablesVariant[] =>
+): readonly IptablesVariantDump[] =>
   all.filter(({ family, saveOutput }) => {
     const chains = parseIptablesChains(saveOutput).filter(({ isOpenable }) => isOpenable)
     const packets = setup.pools

@@ -6,7 +6,7 @@
 import { access, constants } from 'node:fs/promises'
 import {
   evaluateForwardChains,
-  findUnrestrictedForwarding,
+  findFamiliesWithOpenForwarding,
   readIptables,
 } from '../../adapters/doctor/forwarding.ts'
 import { readKernelModules } from '../../adapters/doctor/modules.ts'
@@ -114,7 +114,7 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await findUnrestrictedForwarding(listOwnNftTables(features)),
+    unlimited: await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
     reachability:
       runningAgent && typeof reachability === 'object'
         ? await dismissFalseProbeFailures(reachability, runningAgent, () =>

@@ -9,7 +9,7 @@ import {
   okFinding,
   warningFinding,
 } from './check.ts'
-import { kernelCheck } from './kernel-check.ts'
+import { kernelModulesCheck } from './kernel-check.ts'
 
 export const hostChecks: readonly DoctorCheck[] = [
   {
@@ -28,7 +28,7 @@ export const hostChecks: readonly DoctorCheck[] = [
       ])
     },
   },
-  kernelCheck,
+  kernelModulesCheck,
   {
     code: 'state-space',
     failureDescription:

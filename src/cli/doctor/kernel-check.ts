@@ -22,7 +22,7 @@ import {
   warningFinding,
 } from './check.ts'
 
-export const kernelCheck: DoctorCheck = {
+export const kernelModulesCheck: DoctorCheck = {
   code: 'kernel',
   failureDescription:
     'The kernel lacks a [module](../guides/troubleshooting.md#kernel-modules) that the settings need.',

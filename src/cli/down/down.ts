@@ -3,19 +3,19 @@
  * command is safe to repeat.
  */
 
-import { findUnrestrictedForwarding } from '../../adapters/doctor/forwarding.ts'
+import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
-import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
+import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import { unrestrictedForwardingWarning } from '../unlimited-forwarding.ts'
 import { disableService, isServiceActiveOrEnabled } from '../up/service.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import { bridgePorts, removeKernelState, usesStarlingBridge } from './kernel.ts'
+import { listInterfacesOnOwnBridge, removeKernelState, usesStarlingBridge } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const commandFlags = ['--json', '--dry-run', '--delete-settings']
@@ -37,7 +37,7 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     steps.print('cluster', 'this host is not in a cluster; nothing to remove')
   if (isTarballInstalled())
     steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
-  if (parseOutputFlags(args).json) printJson({ steps: steps.reported })
+  if (parseJsonFlag(args).json) printJson({ steps: steps.reported })
   return exitCode.success
 }
 
@@ -61,7 +61,9 @@ async function takeDown(
   // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
   // forwarding on, because another program may rely on it.
   const unrestrictedFamilies =
-    steps.reported.length > 0 ? await findUnrestrictedForwarding(listOwnNftTables(features)) : []
+    steps.reported.length > 0
+      ? await findFamiliesWithOpenForwarding(listOwnNftTables(features))
+      : []
   if (unrestrictedFamilies.length > 0)
     steps.print(
       'firewall',
@@ -77,7 +79,7 @@ async function assertNetworkNotInUse(
   const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
     throw inUse(`containers use starling's network: remove ${formatShortList(users)} first`)
-  const ports = await bridgePorts(config)
+  const ports = await listInterfacesOnOwnBridge(config)
   if (ports.length > 0)
     throw inUse(
       `${config.bridge} still has ${formatShortList(ports)}: stop those containers first (starling ip list)`,

@@ -9,9 +9,9 @@ import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
 import { readKeyListFile } from '../../config/file.ts'
-import { readFlags } from '../../config/flags.ts'
+import { parseSettingsFromFlags } from '../../config/flags.ts'
 import { keyChangesFileOf } from '../../config/key-changes.ts'
-import { configFileVariable, flagNameOf } from '../../config/names.ts'
+import { configFileEnvVarName, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { formatConfigProblem } from '../../config/source.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -51,21 +51,21 @@ export async function findInstallation(
   }
   const settingsOf = (words: readonly string[], variables: Environment, defaultPath = '') => {
     const named =
-      readFlags(schema, words, commandFlags).settingsFilePath ??
-      normalizeEnvironment(variables)[configFileVariable]
+      parseSettingsFromFlags(schema, words, commandFlags).settingsFilePath ??
+      normalizeEnvironment(variables)[configFileEnvVarName]
     const path = [named || defaultPath].find((each) => existsSync(each))
-    const env = { ...variables, [configFileVariable]: path ?? '' }
+    const env = { ...variables, [configFileEnvVarName]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
   // Fail if STARLING_CONFIG names a missing file; `load` is called only to throw that error. Falling back to the
   // default settings could take down the wrong agent.
-  const own = normalizeEnvironment(process.env)[configFileVariable]
+  const own = normalizeEnvironment(process.env)[configFileEnvVarName]
   if (
     own &&
     !existsSync(own) &&
-    readFlags(schema, args, commandFlags).settingsFilePath === undefined
+    parseSettingsFromFlags(schema, args, commandFlags).settingsFilePath === undefined
   )
-    load([], { [configFileVariable]: own })
+    load([], { [configFileEnvVarName]: own })
   const service = await readServiceEnvironment()
   const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
   // A host can run several agents. This command targets the main agent if its socket is the same as the socket in the

@@ -6,7 +6,7 @@ import type { Config } from '../../config/derived.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   firewallTableName,
-  isOwnBridge,
+  isStarlingBridgeName,
   tunnelDeviceName,
   wireguardDeviceNameFor,
 } from '../../core/text/device-names.ts'
@@ -17,13 +17,13 @@ import type { StepReporter } from '../steps.ts'
 
 const disableBridgeNetfilterArgs = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
-export const usesStarlingBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
+export const usesStarlingBridge = ({ bridge }: Config): boolean => isStarlingBridgeName(bridge)
 
 /**
  * Lists the interfaces attached to starling's bridge. Returns none if the operator provided the bridge, because it may
  * have interfaces that are not containers'.
  */
-export async function bridgePorts(config: Config): Promise<string[]> {
+export async function listInterfacesOnOwnBridge(config: Config): Promise<string[]> {
   if (!usesStarlingBridge(config)) return []
   return (await listLinks()).flatMap(({ ifname, master }) =>
     master === config.bridge ? ifname : [],

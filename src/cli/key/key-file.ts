@@ -5,9 +5,13 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
-import { findSettingsFile, rewriteFile, settingNotEditableError } from '../settings-file.ts'
+import {
+  findSettingsFile,
+  replaceFileKeepingPermissions,
+  settingNotEditableError,
+} from '../settings-file.ts'
 
-export interface KeyFile extends KeyHistory {
+export interface ClusterKeyFile extends KeyHistory {
   readonly path: string
   readonly stateDir: string
   readonly isAgentRunning: boolean
@@ -16,7 +20,7 @@ export interface KeyFile extends KeyHistory {
 const manualKeyChangeAdvice = 'see "Change the key" in docs/guides/security.md'
 
 /** Locates and reads the cluster key file. Throws a CommandError unless the settings file sets `clusterKeyFile`. */
-export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
+export async function loadClusterKeyFile(options: CommonOptions): Promise<ClusterKeyFile> {
   const settings = await findSettingsFile(options, 'clusterKey', manualKeyChangeAdvice)
   settings.assertNotOverridden(['clusterKey', 'clusterKeyFile'])
   const { config } = settings.load()
@@ -46,12 +50,19 @@ export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
  * Writes the rotation history and then the key file. A rotation takes effect only once the key file is written, so a
  * crash in between leaves the old key in force.
  */
-export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHistory): Promise<void> {
-  await rewriteFile(keyChangesFileOf(path), `${formatKeyChanges(changes).join('\n')}\n`, path)
-  await rewriteFile(path, `${key}\n`)
+export async function writeClusterKeyFile(
+  { path }: ClusterKeyFile,
+  { key, changes }: KeyHistory,
+): Promise<void> {
+  await replaceFileKeepingPermissions(
+    keyChangesFileOf(path),
+    `${formatKeyChanges(changes).join('\n')}\n`,
+    path,
+  )
+  await replaceFileKeepingPermissions(path, `${key}\n`)
 }
 
-export async function reloadKey(socket: string): Promise<void> {
+export async function askAgentToReloadClusterKey(socket: string): Promise<void> {
   const answer = await withApiClient(socket, (agent) =>
     agent.call('ReloadKey', {}, mutatingCallTimeoutMs),
   )
@@ -63,5 +74,5 @@ export async function reloadKey(socket: string): Promise<void> {
 }
 
 /** Reads this host's node id from the state directory. Returns undefined if no agent has ever run here. */
-export const ownNodeId = async ({ stateDir }: KeyFile): Promise<string | undefined> =>
+export const readOwnNodeId = async ({ stateDir }: ClusterKeyFile): Promise<string | undefined> =>
   (await readIdentity(stateDir))?.id

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { ProblemCode } from '../../core/note.ts'
-import { isLegacyVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
+import { isLegacyAgentVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
   type ClusterKeyChange,
@@ -24,7 +24,13 @@ import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } fr
 import { withSettingsLock } from '../settings-file.ts'
 import { StepReporter } from '../steps.ts'
 import { fetchNodes } from '../up/running-agent.ts'
-import { findKeyFile, type KeyFile, ownNodeId, reloadKey, writeKeyFile } from './key-file.ts'
+import {
+  askAgentToReloadClusterKey,
+  type ClusterKeyFile,
+  loadClusterKeyFile,
+  readOwnNodeId,
+  writeClusterKeyFile,
+} from './key-file.ts'
 
 export interface KeyCommandOptions extends CommonOptions {
   readonly dryRun?: true
@@ -101,7 +107,7 @@ export async function switchToNewClusterKey(
 }
 
 export async function printCommandToSwitchKey(options: CommonOptions): Promise<number> {
-  const change = (await findKeyFile(options)).changes.at(-1)
+  const change = (await loadClusterKeyFile(options)).changes.at(-1)
   if (!change)
     throw new CommandError(
       'key-refused',
@@ -134,7 +140,7 @@ const switchInstructions = ({ lockedOut }: ClusterKeyChange): string =>
   `Run this on each other host${lockedOut.length > 0 ? ' that stays' : ''}, in any order. Keep it secret, because it holds the new key:`
 
 /** This host's cluster key file, together with the status of the local agent. */
-interface KeyFileWithAgentStatus extends KeyFile {
+interface KeyFileWithAgentStatus extends ClusterKeyFile {
   readonly socket: string
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
@@ -148,13 +154,13 @@ function withKeyFile<T>(
 ): Promise<T> {
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
-    const file = await findKeyFile(options)
+    const file = await loadClusterKeyFile(options)
     // Make the agent reload the key file first. An earlier command may have been interrupted after writing a new key
     // but before notifying the agent.
-    if (file.isAgentRunning && !dryRun) await reloadKey(socket)
+    if (file.isAgentRunning && !dryRun) await askAgentToReloadClusterKey(socket)
     const status = file.isAgentRunning ? await withApiClient(socket, fetchStatus) : undefined
     if (status instanceof ApiError) throw new CommandError(status.code, status.message)
-    return use({ ...file, socket, status, nodeId: status?.node ?? (await ownNodeId(file)) })
+    return use({ ...file, socket, status, nodeId: status?.node ?? (await readOwnNodeId(file)) })
   }
   return dryRun ? run() : withSettingsLock(socket, run)
 }
@@ -213,11 +219,11 @@ async function writeAndActivateKey(
   { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {
   await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
-    writeKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
+    writeClusterKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
   )
   if (!file.isAgentRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
-  if (!steps.isDryRun) await reloadKey(file.socket)
+  if (!steps.isDryRun) await askAgentToReloadClusterKey(file.socket)
   const tags = hashNodeIdsWithKey(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
   const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
@@ -233,7 +239,7 @@ function reportPendingHosts(staying: readonly PeerInfo[], steps: StepReporter): 
   const namesOf = (nodes: readonly PeerInfo[]) =>
     formatShortList(nodes.map(({ name }) => name).sort())
   if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
-  const old = others.filter(({ software }) => isLegacyVersion(software))
+  const old = others.filter(({ software }) => isLegacyAgentVersion(software))
   if (old.length > 0)
     steps.print('warning', `upgrade starling on ${namesOf(old)} before you run the line there`)
 }

@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
-import { decodeSettingsFile, readYaml } from '../../config/file.ts'
+import { decodeSettingsFile, parseSettingsFromYaml } from '../../config/file.ts'
 import { didYouMean, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { type LoadedConfig, splitRawValues } from '../../config/source.ts'
@@ -68,7 +68,7 @@ export async function planSettingEdits(
     )
   })
   const text = decodeSettingsFile(currentContents)
-  const { rawSettings } = readYaml(schema, text, path)
+  const { rawSettings } = parseSettingsFromYaml(schema, text, path)
   const valuesInFile = (key: string) => rawSettings.get(key)?.values.map((value) => value.text)
   for (const key of requested.keys())
     if (!schema.keys.includes(key) && !text.includes(key)) throw unknownSettingError(schema, key)

@@ -13,12 +13,12 @@ import { loadContainerRuntimes } from '../feature.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
   findSettingsFile,
-  rewriteFile,
+  replaceFileKeepingPermissions,
   type SettingsFile,
   withSettingsLock,
 } from '../settings-file.ts'
 import { StepReporter } from '../steps.ts'
-import { isNetworkUp, printNetworkStatus, waitUntilUp } from '../up/running-agent.ts'
+import { isNetworkUp, pollStatusUntilNetworkIsUp, printNetworkStatus } from '../up/running-agent.ts'
 import { type DetectedRuntime, setUpContainerRuntimes } from '../up/runtimes.ts'
 import {
   hasServiceFailed,
@@ -72,7 +72,7 @@ async function applyEditsAndRestart(
     steps.print('settings', `kept ${file.path}, which already has ${values}`)
   else
     await steps.perform('settings', ['write', `${values} to ${file.path}`], () =>
-      rewriteFile(file.path, newContents),
+      replaceFileKeepingPermissions(file.path, newContents),
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
 
@@ -86,7 +86,7 @@ async function applyEditsAndRestart(
     return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
   const wait = () =>
-    waitUntilUp(
+    pollStatusUntilNetworkIsUp(
       plan.config.socket,
       options.timeout * 1_000,
       options.features,
@@ -165,7 +165,7 @@ async function rollBackSettings(
   { currentContents }: SettingsChangePlan,
 ): Promise<CommandError> {
   const cause = await readLastJournalError(performance.timeOrigin)
-  await rewriteFile(path, currentContents)
+  await replaceFileKeepingPermissions(path, currentContents)
   const hasRecovered = await restartService().then(
     async () => !(await hasServiceFailed()),
     () => false,

@@ -15,7 +15,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import { keyRotationsInProgress } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
-import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
+import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
 
 const maxSeedsInInvitation = 3
 const maxAddressesPerSeed = 64
@@ -38,9 +38,9 @@ export function buildJoinInvitation(
     (key) =>
       isExplicitlySet(plan, key) ||
       (settingsThatHostsMustShare(plan.schema).includes(key) &&
-        effectiveSettingValues(plan, key).length > 0),
+        unmaskedSettingValues(plan, key).length > 0),
   )
-  const values = new Map(keys.map((key) => [key, effectiveSettingValues(plan, key)]))
+  const values = new Map(keys.map((key) => [key, unmaskedSettingValues(plan, key)]))
   const { keyChanges, staged } = plan.config
   // Tell the new host about the settings rollouts (`staged`) and key rotations that are still in progress. Omit
   // finished changes, which the host does not need and which older versions of starling would reject.

@@ -12,12 +12,12 @@ import {
 } from '../../config/config.ts'
 import { hasUndersizedSubnets, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { toDisplayValue } from '../../config/effective.ts'
-import { type Environment, readEnvironment } from '../../config/environment.ts'
+import { type Environment, parseSettingsFromEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
-import { readFlags } from '../../config/flags.ts'
+import { parseSettingsFromFlags } from '../../config/flags.ts'
 import { keyChangesFieldName, settingsThatHostsMustShare } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
-import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
+import { configFileEnvVarName, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import {
   type ConfigProblem,
@@ -69,11 +69,11 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
   invitation?.delete(keyChangesFieldName)
   const essential = settingsThatHostsMustShare(schema)
   const env = normalizeEnvironment(request.env)
-  const flags = readFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
-  const given = mergeSettingSources([readEnvironment(schema, env), flags])
-  const servicePath = serviceEnv[configFileVariable]
+  const flags = parseSettingsFromFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
+  const given = mergeSettingSources([parseSettingsFromEnvironment(schema, env), flags])
+  const servicePath = serviceEnv[configFileEnvVarName]
   const path = resolve(
-    flags.settingsFilePath ?? (env[configFileVariable] || servicePath || defaultSettingsPath),
+    flags.settingsFilePath ?? (env[configFileEnvVarName] || servicePath || defaultSettingsPath),
   )
   if (servicePath && resolve(servicePath) !== path)
     throw new CommandError(
@@ -94,7 +94,7 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
       invitationSourceName,
     )
 
-  const variables = readEnvironment(schema, serviceEnv).rawSettings
+  const variables = parseSettingsFromEnvironment(schema, serviceEnv).rawSettings
   const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
     variables.has(key),
   )
@@ -103,7 +103,7 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
     const kept = loadOrThrow(
       schema,
       new Map(),
-      hasFile ? { ...serviceEnv, [configFileVariable]: path } : serviceEnv,
+      hasFile ? { ...serviceEnv, [configFileEnvVarName]: path } : serviceEnv,
     )
     assertSettingsMatch(
       kept,
@@ -113,7 +113,7 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
     )
     return { ...kept, path: hasFile ? path : undefined, filesToCreate: new Map() }
   }
-  const envWithoutFile = { ...serviceEnv, [configFileVariable]: '' }
+  const envWithoutFile = { ...serviceEnv, [configFileEnvVarName]: '' }
   assertSettingsMatch(
     loadOrThrow(schema, new Map(), envWithoutFile),
     mandatoryValues,
@@ -194,7 +194,7 @@ function planNewSettings(
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set(
       'prefixLength',
-      effectiveSettingValues(loadOrThrow(schema, values, serviceEnv), 'prefixLength'),
+      unmaskedSettingValues(loadOrThrow(schema, values, serviceEnv), 'prefixLength'),
     )
   const loaded = loadOrThrow(schema, values, serviceEnv)
   const filesToCreate = new Map<string, string>()
@@ -239,7 +239,7 @@ function existsOrThrow(path: string): boolean {
 }
 
 /** Returns a setting's effective value, with secrets unmasked. */
-export function effectiveSettingValues(
+export function unmaskedSettingValues(
   { config, settings }: LoadedConfig,
   key: string,
 ): readonly string[] {
@@ -261,7 +261,7 @@ function assertSettingsMatch(
     return (
       requestedValue &&
       normalizeSettingValues(existing, key, requestedValue).join() !==
-        effectiveSettingValues(existing, key).join()
+        unmaskedSettingValues(existing, key).join()
     )
   })
   if (differing.length === 0) return
@@ -297,7 +297,7 @@ function settingsConflictAdvice(
 
 const invitationSourceName = 'the invitation'
 
-/** Normalizes a setting's values, so that they can be compared with the result of `effectiveSettingValues`. */
+/** Normalizes a setting's values, so that they can be compared with the result of `unmaskedSettingValues`. */
 function normalizeSettingValues(
   { schema, config }: LoadedConfig,
   key: string,

@@ -7,12 +7,12 @@ import { stringifySetting } from '../../config/config.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
-import { createClusterKey } from '../../wire/cluster-key.ts'
+import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
+import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
 
 /**
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
@@ -63,8 +63,8 @@ export function hasDifferentClusterKey(
   { keyIds, uptimeMs }: StatusResponse,
 ): boolean {
   const { clusterKey } = plan.config
-  if (clusterKey && keyIds.length > 0) return keyIds[0] !== createClusterKey(clusterKey).id
-  return effectiveSettingValues(plan, 'clusterKeyFile').some(
+  if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyFromHex(clusterKey).id
+  return unmaskedSettingValues(plan, 'clusterKeyFile').some(
     (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
   )
 }
@@ -74,7 +74,7 @@ export function hasDifferentClusterKey(
  * problem makes further waiting pointless. Throws if the agent is still unreachable at the timeout, or when `hasFailed`
  * returns true.
  */
-export async function waitUntilUp(
+export async function pollStatusUntilNetworkIsUp(
   socket: string,
   timeoutMs: number,
   features: CliFeatures,

@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { replaceFile } from '../../adapters/host/atomic-file.ts'
+import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
@@ -155,7 +155,7 @@ async function writeFileAtomically(
   mode = 0o644,
 ): Promise<void> {
   await createReadableDirectory(dirname(path))
-  await replaceFile(path, contents, mode, `${path}.starling-draft`)
+  await replaceFileAtomically(path, contents, mode, `${path}.starling-draft`)
 }
 
 /**

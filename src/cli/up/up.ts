@@ -2,12 +2,12 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { findUnrestrictedForwarding } from '../../adapters/doctor/forwarding.ts'
+import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
-import { createFile } from '../../adapters/host/atomic-file.ts'
+import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
-import { configFileVariable, invitationEnvVarName } from '../../config/names.ts'
+import { configFileEnvVarName, invitationEnvVarName } from '../../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
@@ -16,7 +16,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
-import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
+import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import {
   unrestrictedForwardingAdvice,
@@ -31,8 +31,8 @@ import {
   hasDifferentClusterKey,
   isNetworkUp,
   isRunningWithPlannedSettings,
+  pollStatusUntilNetworkIsUp,
   printNetworkStatus,
-  waitUntilUp,
 } from './running-agent.ts'
 import { type DetectedRuntime, findRuntimes, setUpContainerRuntimes } from './runtimes.ts'
 import {
@@ -49,7 +49,7 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
   const steps = new StepReporter(args)
   const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
-  if (parseOutputFlags(args).json) {
+  if (parseJsonFlag(args).json) {
     printJson({
       steps: steps.reported,
       /** The value for `--join` on other hosts, with the cluster key in it. Empty in a dry run. */
@@ -132,13 +132,13 @@ async function bringUp(
   if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
-  if (service && plan.path && !service[configFileVariable])
+  if (service && plan.path && !service[configFileEnvVarName])
     await steps.perform(
       'service',
-      ['add', `${configFileVariable} to ${serviceEnvironmentFile}`],
+      ['add', `${configFileEnvVarName} to ${serviceEnvironmentFile}`],
       () =>
         wrapWriteErrors(serviceEnvironmentFile, () =>
-          appendFile(serviceEnvironmentFile, `\n${configFileVariable}=${plan.path}\n`),
+          appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${plan.path}\n`),
         ),
     )
   if (isRunning) steps.print('service', 'the agent is running')
@@ -173,7 +173,9 @@ async function bringUp(
     { ...options, hasService: service !== undefined },
     steps,
   )
-  const unrestrictedFamilies = await findUnrestrictedForwarding(listOwnNftTables(options.features))
+  const unrestrictedFamilies = await findFamiliesWithOpenForwarding(
+    listOwnNftTables(options.features),
+  )
   if (unrestrictedFamilies.length > 0)
     steps.print(
       'firewall',
@@ -209,7 +211,7 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
         for (const [file, text] of filesToCreate)
           await wrapWriteErrors(file, async () => {
             await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-            await createFile(file, text, 0o600)
+            await createNewFileAtomically(file, text, 0o600)
           })
       },
     )
@@ -239,7 +241,7 @@ async function waitForWorkingNetwork(
   { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
   steps: StepReporter,
 ): Promise<StatusResponse> {
-  const status = await waitUntilUp(plan.config.socket, timeoutMs, features)
+  const status = await pollStatusUntilNetworkIsUp(plan.config.socket, timeoutMs, features)
   printNetworkStatus(status, steps)
   if (hasDifferentClusterKey(plan, status))
     steps.print(

@@ -8,7 +8,7 @@ import type { Address } from '../ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../ip/address-list.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
 import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
@@ -278,7 +278,7 @@ export class Ipam {
       .leasesOf(attachment)
       .find((each) => each.address.text === address.text)
     const lease = before && { ...before, ...details }
-    if (!lease || isEqual(before, lease)) return
+    if (!lease || isDeepEqual(before, lease)) return
     this.#leaseIndex.replace(before, lease)
     // Do not wait for this write. If it fails, the agent rediscovers the lease's details after its next start.
     this.#writes.add([{ type: 'details', lease }])

@@ -9,7 +9,7 @@ export const clusterDomain = 'starling.internal'
  * The name server's addresses, 169.254.83.53 and fd53:83::53. They are the same on every host, so that one Compose file
  * works everywhere.
  */
-export const clusterNameserver: Readonly<Record<Family, Address>> = {
+export const clusterNameserverByFamily: Readonly<Record<Family, Address>> = {
   4: address(4, 0xa9fe_5335n),
   6: address(6, 0xfd53_0083_0000_0000_0000_0000_0000_0053n),
 }

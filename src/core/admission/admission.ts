@@ -12,7 +12,7 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
-import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordDiskCache } from '../records/record-cache.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -39,7 +39,7 @@ const expiryWarningMs = 7 * 24 * 3_600_000
 
 export interface AdmissionDeps {
   readonly records: RecordMap
-  readonly cache: RecordCache
+  readonly cache: RecordDiskCache
   readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly store: OwnStateStore

@@ -20,7 +20,7 @@ import {
   type RecordOrTombstone,
   recordLimits,
 } from '../records/record.ts'
-import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordDiskCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -41,7 +41,7 @@ const rosterLingerMs = 60_000
 
 export interface KeyRotationDeps {
   readonly records: RecordMap
-  readonly cache: RecordCache
+  readonly cache: RecordDiskCache
   readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly store: OwnStateStore

@@ -7,7 +7,7 @@ import type { CoreConfig } from '../config.ts'
 import type { OwnNodeState } from '../effect.ts'
 import type { Family } from '../ip/address.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
-import { Digest, textHash } from '../records/digest.ts'
+import { Digest, nonCryptographicHash } from '../records/digest.ts'
 import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
@@ -321,4 +321,5 @@ function winsTokenConflict(a: Credential<Certificate>, b: Credential<Certificate
   return first !== second ? first < second : a.hash < b.hash
 }
 
-const tokenConflictHash = ({ token, node }: Certificate): string => textHash(`${token}/${node}`)
+const tokenConflictHash = ({ token, node }: Certificate): string =>
+  nonCryptographicHash(`${token}/${node}`)

@@ -315,7 +315,7 @@ export const earliestValidTimestampMs = 1_577_836_800_000
  * 3. The claim that was confirmed earlier wins.
  * 4. Node id and prefix break ties.
  */
-export const compareClaims = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
+export const compareClaimsByPrecedence = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
   compareByOwnFields(a, b)?.order ?? 0
 
 /**

@@ -11,7 +11,7 @@ import type { ClusterState } from './cluster.ts'
 import {
   buildTrieOfExcludedPrefixes,
   exclusionsThatApplyToPool,
-  findFreeSubnet,
+  findNthFreeSubnet,
   subnetsOverlappingHostNetworks,
 } from './subnets.ts'
 
@@ -84,7 +84,7 @@ export class SubnetChooser {
       const avoided = this.#prefixesToAvoid(pool, 1, taken)
       const occupyingPrefix = (subnet: Prefix) =>
         avoided.overlapping(subnet).next().value ?? this.#deps.cluster.holder(subnet)?.claim.prefix
-      return findFreeSubnet(pool, 0, { occupyingPrefix }) ?? []
+      return findNthFreeSubnet(pool, 0, { occupyingPrefix }) ?? []
     })
   }
 
@@ -135,7 +135,7 @@ export class SubnetChooser {
     if (!pinned)
       return (
         preferred.find((each) => !occupyingPrefix(each)) ??
-        findFreeSubnet(pool, skipCount, { occupyingPrefix })
+        findNthFreeSubnet(pool, skipCount, { occupyingPrefix })
       )
     if (avoided.overlaps(pinned)) return undefined
     // If the operator has assigned (pinned) the subnet to this node, claim it even if another node holds it.

@@ -3,7 +3,7 @@
  * networks.
  */
 
-import { addressBits } from '../ip/address.ts'
+import { addressBitLength } from '../ip/address.ts'
 import { isSubnetOfPool, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
 import { contains, outermostPrefixes, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
@@ -14,7 +14,7 @@ export interface OccupiedSubnets {
 }
 
 /** Returns the `skipCount`-th free subnet of the pool, counting from 0, or undefined if there are fewer. */
-export function findFreeSubnet(
+export function findNthFreeSubnet(
   pool: Pool,
   skipCount: number,
   occupancy: OccupiedSubnets,
@@ -124,7 +124,7 @@ function mergeLastTwo(joined: Prefix[]): boolean {
   const left = joined.at(-2)
   const right = joined.at(-1)
   if (!left || !right || left.length !== right.length || left.length === 0) return false
-  const size = 1n << BigInt(addressBits(left.family) - left.length)
+  const size = 1n << BigInt(addressBitLength(left.family) - left.length)
   if (left.first + size !== right.first || (left.first & size) !== 0n) return false
   joined.splice(-2, 2, prefix(left.family, left.first, left.length - 1))
   return true

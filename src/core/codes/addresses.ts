@@ -7,7 +7,7 @@ import type { NodeId } from '../records/record.ts'
 import { formatCountedNoun } from '../text/listed.ts'
 import {
   debugMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   exampleNodeId,
@@ -27,18 +27,18 @@ const exampleAttachment: ContainerAttachment = {
 }
 
 export const leaseEventDefinitions = {
-  'lease-granted': defineEvent<{ address: string } & ContainerAttachment>({
+  'lease-granted': defineLogEvent<{ address: string } & ContainerAttachment>({
     meaning: 'A container got an address.',
     examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) => debugMessage(`granted ${note.address} to ${formatAttachment(note)}`),
   }),
-  'lease-released': defineEvent<{ address: string } & ContainerAttachment>({
+  'lease-released': defineLogEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The runtime, Docker or a person gave an address back.',
     examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) => debugMessage(`released ${note.address} of ${formatAttachment(note)}`),
   }),
   /** The container ended without releasing its address. */
-  'lease-leaked': defineEvent<{ address: string } & ContainerAttachment>({
+  'lease-leaked': defineLogEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The agent freed the address of a container that is gone.',
     examples: [{ address: exampleAddress, ...exampleAttachment }],
     describe: (note) =>
@@ -47,7 +47,7 @@ export const leaseEventDefinitions = {
       ),
   }),
   /** Leases of containers that ended when the host rebooted. */
-  'leases-void': defineEvent<{ leases: number }>({
+  'leases-void': defineLogEvent<{ leases: number }>({
     meaning: 'The host has booted, so no container from before still runs.',
     examples: [{ leases: 12 }],
     describe: ({ leases }) =>
@@ -65,7 +65,7 @@ export const leaseEventDefinitions = {
       ),
     check: '`starling ip list`',
   }),
-  'leases-found': defineEvent<{ addresses: number }>({
+  'leases-found': defineLogEvent<{ addresses: number }>({
     meaning:
       'Containers run whose leases were lost. They keep their addresses, and `starling ip list` shows them as `found-ADDRESS`. Such a lease ends when nobody answers for the address any more.',
     examples: [{ addresses: 3 }],
@@ -136,7 +136,7 @@ export const leaseEventDefinitions = {
     check: '`dmesg | tail`',
   }),
   /** A local container and a container on `node` have the same address, and the remote container keeps it. */
-  'address-lost': defineEvent<
+  'address-lost': defineLogEvent<
     { address: string; node: NodeId; name: string } & ContainerAttachment
   >({
     meaning:
@@ -170,7 +170,7 @@ export const leaseEventDefinitions = {
    * `prefix` is the subnet that this node lost, or the first if it lost several. `name` is the node that now holds it,
    * or empty if none does.
    */
-  'addresses-kept': defineEvent<{ addresses: number; prefix: string; name: string }>({
+  'addresses-kept': defineLogEvent<{ addresses: number; prefix: string; name: string }>({
     meaning:
       'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
     examples: [{ addresses: 2, prefix: examplePrefix, name: secondExampleNodeName }],
@@ -180,7 +180,7 @@ export const leaseEventDefinitions = {
       ),
   }),
   /** Containers on another node, `node`, still use addresses in a subnet that now belongs to this node. */
-  'addresses-left': defineEvent<{ addresses: number; node: NodeId; name: string }>({
+  'addresses-left': defineLogEvent<{ addresses: number; node: NodeId; name: string }>({
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
     examples: [{ addresses: 2, node: exampleNodeId, name: secondExampleNodeName }],
     describe: ({ addresses, name, node }) =>

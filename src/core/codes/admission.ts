@@ -5,7 +5,7 @@ import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import {
   type DiagnosticMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   exampleHostAddress,
@@ -137,7 +137,7 @@ export const admissionEventDefinitions = {
       ),
     check: '`starling config` and `starling admin show FILE` there',
   }),
-  'node-expelled': defineEvent<{ node: NodeId; name: string; why: DistrustReason }>({
+  'node-expelled': defineLogEvent<{ node: NodeId; name: string; why: DistrustReason }>({
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, why: 'revoked' }],
     describe: ({ node, name, why }) =>

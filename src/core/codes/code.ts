@@ -46,7 +46,7 @@ export interface ReportedProblemFields {
   readonly reason: string
 }
 
-export const defineEvent = <Facts = object>(
+export const defineLogEvent = <Facts = object>(
   definition: LogEventDefinition<Readonly<NoInfer<Facts>>>,
 ): LogEventDefinition<Readonly<Facts>> => definition
 

@@ -5,7 +5,7 @@ import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { adviceIfModulesMissing } from '../text/kernel-modules.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   exampleNodeId,
   exampleNodeName,
@@ -67,7 +67,7 @@ export const encryptionEventDefinitions = {
     check: '`modprobe wireguard`; `ss -ulpn`',
     fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
   }),
-  'encryption-in-userspace': defineEvent({
+  'encryption-in-userspace': defineLogEvent({
     meaning:
       'The kernel has no WireGuard, so the agent started [wireguard-go](../guides/encryption.md#without-the-kernel-module).',
     examples: [{}],
@@ -137,7 +137,7 @@ export const encryptionEventDefinitions = {
       ),
     check: '`starling status` on both hosts names their relays',
   }),
-  'relays-changed': defineEvent<{ names: readonly string[] }>({
+  'relays-changed': defineLogEvent<{ names: readonly string[] }>({
     meaning:
       'This host is behind NAT or lacks an address family, and accepts these hosts as relays.',
     examples: [{ names: ['h1', 'h2'] }, { names: [] }],
@@ -152,7 +152,7 @@ export const encryptionEventDefinitions = {
    * `outside` is this host's public address if it is behind NAT. It is empty if hosts on other networks can dial this
    * host.
    */
-  'nat-changed': defineEvent<{ outside: string }>({
+  'nat-changed': defineLogEvent<{ outside: string }>({
     meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
     examples: [{ outside: '203.0.113.7' }, { outside: '' }],
     describe: ({ outside }) =>

@@ -8,7 +8,7 @@ import { formatShortList } from '../text/listed.ts'
 import { adviceIfNftCrashed } from '../text/nft-crash.ts'
 import {
   type DiagnosticMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   infoMessage,
@@ -17,7 +17,7 @@ import {
 } from './code.ts'
 
 export const hostEventDefinitions = {
-  'uplink-located': defineEvent<{ name: string; nextHops: readonly string[] }>({
+  'uplink-located': defineLogEvent<{ name: string; nextHops: readonly string[] }>({
     meaning: 'The agent found, or changed, the interface that leads to other hosts.',
     examples: [{ name: 'eth0', nextHops: ['10.0.1.73'] }],
     describe: ({ name, nextHops }) => infoMessage(`next hop ${nextHops.join(', ')} on ${name}`),
@@ -34,7 +34,7 @@ export const hostEventDefinitions = {
     check: '`ip -br address`',
     fix: 'Give an interface an address, or name the right one: `--interface` or `--next-hop`.',
   }),
-  'kernel-resync': defineEvent<{ reason: string }>({
+  'kernel-resync': defineLogEvent<{ reason: string }>({
     meaning:
       "The agent reads the kernel's routes again: somebody asked, or notifications were lost.",
     examples: [{ reason: 'asked for' }],
@@ -50,7 +50,7 @@ export const hostEventDefinitions = {
       ),
     check: '`dmesg | tail`',
   }),
-  'kernel-forbidden': defineEvent({
+  'kernel-forbidden': defineLogEvent({
     meaning: 'The agent cannot write routes. Those in the kernel stay.',
     examples: [{}],
     describe: () =>
@@ -71,14 +71,14 @@ export const hostEventDefinitions = {
     check: '`dmesg | tail`',
     fix: 'Give the agent [more memory](../guides/operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
   }),
-  'bridge-configured': defineEvent<{ name: string; addresses: readonly string[] }>({
+  'bridge-configured': defineLogEvent<{ name: string; addresses: readonly string[] }>({
     meaning: 'The bridge is up, with the gateway addresses.',
     examples: [{ name: 'starling0', addresses: ['172.16.8.1/22'] }],
     describe: ({ name, addresses }) =>
       infoMessage(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
   }),
   /** `ports` names the container interfaces that were reattached to the bridge `name`. */
-  'ports-restored': defineEvent<{ name: string; ports: readonly string[] }>({
+  'ports-restored': defineLogEvent<{ name: string; ports: readonly string[] }>({
     meaning:
       'Another program took containers off the bridge. The agent put them back within a second.',
     examples: [{ name: 'starling0', ports: ['veth7f3a'] }],
@@ -135,7 +135,7 @@ export const hostEventDefinitions = {
    * The agent switched IP forwarding on. `how` is `'again'` if another program had switched it off, and `'first'`
    * otherwise.
    */
-  'forwarding-restored': defineEvent<{ settings: readonly string[]; how: 'first' | 'again' }>({
+  'forwarding-restored': defineLogEvent<{ settings: readonly string[]; how: 'first' | 'again' }>({
     meaning:
       'Normal at the first start on a host. Later: another process had switched forwarding off.',
     examples: (['first', 'again'] as const).map((how) => ({
@@ -200,7 +200,7 @@ export const hostEventDefinitions = {
     check: '`starling doctor`; `starling explain FROM TO`',
     fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise change the rule that it names.',
   }),
-  'sweep-failed': defineEvent<{ resource: string; error: string }>({
+  'sweep-failed': defineLogEvent<{ resource: string; error: string }>({
     meaning:
       'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
     examples: [{ resource: 'guard', error: 'nft did not end within 10 s' }],
@@ -210,7 +210,7 @@ export const hostEventDefinitions = {
         'the agent tries again',
       ),
   }),
-  'firewall-restored': defineEvent<{ part: string }>({
+  'firewall-restored': defineLogEvent<{ part: string }>({
     meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
     examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
     describe: ({ part }) =>

@@ -3,7 +3,7 @@
 import type { NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/listed.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   exampleNodeId,
   exampleNodeName,
@@ -50,18 +50,18 @@ export const keyRotationEventDefinitions = {
       ),
     check: '`starling status` on one of those hosts',
   }),
-  'key-switched': defineEvent({
+  'key-switched': defineLogEvent({
     meaning: 'The operator has given this host a new cluster key.',
     examples: [{}],
     describe: () => infoMessage('switched to a new cluster key'),
   }),
-  'key-retired': defineEvent({
+  'key-retired': defineLogEvent({
     meaning: 'Every host has the new cluster key. The old key and its invitations no longer work.',
     examples: [{}],
     describe: () =>
       infoMessage('all hosts have the new cluster key, so the old key no longer works'),
   }),
-  'node-locked-out': defineEvent<{ node: NodeId; name: string }>({
+  'node-locked-out': defineLogEvent<{ node: NodeId; name: string }>({
     meaning:
       'A node was named in `starling key rotate --without NODE`, or joined with the old key after that command. Its routes and connections are gone.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],

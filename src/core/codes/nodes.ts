@@ -4,7 +4,7 @@ import type { NodeFailureState, NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/listed.ts'
 import {
   type DiagnosticMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   exampleHostAddress,
@@ -49,7 +49,7 @@ type NodeDownFacts = Readonly<{
 }>
 
 export const nodeEventDefinitions = {
-  'in-sync': defineEvent<{ by: InitialSyncEndReason }>({
+  'in-sync': defineLogEvent<{ by: InitialSyncEndReason }>({
     meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
     examples: [{ by: 'peer' }],
     describe: ({ by }) =>
@@ -141,12 +141,12 @@ export const nodeEventDefinitions = {
     check: '`starling peers`',
     fix: 'If the network is yours, add it on all hosts. If not, find the node that names it.',
   }),
-  'peer-connected': defineEvent<{ peer: NodeId; address: string }>({
+  'peer-connected': defineLogEvent<{ peer: NodeId; address: string }>({
     meaning: 'This node is connected to another.',
     examples: [{ peer: exampleNodeId, address: '/ip4/10.0.1.73/tcp/7871' }],
     describe: ({ peer, address }) => infoMessage(`connected to ${peer} at ${address}`),
   }),
-  'peer-disconnected': defineEvent<{ peer: NodeId }>({
+  'peer-disconnected': defineLogEvent<{ peer: NodeId }>({
     meaning: 'A connection ended. Routes stay; `node-down` follows if the node is gone.',
     examples: [{ peer: exampleNodeId }],
     describe: ({ peer }) => infoMessage(`connection to ${peer} closed`),
@@ -162,22 +162,22 @@ export const nodeEventDefinitions = {
       ),
     check: '`starling peers`',
   }),
-  'node-joined': defineEvent<{ node: NodeId; name: string }>({
+  'node-joined': defineLogEvent<{ node: NodeId; name: string }>({
     meaning: 'A new node is part of the cluster.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => infoMessage(`node ${name} joined`),
   }),
-  'node-claimed': defineEvent<{ node: NodeId; name: string; prefix: string }>({
+  'node-claimed': defineLogEvent<{ node: NodeId; name: string; prefix: string }>({
     meaning: 'Another node has a subnet; a route to it follows.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, prefix: '172.16.8.0/22' }],
     describe: ({ name, prefix }) => infoMessage(`node ${name} has subnet ${prefix}`),
   }),
-  'node-left': defineEvent<{ node: NodeId; name: string }>({
+  'node-left': defineLogEvent<{ node: NodeId; name: string }>({
     meaning: 'A node left by `starling leave`. Its subnet is free.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => infoMessage(`node ${name} left`),
   }),
-  'node-evicted': defineEvent<{ node: NodeId; name: string; author: NodeId }>({
+  'node-evicted': defineLogEvent<{ node: NodeId; name: string; author: NodeId }>({
     meaning: 'A node was evicted. Its subnet is free.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, author: secondExampleNodeId }],
     describe: ({ name, author }) => warningMessage(`node ${name} was evicted by ${author}`, ''),
@@ -240,13 +240,13 @@ export const nodeEventDefinitions = {
       ),
     check: '`starling peers` shows which hosts are down, and since when',
   }),
-  'node-back': defineEvent<{ node: NodeId; name: string }>({
+  'node-back': defineLogEvent<{ node: NodeId; name: string }>({
     meaning: 'A node that was down answers again.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => infoMessage(`node ${name} is back`),
   }),
   /** `by` names the nodes that reported this node as unreachable. */
-  'missed-by-others': defineEvent<{ incarnation: number; by: readonly string[] }>({
+  'missed-by-others': defineLogEvent<{ incarnation: number; by: readonly string[] }>({
     meaning:
       'For a moment other nodes did not reach this one, and its routes may have been unreachable.',
     examples: [
@@ -261,7 +261,7 @@ export const nodeEventDefinitions = {
         'unless this host was suspended or cut off a moment ago, look at its network',
       ),
   }),
-  refuted: defineEvent<{ incarnation: number; what: 'eviction' | 'older-self' | 'twin' }>({
+  refuted: defineLogEvent<{ incarnation: number; what: 'eviction' | 'older-self' | 'twin' }>({
     meaning: 'Others had an eviction or an old record of this node, which has contradicted them.',
     examples: [{ incarnation: 5, what: 'eviction' }],
     describe: ({ incarnation, what }) =>
@@ -473,7 +473,7 @@ export const nodeEventDefinitions = {
       ),
     check: '`date` on that host',
   }),
-  'trouble-over': defineEvent<{ was: string; subject: string }>({
+  'trouble-over': defineLogEvent<{ was: string; subject: string }>({
     meaning: 'The problem `was` has ended.',
     examples: [{ was: 'seed-unreachable', subject: '10.0.1.72' }],
     describe: ({ was, subject }) => infoMessage(`${was} is over for ${subject}`),

@@ -1,7 +1,7 @@
 /** Event and problem codes about the network paths to other hosts. */
 
 import type { EncapsulationReason } from '../kernel/route.ts'
-import { minimumMtuByFamily, tunnelOverhead } from '../paths/candidates.ts'
+import { minimumMtuByFamily, tunnelOverheadBytesByFamily } from '../paths/candidates.ts'
 import type {
   DestinationWithPathProblem,
   DetectedNat,
@@ -13,7 +13,7 @@ import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import { describePath } from '../text/path.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   exampleNodeId,
   exampleNodeName,
@@ -47,7 +47,7 @@ type SilentPath = Readonly<
 >
 
 export const networkPathEventDefinitions = {
-  'path-changed': defineEvent<
+  'path-changed': defineLogEvent<
     {
       endpoint: string
       mtu: number
@@ -217,7 +217,7 @@ function explainTunnelProblem(
       const family = prefix.includes(':') ? 6 : 4
       return [
         `MTU ${mtu} is too small for IPv${family} inside a tunnel`,
-        `raise the MTU of both hosts' network to ${minimumMtuByFamily[family] + tunnelOverhead[6]} or more`,
+        `raise the MTU of both hosts' network to ${minimumMtuByFamily[family] + tunnelOverheadBytesByFamily[6]} or more`,
       ]
     }
     case 'silent':

@@ -3,7 +3,7 @@
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   exampleNodeId,
   exampleNodeName,
@@ -42,14 +42,14 @@ type ShadowedRoute = Readonly<{
 }>
 
 export const routeEventDefinitions = {
-  'routes-written': defineEvent<{ added: number; removed: number }>({
+  'routes-written': defineLogEvent<{ added: number; removed: number }>({
     meaning: 'The agent added routes to the kernel, or removed some.',
     examples: [{ added: 3, removed: 1 }],
     describe: ({ added, removed }) =>
       infoMessage(`wrote routes: ${added} added, ${removed} removed`),
   }),
   /** `more`: how many other routes changed at the same moment. */
-  'route-drifted': defineEvent<{ prefix: string; by: 'removed' | 'changed'; more: number }>({
+  'route-drifted': defineLogEvent<{ prefix: string; by: 'removed' | 'changed'; more: number }>({
     meaning:
       'Another process changed our routes. The agent put them back at once; packets in between may be lost.',
     examples: [{ prefix: examplePrefix, by: 'removed', more: 2 }],
@@ -175,7 +175,7 @@ export const routeEventDefinitions = {
       ),
     check: '`starling explain 172.16.0.64` shows whose it is',
   }),
-  pruned: defineEvent<{ routes: number }>({
+  pruned: defineLogEvent<{ routes: number }>({
     meaning: 'After a start, the agent removed stale routes of the previous run.',
     examples: [{ routes: 2 }],
     describe: ({ routes }) =>

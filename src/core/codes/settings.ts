@@ -2,7 +2,7 @@
 
 import { formatShortList } from '../text/listed.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   exampleNodeName,
   infoMessage,
@@ -34,7 +34,7 @@ export const settingsEventDefinitions = {
     check: '`starling status --cluster`',
     fix: 'Upgrade a host that lacks the command. Run `starling evict NODE` for a host that is gone for good.',
   }),
-  'setting-in-effect': defineEvent<{ setting: string; value: string }>({
+  'setting-in-effect': defineLogEvent<{ setting: string; value: string }>({
     meaning: 'All hosts can follow a staged setting. It keeps its full effect until you change it.',
     examples: [exampleSetting],
     describe: ({ setting, value }) => infoMessage(`${setting}=${value} is in full effect`),

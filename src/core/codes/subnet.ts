@@ -2,7 +2,7 @@
 
 import type { NodeId } from '../records/record.ts'
 import {
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   exampleNodeId,
@@ -36,19 +36,19 @@ function adviceToWidenPool({ wider, prefixLength, other }: FullPool): string {
 }
 
 export const subnetEventDefinitions = {
-  'claim-tentative': defineEvent<{ prefix: string; fence: number }>({
+  'claim-tentative': defineLogEvent<{ prefix: string; fence: number }>({
     meaning: 'This node waits for objections to its claim.',
     examples: [{ prefix: examplePrefix, fence: 0 }],
     describe: ({ prefix, fence }) =>
       infoMessage(`claiming ${prefix}${fence > 0 ? ` at fence ${fence}` : ''}`),
   }),
-  'claim-confirmed': defineEvent<{ prefix: string; afterMs: number }>({
+  'claim-confirmed': defineLogEvent<{ prefix: string; afterMs: number }>({
     meaning: 'Nobody objected. Containers get addresses, and others route the subnet here.',
     examples: [{ prefix: examplePrefix, afterMs: 612 }],
     describe: ({ prefix, afterMs }) =>
       infoMessage(`subnet ${prefix} is ours, ${Math.round(afterMs)} ms after start`),
   }),
-  'claim-lost': defineEvent<{ prefix: string; winner: NodeId; name: string }>({
+  'claim-lost': defineLogEvent<{ prefix: string; winner: NodeId; name: string }>({
     meaning: 'Two nodes had one subnet, as after a partition, and the other keeps it.',
     examples: [{ prefix: examplePrefix, winner: secondExampleNodeId, name: secondExampleNodeName }],
     describe: ({ prefix, name, winner }) =>
@@ -88,7 +88,7 @@ export const subnetEventDefinitions = {
       ),
     check: '`starling claims`',
   }),
-  'claim-given-up': defineEvent<{ prefix: string }>({
+  'claim-given-up': defineLogEvent<{ prefix: string }>({
     meaning: 'A client of the Stellar API deleted the subnet of this node.',
     examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
@@ -133,7 +133,7 @@ export const subnetEventDefinitions = {
     check: '`starling config`',
     fix: 'Set `prefixLength`. Another length [changes the pool](../guides/operations.md#change-the-pool).',
   }),
-  excluded: defineEvent<{ prefixes: readonly string[] }>({
+  excluded: defineLogEvent<{ prefixes: readonly string[] }>({
     meaning:
       'No node claims subnets that overlap networks of this host, or addresses that it translates.',
     examples: [{ prefixes: ['172.17.0.0/16'] }],

@@ -14,7 +14,7 @@ import type {
 } from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import { isLegacyVersion, type NodeId, type NodeRecord } from '../records/record.ts'
+import { isLegacyAgentVersion, type NodeId, type NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { AgentContext } from '../step/context.ts'
@@ -161,7 +161,7 @@ export class ClusterHealthCollector {
   #whyNoReport({ origin, software }: NodeRecord): ReasonForMissingHealthReport {
     const state = this.#deps.liveness.stateOf(origin)
     if (state !== 'alive' && state !== 'suspect') return state
-    return isLegacyVersion(software) ? 'too-old' : 'no-answer'
+    return isLegacyAgentVersion(software) ? 'too-old' : 'no-answer'
   }
 
   #flood(id: string, upstream: NodeId | undefined): HealthQuery {

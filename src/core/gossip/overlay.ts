@@ -4,7 +4,7 @@
  */
 
 import type { DesiredPeerConnection } from '../effect.ts'
-import { isNodeDown } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { type NodeId, recordUnlessTombstone, type SignedEntry } from '../records/record.ts'
@@ -153,7 +153,9 @@ export class PeerOverlay {
 
   #recompute(): void {
     const liveness = this.#deps.liveness
-    const living = this.#deps.records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
+    const living = this.#deps.records.members.filter(
+      (node) => !isAgentOrHostDown(liveness.stateOf(node)),
+    )
     const { sites } = liveness
     const wanted = this.#selectWantedPeers(living)
     const mayBeBehindNat = this.#mayBeBehindNat

@@ -13,11 +13,11 @@ import { isSubnetOfPool } from '../ip/pool.ts'
 import type { ContainerListReplicator } from '../lists/lists.ts'
 import { rateLimitCostOf } from '../lists/pacing.ts'
 import type { EvictionTracker } from '../liveness/evictions.ts'
-import { isNodeDown } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
-  compareVersions,
+  compareRecordVersions,
   haveOnlyContainerListsChanged,
   type NodeId,
   type NodeRecord,
@@ -148,7 +148,7 @@ export class GossipEntryReceiver {
       const isUrgent = evictions.delayEviction({ entry, remainMs }, from)
       return { verdict: isUrgent ? 'accept' : 'ignore', hasChangedState: false, isUrgent }
     }
-    const wasDown = isNodeDown(liveness.stateOf(node))
+    const wasDown = isAgentOrHostDown(liveness.stateOf(node))
     const known = records.record(node)
     const merged = records.merge(
       { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
@@ -160,7 +160,7 @@ export class GossipEntryReceiver {
     const hasChangedState = merged.isNew || merged.hasFreedPrefixes
     // Forward the entry urgently if it shows that a failed node is back. That node has few connections yet, so gossip
     // alone may not spread the news.
-    const isUrgent = merged.isNew && wasDown && !isNodeDown(liveness.stateOf(node))
+    const isUrgent = merged.isNew && wasDown && !isAgentOrHostDown(liveness.stateOf(node))
     return { verdict: hasChangedState ? 'accept' : 'ignore', hasChangedState, isUrgent }
   }
 
@@ -331,7 +331,7 @@ export function validateReceivedEntry(
   if (body.reason === 'left') return admitted
   // An eviction that is older than the node's current record cannot remove the node. Accept it anyway, because all
   // nodes must learn which prefixes it released.
-  if (known && compareVersions(body.version, known.body.version) < 0) return admitted
+  if (known && compareRecordVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted

@@ -6,7 +6,7 @@
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { isNodeDown } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
@@ -165,7 +165,7 @@ export class JoinSponsor {
       return
     if (records.size > fullMeshNodeLimit) return
     const living = records.members.filter(
-      (node) => node !== self && !isNodeDown(liveness.stateOf(node)),
+      (node) => node !== self && !isAgentOrHostDown(liveness.stateOf(node)),
     )
     if (living.length === 0 || !living.every((node) => peers.isResponsive(node))) return
     const differingPeers = living.filter((node) => peers.get(node)?.root !== root)

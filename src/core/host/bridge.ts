@@ -3,7 +3,7 @@
  * which containers use as their gateway.
  */
 
-import { addressBits } from '../ip/address.ts'
+import { addressBitLength } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
@@ -22,7 +22,7 @@ import type { Problem } from '../note.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { recordUnlessTombstone } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -99,7 +99,7 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     const single = kept.map(gatewayOf).filter(({ text }) => !served.has(text))
     this.#wantedGateways = [
       ...subnets.map((subnet) => this.#gatewayOf(subnet)),
-      ...single.map((address) => ({ link, address, length: addressBits(address.family) })),
+      ...single.map((address) => ({ link, address, length: addressBitLength(address.family) })),
     ]
     const added = this.#wantedGateways.filter(
       (gateway) => !includesGateway(this.addedGateways, gateway),
@@ -165,7 +165,7 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#configuredIfindex))
       return false
     if (link && this.#firewallFiltering?.isPending) return false
-    if (name && !isEqual({ arp, neighbours }, this.#appliedProxyConfig)) return false
+    if (name && !isDeepEqual({ arp, neighbours }, this.#appliedProxyConfig)) return false
     if ([...this.#detachedPorts.values()].some(({ dueAt }) => dueAt <= this.#context.now))
       return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))

@@ -4,7 +4,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
 import type { HostKernel } from './kernel.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -102,7 +102,7 @@ export class KernelAccessForFeatures {
   reserve(prefixes: readonly Prefix[]): void {
     const { router, exclusions } = this.#kernel
     const { wanted } = router
-    if (!wanted.isAwaitingReserved && isEqual(prefixes, wanted.reservedPrefixes)) return
+    if (!wanted.isAwaitingReserved && isDeepEqual(prefixes, wanted.reservedPrefixes)) return
     wanted.isAwaitingReserved = false
     wanted.reservedPrefixes = prefixes
     router.writer.markOwnedDirty()

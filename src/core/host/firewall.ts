@@ -8,10 +8,10 @@ import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard
 import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { isOwnBridge } from '../text/device-names.ts'
+import { isStarlingBridgeName } from '../text/device-names.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
@@ -84,7 +84,7 @@ export function createAcceptRulesResource(
   const opening = {
     bridge,
     ...(relay && { relay }),
-    ...(!isOwnBridge(bridge) && { pools: pools.map(({ prefix }) => prefix) }),
+    ...(!isStarlingBridgeName(bridge) && { pools: pools.map(({ prefix }) => prefix) }),
     families: pools.map(({ prefix }) => prefix.family),
   }
   const isOn = firewall?.opensForwarding && bridge !== ''
@@ -194,11 +194,11 @@ export function createThrottledCache<T>(
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision
     const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
-    if (!last || !isEqual(inputs.localState, last.localState) || (isStale && isDue)) {
+    if (!last || !isDeepEqual(inputs.localState, last.localState) || (isStale && isDue)) {
       const fresh = compute()
       // Keep the old object if the new one is equal. The reconciler compares this value very often, and comparing an
       // object with itself is instant.
-      const value = last && isEqual(last.value, fresh) ? last.value : fresh
+      const value = last && isDeepEqual(last.value, fresh) ? last.value : fresh
       last = { ...inputs, value, until: context.now + throttleMs }
     } else if (isStale) recheck.dueBy(last.until)
     return last.value

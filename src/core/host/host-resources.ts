@@ -10,7 +10,7 @@ import type { ProbeReadiness } from '../paths/probe.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
@@ -136,8 +136,8 @@ export class HostKernelResources {
     searched: subnetsBeingScanned,
   }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
     if (
-      isEqual(subnets, this.#activeSubnets) &&
-      isEqual(subnetsBeingScanned, this.bridge.subnetsBeingScanned)
+      isDeepEqual(subnets, this.#activeSubnets) &&
+      isDeepEqual(subnetsBeingScanned, this.bridge.subnetsBeingScanned)
     )
       return
     this.#activeSubnets = subnets

@@ -13,8 +13,8 @@ import type {
   RouteChangeResult,
 } from '../kernel/route.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
-import { isRouteVolatile } from './rib.ts'
+import { isDeepEqual } from '../step/equal.ts'
+import { needsFrequentRecomputation } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
@@ -88,7 +88,7 @@ export class KernelEventHandler {
     else if (this.#haveInterfacesChanged || haveAliensChanged) this.#reselectAll()
     else
       this.#router.reselectSoon(
-        rib.prefixes((selected) => isRouteVolatile(selected, paths.ownUnderlay)),
+        rib.prefixes((selected) => needsFrequentRecomputation(selected, paths.ownUnderlay)),
       )
     kernel.failBlockedWrites((key) => wanted.isWanted(key))
   }
@@ -150,7 +150,7 @@ export class KernelEventHandler {
     })
     this.#router.refreshRoutesVia(moved)
     for (const address of moved) this.#router.reselect(rib.covering(address))
-    if (!isEqual(links, nextHops.links())) this.#cacheInvalidator.invalidate('next-hop-moved')
+    if (!isDeepEqual(links, nextHops.links())) this.#cacheInvalidator.invalidate('next-hop-moved')
   }
 
   /**

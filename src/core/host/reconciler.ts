@@ -22,7 +22,7 @@ import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -300,5 +300,5 @@ const matchesDesiredState = ({ resource, observed }: TrackedResource, desired: u
 
 export const matchesObservedState = <T>(desired: T, observed: ObservedResourceState<T>): boolean =>
   observed.state === 'present'
-    ? isEqual(observed.value, desired)
+    ? isDeepEqual(observed.value, desired)
     : observed.state === 'absent' && !desired

@@ -169,7 +169,7 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * - A rejected route (no `record` in its outcome) depends on the host's other routes.
  * - A route across NAT depends on which peers are connected.
  */
-export const isRouteVolatile = (
+export const needsFrequentRecomputation = (
   { outcome }: SelectedRoute,
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)

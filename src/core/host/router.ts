@@ -13,7 +13,7 @@ import type { PathTable } from '../paths/paths.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import { BatchedWorkQueue } from '../step/backlog.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
@@ -106,7 +106,7 @@ export class Router {
   setUplink(ifindex: number, ownUnderlay: UnderlayInfo): void {
     this.uplinkIfindex = ifindex
     this.nextHops.uplink = ifindex
-    if (isEqual(ownUnderlay, this.paths.ownUnderlay)) return
+    if (isDeepEqual(ownUnderlay, this.paths.ownUnderlay)) return
     this.paths.ownUnderlay = ownUnderlay
     // Re-evaluate all prefixes at once rather than in batches. Otherwise the tunnel's firewall would briefly block the
     // hosts that had not been re-evaluated yet.

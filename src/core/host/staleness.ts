@@ -3,7 +3,7 @@
 import { isLinkLocal } from '../ip/address.ts'
 import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -216,7 +216,7 @@ function classifyLinkChange(
   relevanceChecks: KernelEventFilter,
 ): CacheInvalidationCause[] {
   const before = relevanceChecks.link(link.ifindex)
-  if (isEqual(before, link)) return []
+  if (isDeepEqual(before, link)) return []
   // Treat any change to a known interface as if the interface had gone down (`link-went`), so that the routes are read
   // again. It may have gone down and back up unnoticed, which deletes its IPv4 routes.
   if (relevanceChecks.isLinkRelevant(link)) return [before ? 'link-went' : 'link-came']

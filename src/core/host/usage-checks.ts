@@ -12,7 +12,7 @@ import type { AgentContext } from '../step/context.ts'
 import { LocalRouteChecker } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
 import type { KernelCacheInvalidator } from './staleness.ts'
-import { EffectiveRouteCache, isRouteMissing } from './usage.ts'
+import { EffectiveRouteCache, lookupSuggestsRouteIsMissing } from './usage.ts'
 
 interface EffectiveRouteCheckerDeps {
   readonly host: HostInterfaces
@@ -117,7 +117,7 @@ export class EffectiveRouteChecker {
       const key = routeKeyString(answer.question.key)
       // If the lookup misses our route, the kernel may have removed it silently. Reread the routing table once, and
       // then look again.
-      if (!isRouteMissing(answer)) this.#missingRouteKeys.delete(key)
+      if (!lookupSuggestsRouteIsMissing(answer)) this.#missingRouteKeys.delete(key)
       else if (!alreadyMissing.has(key)) {
         this.#missingRouteKeys.add(key)
         this.#deps.cacheInvalidator.invalidate('route-missing')

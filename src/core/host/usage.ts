@@ -187,7 +187,7 @@ export class EffectiveRouteCache {
  * True if the lookup suggests that our route is missing: it found no route, or only a broader one. The kernel deletes
  * routes without a notification when their link or address is removed.
  */
-export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean => {
+export const lookupSuggestsRouteIsMissing = ({ question, use }: EffectiveRouteResult): boolean => {
   if (use.type === 'none') return true
   const { prefix } = question.key
   return (

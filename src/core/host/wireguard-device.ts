@@ -8,7 +8,7 @@ import {
   isEncrypted,
   minimumMtuByFamily,
   type PathCandidate,
-  wireguardOverhead,
+  wireguardOverheadBytes,
 } from '../paths/candidates.ts'
 import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
 import { addressForPathTests, type PathToPeer } from '../paths/path.ts'
@@ -73,7 +73,10 @@ export function createWireguardResource(
       return throttledCache({ localState: [ownUnderlay, subnets], revision }, () => ({
         port: encryption.advertised.port,
         // Never go below IPv6's minimum MTU, or the kernel disables IPv6 on the device.
-        mtu: Math.max(minimumMtuByFamily[6], (ownUnderlay.paths?.mtu || 1_500) - wireguardOverhead),
+        mtu: Math.max(
+          minimumMtuByFamily[6],
+          (ownUnderlay.paths?.mtu || 1_500) - wireguardOverheadBytes,
+        ),
         gateways: subnets.map(gatewayOf),
         trialAddresses: subnets.map(addressForPathTests),
         peers: desiredPeers(router, handshakes, ownUnderlay),

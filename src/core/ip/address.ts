@@ -15,7 +15,7 @@ export interface Address {
   readonly text: string
 }
 
-export const addressBits = (family: Family): number => (family === 4 ? 32 : 128)
+export const addressBitLength = (family: Family): number => (family === 4 ? 32 : 128)
 
 /** Parses an address, or returns undefined. Zones, leading zeros and surrounding whitespace are rejected. */
 export function parseAddress(text: string): Address | undefined {

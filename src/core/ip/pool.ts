@@ -1,6 +1,6 @@
 /** Divides an address pool into subnets of equal size, numbered from 0. */
 
-import { type Address, address, addressBits } from './address.ts'
+import { type Address, address, addressBitLength } from './address.ts'
 import { contains, type Prefix, prefix } from './prefix.ts'
 
 export interface Pool {
@@ -13,13 +13,15 @@ export const subnetCount = (pool: Pool): bigint =>
   1n << BigInt(pool.subnetLength - pool.prefix.length)
 
 export function subnetAt(pool: Pool, index: bigint): Prefix {
-  const size = BigInt(addressBits(pool.prefix.family) - pool.subnetLength)
+  const size = BigInt(addressBitLength(pool.prefix.family) - pool.subnetLength)
   return prefix(pool.prefix.family, pool.prefix.first + (index << size), pool.subnetLength)
 }
 
 /** Returns the number of the subnet that contains the address `value`, which must be inside the pool. */
 export function subnetIndex(pool: Pool, value: bigint): bigint {
-  return (value - pool.prefix.first) >> BigInt(addressBits(pool.prefix.family) - pool.subnetLength)
+  return (
+    (value - pool.prefix.first) >> BigInt(addressBitLength(pool.prefix.family) - pool.subnetLength)
+  )
 }
 
 export const isSubnetOfPool = (pool: Pool, candidate: Prefix): boolean =>

@@ -3,7 +3,7 @@
  * contain it and the keys that it contains.
  */
 
-import { addressBits, type Family } from './address.ts'
+import { addressBitLength, type Family } from './address.ts'
 import { contains, type NumericPrefix, type Prefix, toNumericPrefix } from './prefix.ts'
 
 interface TrieNode<V> {
@@ -121,7 +121,7 @@ function remove<V>(node: TrieNode<V>, key: Prefix): TrieNode<V> | undefined {
 }
 
 function bitAt(key: NumericPrefix, index: number): boolean {
-  const shift = addressBits(key.family) - 1 - index
+  const shift = addressBitLength(key.family) - 1 - index
   // An IPv4 address fits in a number, so shift it as one. Shifting a bigint would allocate on every call.
   if (key.family === 4) return ((Number(key.first) >>> shift) & 1) === 1
   return ((key.first >> BigInt(shift)) & 1n) === 1n
@@ -131,7 +131,7 @@ function commonPrefixLength(a: NumericPrefix, b: NumericPrefix): number {
   const lengthMax = Math.min(a.length, b.length)
   const difference = a.first ^ b.first
   if (difference === 0n) return lengthMax
-  return Math.min(lengthMax, addressBits(a.family) - bitLength(difference))
+  return Math.min(lengthMax, addressBitLength(a.family) - bitLength(difference))
 }
 
 function bitLength(value: bigint): number {

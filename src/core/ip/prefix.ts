@@ -1,7 +1,7 @@
 /** Parses, prints and compares canonical CIDR prefixes. */
 
 import { Validator } from 'ip-num/dist/src/Validator.js'
-import { type Address, address, addressBits, type Family, parseAddress } from './address.ts'
+import { type Address, address, addressBitLength, type Family, parseAddress } from './address.ts'
 
 /**
  * A `Prefix` without the `text` field. Omitting it saves memory, because the string is larger than all the other
@@ -27,7 +27,7 @@ export function prefix(family: Family, value: bigint, length: number): Prefix {
 }
 
 export function toNumericPrefix(family: Family, value: bigint, length: number): NumericPrefix {
-  const hostBits = BigInt(addressBits(family) - length)
+  const hostBits = BigInt(addressBitLength(family) - length)
   const first = (value >> hostBits) << hostBits
   return { family, first, last: first | ((1n << hostBits) - 1n), length }
 }
@@ -60,7 +60,7 @@ export function parseInterfaceAddress(
 }
 
 export function singleAddressPrefix({ family, value, text }: Address): Prefix {
-  const length = addressBits(family)
+  const length = addressBitLength(family)
   return { family, first: value, last: value, length, text: `${text}/${length}` }
 }
 

@@ -5,7 +5,7 @@
 
 import type { Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { KernelRoute, RouteChange, RouteChangeResult, RouteKey, RouteTarget } from './route.ts'
 
@@ -91,7 +91,10 @@ export class KernelRoutes {
     this.finishDump()
     this.#fib = after
     this.#failures.clear()
-    return { keys, haveAliensChanged: !isEqual([...before.allAliens()], [...after.allAliens()]) }
+    return {
+      keys,
+      haveAliensChanged: !isDeepEqual([...before.allAliens()], [...after.allAliens()]),
+    }
   }
 
   finishDump(): void {
@@ -362,7 +365,7 @@ export function isSameRouteTarget(a: RouteTarget, b: RouteTarget): boolean {
         )
       )
     case 'encrypted':
-      return isEqual(a, b)
+      return isDeepEqual(a, b)
     case 'other':
       return false
     default:

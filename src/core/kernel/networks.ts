@@ -12,7 +12,7 @@ import {
   singleAddressPrefix,
 } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { FibView } from './kernel-routes.ts'
 import {
   type HostAddress,
@@ -60,12 +60,12 @@ export class HostInterfaces {
     const dumpedAddresses = new Map(addresses.map((address) => [addressKey(address), address]))
     const changes: KernelChange[] = []
     for (const link of links)
-      if (!isEqual(link, this.link(link.ifindex))) changes.push({ type: 'link-changed', link })
+      if (!isDeepEqual(link, this.link(link.ifindex))) changes.push({ type: 'link-changed', link })
     for (const { ifindex, name } of this.links())
       if (!indexes.has(ifindex)) changes.push({ type: 'link-removed', ifindex, name })
     for (const address of dumpedAddresses.values()) {
       const known = this.#addresses.get(singleAddressPrefix(address.address))?.get(address.ifindex)
-      if (!isEqual(address, known)) changes.push({ type: 'address-added', address })
+      if (!isDeepEqual(address, known)) changes.push({ type: 'address-added', address })
     }
     for (const address of this.addresses())
       if (!dumpedAddresses.has(addressKey(address)))

@@ -30,7 +30,7 @@ export type ResourceReconcileRequest<Names extends ResourceName = ResourceName> 
     }[Names]
   | TableRequest
 
-export type FirewallRequest = ResourceReconcileRequest<'opening' | 'survey' | 'transit'>
+export type FirewallReconcileRequest = ResourceReconcileRequest<'opening' | 'survey' | 'transit'>
 
 interface TableRequest extends ResourceRequest<string, unknown> {
   readonly table: NftTableDefinition

@@ -9,7 +9,7 @@ import {
   type NodeRecord,
   readLegacyContainerList,
 } from '../records/record.ts'
-import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
+import { firstLinesWithinByteLimit, splitPageIntoLines } from './pages.ts'
 
 /**
  * Converts a container list to and from the format that agents before 0.3.0 read: a single string in the node's
@@ -37,7 +37,7 @@ export interface ListAsSingleString {
 export const defineLineBasedList = (field: LegacyRecordField): ContainerListDefinition => ({
   ...field,
   toLegacyString(lines) {
-    const fitting = truncateLinesToLimit(lines, field.bytesMax)
+    const fitting = firstLinesWithinByteLimit(lines, field.bytesMax)
     return { text: fitting.join('\n'), omittedCount: lines.length - fitting.length }
   },
   fromLegacyString: splitPageIntoLines,

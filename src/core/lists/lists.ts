@@ -30,7 +30,7 @@ import type { PublishedContainerList } from './own-list.ts'
 import { ContainerListPublisher } from './own-lists.ts'
 import { longestPublishIntervalMs, PublishRateLimiter, rateLimitCostOf } from './pacing.ts'
 import { ContainerListFetcher } from './page-exchange.ts'
-import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
+import { emptyPagedList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { ContainerListCache, type PendingListFetch } from './replicas.ts'
 
 export interface ContainerListChange {
@@ -328,8 +328,8 @@ export class ContainerListReplicator {
     for (const node of nodesToDeliver) {
       if (size >= sizeMax) return
       nodesToDeliver.delete(node)
-      const before = lastDelivered.get(node) ?? emptyList
-      const after = this.#replicas.replicasOf(node).get(name)?.list ?? emptyList
+      const before = lastDelivered.get(node) ?? emptyPagedList
+      const after = this.#replicas.replicasOf(node).get(name)?.list ?? emptyPagedList
       if (after.size > 0) lastDelivered.set(node, after)
       else lastDelivered.delete(node)
       if (after.root === before.root) continue

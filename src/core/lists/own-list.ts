@@ -18,13 +18,13 @@ import {
   changedPageIndexes,
   containerListLimits,
   diffPagedLists,
+  firstLinesWithinByteLimit,
   keyOfLine,
   type LineDiff,
   type PagedList,
   replaceAllLinesOfList,
   type StringHasher,
   splitPageIntoLines,
-  truncateLinesToLimit,
   utf8LengthUpperBound,
 } from './pages.ts'
 
@@ -145,7 +145,7 @@ export class PublishedContainerList {
       if (at + repeatChangesForMs < now || newest.has(key)) this.#recentChanges.delete(key)
     const earlier = [...this.#recentChanges].reverse()
     const texts = earlier.map(([key, { line }]) => line ?? key)
-    const repeated = earlier.slice(0, truncateLinesToLimit(texts, repeatedBytesMax).length)
+    const repeated = earlier.slice(0, firstLinesWithinByteLimit(texts, repeatedBytesMax).length)
     for (const [key] of earlier.slice(repeated.length)) this.#recentChanges.delete(key)
     for (const [key, line] of newest) this.#recentChanges.set(key, { line, at: now })
     const head = {

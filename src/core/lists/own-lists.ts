@@ -17,7 +17,7 @@ import { PublishedContainerList } from './own-list.ts'
 import { type PublishRateLimiter, type PublishUrgency, rateLimitCostOf } from './pacing.ts'
 import {
   applyLineDiff,
-  emptyList,
+  emptyPagedList,
   type PagedList,
   replaceAllLinesOfList,
   splitPageIntoLines,
@@ -161,17 +161,17 @@ export class ContainerListPublisher {
     const { hash } = this.#context.config
     const { record, lists } = this.#previousRun
     const head = findContainerListHeader(record, kind.name)
-    const stored = lists.get(kind.name) ?? emptyList
+    const stored = lists.get(kind.name) ?? emptyPagedList
     if (head?.root === stored.root) return stored
     const change = head && {
       added: splitPageIntoLines(head.added),
       removed: splitPageIntoLines(head.removed),
     }
-    const changed = change ? applyLineDiff(stored, change, hash) : emptyList
+    const changed = change ? applyLineDiff(stored, change, hash) : emptyPagedList
     const text = readLegacyContainerList(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
     return isTextBetter
-      ? replaceAllLinesOfList(emptyList, kind.fromLegacyString(text), hash)
+      ? replaceAllLinesOfList(emptyPagedList, kind.fromLegacyString(text), hash)
       : changed
   }
 }

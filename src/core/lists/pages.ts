@@ -47,7 +47,12 @@ export interface LineDiff {
 
 const emptyPages: readonly string[] = Array.from({ length: containerListLimits.pages }, () => '')
 
-export const emptyList: PagedList = { root: '', pages: emptyPages, hashes: emptyPages, size: 0 }
+export const emptyPagedList: PagedList = {
+  root: '',
+  pages: emptyPages,
+  hashes: emptyPages,
+  size: 0,
+}
 
 export function keyOfLine(line: string): string {
   const end = line.indexOf(' ')
@@ -80,7 +85,7 @@ export function replacePages(
     hashes[index] = text === '' ? '' : hash(text)
   }
   if (!isChanged) return list
-  return size === 0 ? emptyList : { root: hash(hashes.join()), pages, hashes, size }
+  return size === 0 ? emptyPagedList : { root: hash(hashes.join()), pages, hashes, size }
 }
 
 /** Applies a change to a list. If a page overflows, its last lines are dropped. */
@@ -148,7 +153,7 @@ export function diffPagedLists(before: PagedList, after: PagedList): LineDiff {
 }
 
 /** Returns as many of the first lines as fit into `bytesMax`, with a line feed between them. */
-export function truncateLinesToLimit(
+export function firstLinesWithinByteLimit(
   lines: readonly string[],
   bytesMax: number,
 ): readonly string[] {
@@ -174,5 +179,5 @@ const indexLinesByKey = (lines: readonly string[]): Map<string, string> =>
 
 function pageText(lines: Iterable<string>): string {
   const sorted = [...lines].sort().slice(0, containerListLimits.pageLines)
-  return truncateLinesToLimit(sorted, containerListLimits.pageBytes).join('\n')
+  return firstLinesWithinByteLimit(sorted, containerListLimits.pageBytes).join('\n')
 }

@@ -21,7 +21,7 @@ import { type ContainerListDefinition, withoutRecentChanges } from './list-kind.
 import {
   applyLineDiff,
   type ContainerListPage,
-  emptyList,
+  emptyPagedList,
   type PagedList,
   replaceAllLinesOfList,
   replacePages,
@@ -173,7 +173,7 @@ export class ContainerListCache {
     return (
       this.#partlyFetchedLists.get(missing) ??
       this.replicasOf(missing.node).get(missing.name)?.list ??
-      emptyList
+      emptyPagedList
     )
   }
 
@@ -202,7 +202,11 @@ export class ContainerListCache {
     const replica = this.replicasOf(node).get(name)
     if (!kind || legacyString === undefined || legacyString === replica?.legacyString) return
     const lines = kind.fromLegacyString(legacyString)
-    const list = replaceAllLinesOfList(replica?.list ?? emptyList, lines, this.#context.config.hash)
+    const list = replaceAllLinesOfList(
+      replica?.list ?? emptyPagedList,
+      lines,
+      this.#context.config.hash,
+    )
     const isWhole =
       list.root === findContainerListHeader(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#storeVerifiedList(node, name, list)
@@ -221,7 +225,7 @@ export class ContainerListCache {
     // A node's record carries the latest changes to its lists. Ignore those changes if the node exceeds its rate
     // limit. Our copy of the list catches up later, by fetching the pages that differ.
     const usable = changeBucket.charge(0, now) > 0 ? withoutRecentChanges(head) : head
-    const before = replica?.list ?? emptyList
+    const before = replica?.list ?? emptyPagedList
     const list = this.#catchUpToHeader(before, usable)
     const known = byName.get(name)
     if (usable === head && list !== before) {
@@ -246,7 +250,7 @@ export class ContainerListCache {
    * not have the expected hash, `head.root`.
    */
   #catchUpToHeader(list: PagedList, head: ContainerListHeader): PagedList | undefined {
-    if (head.root === emptyList.root) return emptyList
+    if (head.root === emptyPagedList.root) return emptyPagedList
     if (list.root === head.root) return list
     const change = {
       added: splitPageIntoLines(head.added),
@@ -262,7 +266,7 @@ export class ContainerListCache {
     if (!list) return false
     const { node, name } = missing
     const lists = this.#listsOf(node)
-    const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
+    const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyPagedList, list)
     // Count the fetched bytes against the rate limit for fetching `node`'s lists. Do so only now that the pages are
     // verified. Otherwise any peer could use up that limit by sending forged pages.
     lists.rateLimitedUntil =

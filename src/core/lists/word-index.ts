@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
-import { changedPageIndexes, containerListLimits, emptyList, type PagedList } from './pages.ts'
+import { changedPageIndexes, containerListLimits, emptyPagedList, type PagedList } from './pages.ts'
 
 /**
  * Identifies one page of indexed text. It packs a node number and a page number into one integer, which V8 stores
@@ -41,7 +41,7 @@ export class InvertedIndex {
   }
 
   listOf(node: NodeId): PagedList {
-    return this.#lists[this.#slots.get(node) ?? -1]?.list ?? emptyList
+    return this.#lists[this.#slots.get(node) ?? -1]?.list ?? emptyPagedList
   }
 
   /**

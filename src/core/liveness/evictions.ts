@@ -12,7 +12,7 @@
 import type { TrustStore } from '../admission/trust.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
-  compareVersions,
+  compareRecordVersions,
   createTombstoneFor,
   isRecord,
   type NodeId,
@@ -21,13 +21,13 @@ import {
   type SignedEntry,
   type Tombstone,
 } from '../records/record.ts'
-import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordDiskCache } from '../records/record-cache.ts'
 import { type RecordMap, sortedIndexOf } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { SignedEntryWithTtl } from '../sync-message.ts'
-import { isNodeDown } from './failure-reports.ts'
+import { isAgentOrHostDown } from './failure-reports.ts'
 import type { HostInventory } from './inventory.ts'
 import type { LivenessTracker, NodeOutage } from './liveness.ts'
 
@@ -55,7 +55,7 @@ export interface EvictionTrackerDeps {
   readonly trust: TrustStore
   readonly liveness: LivenessTracker
   readonly inventory: HostInventory
-  readonly cache: RecordCache
+  readonly cache: RecordDiskCache
 }
 
 /** An eviction that has not taken effect yet. The evicted node can still cancel it by showing that it is alive. */
@@ -98,7 +98,7 @@ export class EvictionTracker {
     const answerMs = tenureMs * refutationFractionMin
     // Use the shortest delay if the host was reinstalled, because its old identity cannot come back.
     if (this.#wasReinstalled(node)) return answerMs
-    const missedAt = isNodeDown(liveness.stateOf(node))
+    const missedAt = isAgentOrHostDown(liveness.stateOf(node))
       ? liveness.outages.get(node)?.since
       : undefined
     // In a full mesh, contact was lost when the node's connection closed. A cluster too large for a full mesh also
@@ -114,7 +114,7 @@ export class EvictionTracker {
   mustDelayEviction({ body }: SignedEntry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
     const known = this.#deps.records.record(body.origin)
-    if (!known || compareVersions(body.version, known.version) < 0) return false
+    if (!known || compareRecordVersions(body.version, known.version) < 0) return false
     return this.timeLeftToRefuteMs(body.origin) > 0
   }
 
@@ -128,7 +128,7 @@ export class EvictionTracker {
     const { body, hash } = carried.entry
     const before = this.#pending.get(body.origin)
     if (body.kind !== 'tombstone' || before?.carried.entry.hash === hash) return false
-    if (before && compareVersions(before.carried.entry.body.version, body.version) >= 0) {
+    if (before && compareRecordVersions(before.carried.entry.body.version, body.version) >= 0) {
       return false
     }
     const { origin: node, author } = body
@@ -269,7 +269,7 @@ export class EvictionTracker {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
-    if (deletedAt !== undefined && isNodeDown(state)) {
+    if (deletedAt !== undefined && isAgentOrHostDown(state)) {
       // The orchestrator has deleted the node's host. Stagger the live nodes' eviction times, so that the next node in
       // line steps in if the first has not heard of the deletion.
       return Math.max(since, deletedAt) + this.#turnsBeforeOurs(node) * blockedEvictionRetryMs - now
@@ -303,7 +303,7 @@ export class EvictionTracker {
     for (let step = 1; step < members.length; step += 1) {
       const other = members[(place + step) % members.length]
       if (other === this.#context.config.self) break
-      if (other !== undefined && !isNodeDown(liveness.stateOf(other))) turn += 1
+      if (other !== undefined && !isAgentOrHostDown(liveness.stateOf(other))) turn += 1
     }
     return turn
   }
@@ -316,7 +316,7 @@ export class EvictionTracker {
     const { records, liveness } = this.#deps
     const states = records.members.map((node) => liveness.stateOf(node))
     const { sites } = liveness
-    const standing = records.members.filter((node) => !isNodeDown(liveness.stateOf(node)))
+    const standing = records.members.filter((node) => !isAgentOrHostDown(liveness.stateOf(node)))
     // Count a node that NAT keeps us from connecting to only while some public node is alive. Without a public node,
     // nobody could tell us that the node behind NAT has failed.
     const hasLivePublicNode = standing.some((node) => !sites.isBehindNat(node))
@@ -335,7 +335,7 @@ export class EvictionTracker {
     // We can neither dial nor monitor `node`, so we cannot check it ourselves. Trust whoever is evicting it, and
     // assume that it is down.
     if (!liveness.sites.canDial(node) && !liveness.monitoredNodes.has(node)) return true
-    return isNodeDown(liveness.stateOf(node)) || liveness.hasDetectedFailure(node)
+    return isAgentOrHostDown(liveness.stateOf(node)) || liveness.hasDetectedFailure(node)
   }
 
   #setPending(node: NodeId, pending: PendingEviction): void {

@@ -21,7 +21,7 @@ export const isHostGone = (liveness: Liveness): boolean =>
   liveness === 'host-down' || liveness === 'displaced'
 
 /** True if the node's agent does not respond, whether or not its host does. */
-export const isNodeDown = (liveness: Liveness): boolean =>
+export const isAgentOrHostDown = (liveness: Liveness): boolean =>
   isHostGone(liveness) || liveness === 'agent-down'
 
 export interface FailureReportWithAuthor {

@@ -22,14 +22,19 @@ import {
   type NodeRecord,
   recordUnlessTombstone,
 } from '../records/record.ts'
-import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordDiskCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { NatSites } from '../records/sites.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { FailureReportStore, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
+import {
+  FailureReportStore,
+  isAgentOrHostDown,
+  isHostGone,
+  type Liveness,
+} from './failure-reports.ts'
 import { PossiblyStaleFailureReports } from './stale-reports.ts'
 import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
@@ -62,7 +67,7 @@ export interface LivenessTrackerDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly own: OwnRecord
-  readonly cache: RecordCache
+  readonly cache: RecordDiskCache
   /**
    * Returns the nodes whose eviction is pending. This node probes them in addition to the neighbours that it normally
    * monitors.
@@ -385,10 +390,10 @@ export class LivenessTracker {
     if (is === 'alive') this.#outages.delete(node)
     else this.#outages.set(node, { state: is, since: context.now })
     if (is === 'alive' || was === 'alive') context.wake('features')
-    if (isNodeDown(is) || isNodeDown(was)) this.#deps.scheduleAutoEviction()
+    if (isAgentOrHostDown(is) || isAgentOrHostDown(was)) this.#deps.scheduleAutoEviction()
     if (record) this.#reportStateChange(record, is, was)
     else context.reportProblems(`missed/${node}`)
-    if (isNodeDown(is) !== isNodeDown(was))
+    if (isAgentOrHostDown(is) !== isAgentOrHostDown(was))
       this.#deps.recomputePeersIn(records.size <= fullMeshNodeLimit ? 0 : recomputePeersDelayMs)
     if (record && isHostGone(is) !== isHostGone(was)) {
       this.#deps.cache.storeSoon(storeRecordsDelayMs)
@@ -455,6 +460,7 @@ export class LivenessTracker {
       })
     }
     this.#context.reportProblems(key)
-    if (isNodeDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
+    if (isAgentOrHostDown(was))
+      this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
   }
 }

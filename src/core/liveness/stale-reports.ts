@@ -6,7 +6,7 @@
 import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
@@ -58,7 +58,7 @@ export class PossiblyStaleFailureReports {
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // Distrust the record's `host-down` reports, unless the record is known to be recent: it arrived by gossip, and is
     // exactly one version after our copy.
-    if (!record || (this.#context.isFromGossip && isEqual(record.version, next))) return
+    if (!record || (this.#context.isFromGossip && isDeepEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)
       if (state === 'host-down' && isNewest && this.#nodesKnownAtReconnect.has(node))

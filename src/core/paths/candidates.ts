@@ -44,12 +44,12 @@ export type EncryptedPathCandidate = Extract<PathCandidate, { kind: 'wireguard' 
  * The tunnel's overhead in bytes, by outer address family. It covers the IP, UDP and VXLAN-GPE headers, plus 14 bytes
  * that the kernel reserves for an Ethernet header.
  */
-export const tunnelOverhead = { 4: 50, 6: 70 } as const
+export const tunnelOverheadBytesByFamily = { 4: 50, 6: 70 } as const
 /**
  * WireGuard's overhead per packet, in bytes. It always allows for an outer IPv6 header, because a peer may roam from
  * IPv4 to IPv6.
  */
-export const wireguardOverhead = 80
+export const wireguardOverheadBytes = 80
 export const minimumMtuByFamily = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
@@ -91,7 +91,7 @@ export function tunnelPathCandidates(
     .sort((a, b) => a.rank - b.rank || a.tie - b.tie)
   if (pairs.length === 0) return 'no-address'
   const fitting = pairs.flatMap(({ own, far }): PathCandidate[] => {
-    const mtu = smallestUplinkMtu(here, there) - tunnelOverhead[far.family]
+    const mtu = smallestUplinkMtu(here, there) - tunnelOverheadBytesByFamily[far.family]
     const near = includesAddress(here.paths?.publicAddresses ?? [], own)
       ? addressBehindNat(own, here)
       : own
@@ -125,7 +125,7 @@ export function encryptedPathCandidates(
   // outer packets may be fragmented.
   const mtu = Math.max(
     minimumMtuByFamily[family],
-    smallestUplinkMtu(here, there) - wireguardOverhead,
+    smallestUplinkMtu(here, there) - wireguardOverheadBytes,
   )
   const { ifindex, underlayOf } = facts
   const far = there.nat?.outside ?? tunnelEndpointsOf(there)[0]

@@ -3,7 +3,7 @@
 import type { CoreConfig } from '../config.ts'
 import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
-import { isNodeDown, type Liveness } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown, type Liveness } from '../liveness/failure-reports.ts'
 import type { LogNote, Problem } from '../note.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -156,7 +156,7 @@ function whyUntested(
 ): PathView['untested'] {
   if (!record.paths) return 'older-agent'
   if (!bridge || !record.paths.probePort || !subnet) return 'no-gateway'
-  if (isNodeDown(liveness)) return 'agent-down'
+  if (isAgentOrHostDown(liveness)) return 'agent-down'
   return state === 'untested' ? 'not-yet' : undefined
 }
 

@@ -8,7 +8,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces, LocalNetworks } from '../kernel/networks.ts'
 import type { RouteTarget } from '../kernel/route.ts'
-import { isNodeDown } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
@@ -101,7 +101,9 @@ export class PathFinder {
       sites: liveness.sites,
       isBusy: deps.isBusy,
       readinessToProbe: (path, candidate) =>
-        isNodeDown(liveness.stateOf(path.node)) ? 'unable' : deps.readinessToProbe(path, candidate),
+        isAgentOrHostDown(liveness.stateOf(path.node))
+          ? 'unable'
+          : deps.readinessToProbe(path, candidate),
       hasGateway: (subnet) => host.hasAddress(gatewayOf(subnet)),
     })
   }

@@ -8,7 +8,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId, NodeRecord } from '../records/record.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import { minimumMtuByFamily, type PathCandidate } from './candidates.ts'
 import type { DetectedNat, EncryptionRefusalReason, NoTunnelReason } from './findings.ts'
@@ -144,7 +144,7 @@ export class PathToPeer {
   selectCandidate(candidate: PathCandidate | undefined): void {
     const before = this.current
     this.current = candidate
-    if (isEqual(before, candidate)) return
+    if (isDeepEqual(before, candidate)) return
     this.state = 'untested'
     this.measuredMtu = undefined
     this.rttMs = undefined

@@ -29,13 +29,13 @@ import {
   type UnderlayInfo,
 } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import {
   hasCommonIpFamily,
   isEncrypted,
   prefixContainsHostAddress,
   tunnelEndpointsOf,
-  tunnelOverhead,
+  tunnelOverheadBytesByFamily,
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
 import { PathToPeer, type StoredRelayChoice } from './path.ts'
@@ -196,7 +196,7 @@ export class PathTable {
     const isOverIpv6 = [...this.#tunnelled].some(
       (path) => !this.isTestable(path) && remoteEndpointOf(path)?.family === 6,
     )
-    return (this.ownUnderlay?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
+    return (this.ownUnderlay?.paths?.mtu || 1_500) - tunnelOverheadBytesByFamily[isOverIpv6 ? 6 : 4]
   }
 
   /**
@@ -250,7 +250,7 @@ export class PathTable {
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
       return void path.prefixes.set(prefix.text, prefix)
     this.change(path, () => {
-      if (path.dialledAt && !isEqual(path.record.addresses, record.addresses))
+      if (path.dialledAt && !isDeepEqual(path.record.addresses, record.addresses))
         path.dialledAt = undefined
       path.record = record
       path.prefixes.set(prefix.text, prefix)
@@ -280,19 +280,19 @@ export class PathTable {
     const before = snapshotOfPath(path)
     mutate()
     const after = snapshotOfPath(path)
-    if (!isEqual(before.admission, after.admission)) {
+    if (!isDeepEqual(before.admission, after.admission)) {
       if (after.admission) this.#tunnelled.add(path)
       else this.#tunnelled.delete(path)
       this.tunnelRevision += 1
       this.#context.wake('host')
     }
-    if (!isEqual(before.peering, after.peering)) {
+    if (!isDeepEqual(before.peering, after.peering)) {
       if (after.peering) this.encrypted.add(path)
       else this.encrypted.delete(path)
       this.encryptedRevision += 1
       this.#context.wake('host')
     }
-    if (!isEqual(before.routing, after.routing)) {
+    if (!isDeepEqual(before.routing, after.routing)) {
       this.dirty.add(path)
       this.#context.wake('paths')
       for (const prefix of path.prefixes.values()) this.#deps.onRouteChanged(prefix)

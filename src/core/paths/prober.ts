@@ -11,7 +11,7 @@ import type { PeerProbeResult } from '../liveness/watch.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -163,7 +163,7 @@ export class PathProber {
       const isTestable = current !== undefined && paths.isTestable(path)
       const plan = this.tester.runningTests.get(path)?.test.plan
       const valid = plan?.purpose === 'try' ? candidates : [current]
-      if (!isTestable || (plan && !valid.some((one) => isEqual(one, plan.candidate))))
+      if (!isTestable || (plan && !valid.some((one) => isDeepEqual(one, plan.candidate))))
         this.tester.endTest(path)
       if (!isTestable) {
         this.#schedule.delete(path, (other) => records.record(other) !== undefined)

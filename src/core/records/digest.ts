@@ -55,7 +55,7 @@ export class Digest {
 export const digestBucketOf = (id: string): number => fnv1aWithFinalizer(id) % syncLimits.buckets
 
 /** Hashes a string to 16 hex digits, for items without a hash of their own. Not cryptographic. */
-export const textHash = (text: string): string =>
+export const nonCryptographicHash = (text: string): string =>
   hex(fnv1aWithFinalizer(text)) + hex(fnv1aWithFinalizer(text, 0x9747b28c))
 
 const formatSum = (sum: XorSum): string => hex(sum.high) + hex(sum.low)

@@ -8,7 +8,7 @@ import type { OwnNodeState } from '../effect.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type AdvertisedTunnelSettings,
@@ -129,7 +129,7 @@ export class OwnRecord {
   setUplink(uplink: Uplink): boolean {
     const before = this.underlay
     this.#uplink = uplink
-    return !isEqual(before, this.underlay)
+    return !isDeepEqual(before, this.underlay)
   }
 
   /** The state that must be stored to survive a restart. */

@@ -24,7 +24,7 @@ const delayScalingThreshold = 256
  */
 const writeRetryDelayMs = 5_000
 
-export class RecordCache {
+export class RecordDiskCache {
   readonly #context: AgentContext
   readonly #records: RecordMap
   readonly #storeTimer: Timer

@@ -10,9 +10,9 @@ import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../step/rng.ts'
 import type { SignedEntryWithTtl, VersionStamp } from '../sync-message.ts'
-import { Digest, textHash } from './digest.ts'
+import { Digest, nonCryptographicHash } from './digest.ts'
 import {
-  compareVersions,
+  compareRecordVersions,
   isSameNatSite,
   type NodeId,
   type NodeRecord,
@@ -378,14 +378,14 @@ const areFromClones = (before: SignedEntry | undefined, entry: SignedEntry): boo
   before?.body.kind === 'record' &&
   entry.body.kind === 'record' &&
   before.hash !== entry.hash &&
-  compareVersions(before.body.version, entry.body.version) === 0
+  compareRecordVersions(before.body.version, entry.body.version) === 0
 
 /**
  * True if `a` replaces `b`, an entry of the same node. The order is total, so all nodes keep the same entry regardless
  * of arrival order.
  */
 export function supersedes(a: SignedEntry, b: SignedEntry): boolean {
-  const order = compareVersions(a.body.version, b.body.version)
+  const order = compareRecordVersions(a.body.version, b.body.version)
   if (order !== 0) return order > 0
   if (a.body.kind !== b.body.kind) return a.body.kind === 'tombstone'
   return a.hash < b.hash
@@ -396,7 +396,7 @@ export const listsRangesToAvoid = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 
 const fenceHash = ({ prefix, fence }: PrefixFencingToken): string =>
-  textHash(`${prefix.text}#${fence}`)
+  nonCryptographicHash(`${prefix.text}#${fence}`)
 
 const stampOf = ({ body, hash }: SignedEntry): VersionStamp => ({
   id: body.origin,

@@ -4,7 +4,7 @@ import type { Address } from '../ip/address.ts'
 import type { PackedAddressList } from '../ip/address-list.ts'
 import type { Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 
 /** A libp2p peer id in base58 (`12D3Koo...`). It contains the node's public key. */
 export type NodeId = string & { readonly brand: 'NodeId' }
@@ -338,18 +338,18 @@ export function haveOnlyContainerListsChanged({
   const was = recordUnlessTombstone(before)
   const is = recordUnlessTombstone(after)
   if (!was || !is) return false
-  if (isEqual(was.lists, is.lists) && isEqual(was.extensions, is.extensions)) return false
+  if (isDeepEqual(was.lists, is.lists) && isDeepEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({
     ...record,
     lists: [],
     extensions: [],
     version: record.version.incarnation,
   })
-  return isEqual(rest(was), rest(is))
+  return isDeepEqual(rest(was), rest(is))
 }
 
 /** True for starling 0.1 and 0.2, which can neither report their health nor rotate the cluster key. */
-export const isLegacyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
+export const isLegacyAgentVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
 /** True if two hosts are behind the same NAT, or if neither is behind NAT. */
 export const isSameNatSite = (
@@ -448,7 +448,7 @@ export const versionNumberLimits = {
 export const incrementFencingToken = (fence: number): number =>
   Math.min(fence + 1, versionNumberLimits.fence)
 
-export function compareVersions(a: RecordVersion, b: RecordVersion): number {
+export function compareRecordVersions(a: RecordVersion, b: RecordVersion): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno
 }
 

@@ -10,7 +10,7 @@
 
 import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
-import { isEqual } from '../step/equal.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { OwnRecord } from './own-record.ts'
 import type { OwnStateStore } from './own-state.ts'
@@ -137,7 +137,7 @@ export class SettingsRollout {
       setting,
       isReady: isReadyHere(),
     }))
-    return !isEqual(before, own.staged)
+    return !isDeepEqual(before, own.staged)
   }
 
   #nodesNotReady({ setting, isCompatibleWith }: RolloutRules): NodeRecord[] {

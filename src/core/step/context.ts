@@ -9,7 +9,7 @@ import type { LogNote, Problem } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 import type { SyncMessage } from '../sync-message.ts'
 import type { AgentView } from '../view.ts'
-import { isEqual } from './equal.ts'
+import { isDeepEqual } from './equal.ts'
 import type { Millis, Rng } from './rng.ts'
 import { Timer, type TimerDeadlines } from './timer.ts'
 
@@ -205,6 +205,6 @@ export class AgentContext {
     const problems = found.filter((problem) => typeof problem === 'object')
     if (problems.length > 0) this.#problems.set(topic, problems)
     else this.#problems.delete(topic)
-    this.note(...problems.filter((problem) => !before.some((old) => isEqual(old, problem))))
+    this.note(...problems.filter((problem) => !before.some((old) => isDeepEqual(old, problem))))
   }
 }

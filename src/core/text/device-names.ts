@@ -13,6 +13,6 @@ export const firewallTableName = (protocol: number): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 
 /** True if the name marks the bridge as starling's. Any other bridge may belong to the operator. */
-export const isOwnBridge = (bridge: string): boolean => bridge.startsWith('starling')
+export const isStarlingBridgeName = (bridge: string): boolean => bridge.startsWith('starling')
 
 const protocolSuffix = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import { createFirewall } from '../../adapters/firewall/firewall.ts'
 import { createListenOnlyTransport } from '../../adapters/libp2p/listen-only-transport.ts'
-import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
+import { createLibp2pTransport } from '../../adapters/libp2p/transport.ts'
 import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
 import type { StoredState } from '../../core/effect.ts'
@@ -21,11 +21,11 @@ import { EffectRunner } from '../../runtime/effect-runner.ts'
 import { EventLoop } from '../../runtime/event-loop.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import {
+  buildAgentConfig,
+  buildLibp2pOptions,
+  buildNetlinkOptions,
   type CoreDeps,
-  coreConfig,
   createDiscovery,
-  netlinkOptions,
-  transportOptions,
 } from '../wiring.ts'
 
 export interface SimulatedStartResult {
@@ -63,14 +63,14 @@ export async function simulateAgentStart(
     changedAt = systemClock.now()
   }
 
-  const core = { ...coreConfig(deps), hasInventory: false }
+  const core = { ...buildAgentConfig(deps), hasInventory: false }
   const agent = new Agent(
     queriesCluster ? core : { ...core, hasSeeds: false, isDiscoveryEnabled: false },
     snapshot,
     Math.random,
     systemClock.now(),
   )
-  const kernel: Kernel = new DryRunKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
+  const kernel: Kernel = new DryRunKernel(buildNetlinkOptions(config, keys.id), (line, isUndone) =>
     isUndone ? void commands.delete(line) : recordCommand(line, line),
   )
   const firewall = createFirewall({
@@ -85,9 +85,9 @@ export async function simulateAgentStart(
         formatShellCommand(commandLine, input),
       ),
   })
-  const options = transportOptions(deps, agent, emptyTrafficCounters())
+  const options = buildLibp2pOptions(deps, agent, emptyTrafficCounters())
   const transport = createListenOnlyTransport(
-    libp2pTransport({
+    createLibp2pTransport({
       ...options,
       // The dry run connects under a throwaway identity, which no other node knows.
       keys: keyPairFromSeed(randomBytes(32)),

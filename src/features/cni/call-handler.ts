@@ -28,7 +28,7 @@ import {
   formatCniResultWithDns,
   leasesToGarbageCollect,
 } from './wire/answers.ts'
-import { parseCall, type RawCniCall } from './wire/call.ts'
+import { parseRawCniCall, type RawCniCall } from './wire/call.ts'
 import {
   areDifferentNamespaces,
   isLeaseNewerThanCniCall,
@@ -103,7 +103,7 @@ export class CniCallHandler {
    * Handles one request from the CNI plugin. If it is left unanswered, the plugin behaves as if no agent were running.
    */
   async handleRequest(body: Uint8Array, caller: PluginConnection): Promise<unknown> {
-    const call = parseCall(body)
+    const call = parseRawCniCall(body)
     if (!call) return
     const request = parseRequest(call)
     if (request instanceof CniFailure) return caller.sendResponse(failureResponse(request, call))
@@ -269,7 +269,7 @@ export class CniCallHandler {
    * must be retried later, and otherwise with undefined.
    */
   async #runQueuedDel(body: Buffer): Promise<string | undefined> {
-    const call = parseCall(body)
+    const call = parseRawCniCall(body)
     const request = call && parseRequest(call)
     if (!call || !request || request instanceof CniFailure || request.type !== 'del')
       return undefined

@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm } from 'node:fs/promises'
 import { basename, dirname, extname, join, resolve } from 'node:path'
-import { mtuOf } from '../../adapters/host/mtu.ts'
+import { readInterfaceMtu } from '../../adapters/host/mtu.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import { decodeText } from '../../wire/files/text.ts'
@@ -81,7 +81,7 @@ export async function installCniPluginAndNetworks(
       'the bandwidth plugin of this host crashes at CHECK, so the network switches CHECK off: plugins from 1.9.1 on do not crash'
     warnings.push(message)
   }
-  const mtu = await mtuOf(wanted.uplink)
+  const mtu = await readInterfaceMtu(wanted.uplink)
   if (mtu === undefined) warnings.push('the MTU of the uplink is not known: containers get 1500')
 
   // Install the plugin before the network files that refer to it, because runtimes start using a new file immediately.

@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { createFile, replaceFile } from '../../adapters/host/atomic-file.ts'
+import { createNewFileAtomically, replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { CodedError, errorCodeOf } from '../../ports/errors.ts'
 import { ipamPluginName } from './wire/conflist.ts'
 
@@ -24,7 +24,7 @@ export function replaceIfChanged(
       const isSame = (await readFile(path)).equals(Buffer.from(contents))
       if (isSame && ((await stat(path)).mode & 0o777) === mode) return
     }
-    await replaceFile(path, contents, mode, await temporaryPathFor(path))
+    await replaceFileAtomically(path, contents, mode, await temporaryPathFor(path))
   })
 }
 
@@ -33,7 +33,7 @@ export function replaceIfChanged(
  */
 export const createIfMissing = (path: string, contents: Buffer, mode: number): Promise<void> =>
   rethrowAsInstallationError(async () =>
-    createFile(path, contents, mode, await temporaryPathFor(path)).catch((thrown) => {
+    createNewFileAtomically(path, contents, mode, await temporaryPathFor(path)).catch((thrown) => {
       if (errorCodeOf(thrown) !== 'EEXIST') throw thrown
     }),
   )

@@ -11,7 +11,7 @@ import {
   createWorkload,
   type Workload,
 } from '../../core/addresses/workload.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
@@ -70,7 +70,7 @@ export function pollPodmanStates({
         ...found,
         workload: createWorkload({ ...found.workload, state: workload.state }),
       }
-      if (!isEqual(details.workload, workload))
+      if (!isDeepEqual(details.workload, workload))
         await agentControl.command({ type: 'describe', attachment, address, details })
     }
   }

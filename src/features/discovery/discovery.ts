@@ -16,10 +16,10 @@ import {
   randomInstanceName,
   responseTtlMs,
 } from './packet.ts'
-import { type MulticastSocket, openSocket } from './socket.ts'
+import { type MulticastSocket, openMulticastSocket } from './socket.ts'
 
 export interface MdnsOptions extends DiscoveryOptions {
-  readonly open?: typeof openSocket
+  readonly open?: typeof openMulticastSocket
   readonly findLink?: typeof findMulticastLink
 }
 
@@ -118,7 +118,7 @@ export class MdnsDiscovery implements Discovery {
   }
 
   #open(multicastLink: MulticastLink): void {
-    const { open = openSocket, clock } = this.#options
+    const { open = openMulticastSocket, clock } = this.#options
     const socket = open(multicastLink, {
       onPacket: (bytes, sender, from) => {
         if (this.#socket === socket) this.#receive(bytes, sender, from)

@@ -16,7 +16,7 @@ const multicastGroups = { 4: '224.0.0.251', 6: 'ff02::fb' } as const
 const packetBytesMax = 1_500
 
 /** Opens the socket. Calls `onError` if it cannot be opened or breaks later, after which no packets are delivered. */
-export function openSocket(
+export function openMulticastSocket(
   multicastLink: MulticastLink,
   {
     onPacket,

@@ -1,6 +1,6 @@
 /** The problem codes and messages of the Docker feature. */
 
-import { clusterNameserver } from '../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import {
   defineProblem,
   errorMessage,
@@ -63,7 +63,7 @@ export const dockerMessages = {
     describe: ({ subject, reason }) =>
       warningMessage(
         `${subject} makes all of Docker's containers depend on starling's resolver`,
-        `remove ${reason} from it and restart Docker; give --dns ${clusterNameserver[4].text} to the containers that need names`,
+        `remove ${reason} from it and restart Docker; give --dns ${clusterNameserverByFamily[4].text} to the containers that need names`,
       ),
     check: '`cat /etc/docker/daemon.json`',
     fix: 'For Compose, see [docker.md](../guides/docker.md#compose-across-hosts).',

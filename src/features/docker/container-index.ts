@@ -3,12 +3,15 @@
  * leaves out starling's own network.
  */
 
-import { clusterNameserver } from '../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainerView } from '../offers.ts'
 import type { DockerEndpoint, InspectedContainer } from './engine.ts'
 
-const clusterNameserverAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
+const clusterNameserverAddresses = [
+  clusterNameserverByFamily[4].text,
+  clusterNameserverByFamily[6].text,
+]
 
 interface LookupTables {
   readonly byAddress: Map<string, DockerContainerView>

@@ -10,8 +10,8 @@ import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { containerLabelsFilePath } from './dockerd.ts'
 import {
+  type DockerClient,
   type DockerEndpoint,
-  type DockerEngine,
   type InspectedContainer,
   ignoreNotFound,
   isDockerErrorResponse,
@@ -27,7 +27,7 @@ import {
 
 export interface ContainerMetadataSyncDeps
   extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock'> {
-  readonly engine: Pick<DockerEngine, 'runningContainers' | 'inspectContainer' | 'imageLabels'>
+  readonly engine: Pick<DockerClient, 'runningContainers' | 'inspectContainer' | 'imageLabels'>
   readonly stateDir: string
   /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
   readonly onMetadataStored: (address: string) => void

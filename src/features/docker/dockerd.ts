@@ -2,14 +2,14 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { decodeText } from '../../wire/files/text.ts'
 
 export const daemonJsonPath = '/etc/docker/daemon.json'
 
 /** The file that stores the name of the Docker network, so that the agent can detect the network's removal. */
-export const networkNameFile = (stateDir: string): string => join(stateDir, 'docker-network')
+export const networkNameFilePath = (stateDir: string): string => join(stateDir, 'docker-network')
 
 /** The file that records which labels are each container's own, rather than inherited from its image. */
 export const containerLabelsFilePath = (stateDir: string): string => join(stateDir, 'docker-labels')
@@ -53,7 +53,11 @@ export async function findDaemonWideDnsSettings(
   const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
-  const addresses = [clusterNameserver[4].text, clusterNameserver[6].text, ...gateways]
+  const addresses = [
+    clusterNameserverByFamily[4].text,
+    clusterNameserverByFamily[6].text,
+    ...gateways,
+  ]
   if (!has('dns', addresses) && !has('dns-search', [clusterDomain])) return undefined
   const keys = ['dns', 'dns-search', 'dns-opts'].filter((key) => key in settings)
   return keys.map((key) => `"${key}"`).join(', ')

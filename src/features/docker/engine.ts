@@ -73,7 +73,7 @@ export type DockerEvent =
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
-export type DockerEngine = ReturnType<typeof createDockerClient>
+export type DockerClient = ReturnType<typeof createDockerClient>
 
 /** Turns a "not found" error from Docker into undefined. */
 export const ignoreNotFound = <T>(answer: Promise<T>): Promise<T | undefined> =>

@@ -4,11 +4,11 @@ import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFile } from './dockerd.ts'
-import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
+import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFilePath } from './dockerd.ts'
+import { type DockerClient, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
 export interface DockerHealthDeps {
-  readonly engine: Pick<DockerEngine, 'networks' | 'stoppedContainerIds' | 'inspectContainer'>
+  readonly engine: Pick<DockerClient, 'networks' | 'stoppedContainerIds' | 'inspectContainer'>
   readonly driver: string
   readonly stateDir: string
   readonly agentControl: Pick<AgentControl, 'view'>
@@ -56,7 +56,7 @@ export class DockerHealthMonitor {
     // Load the saved name of starling's Docker network. Ignore read errors: at worst, the agent fails to report that
     // the network was removed.
     this.#setNetworkName(
-      (await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#networkName)).trim(),
+      (await readFile(networkNameFilePath(stateDir), 'utf8').catch(() => this.#networkName)).trim(),
     )
     await this.readNetworks()
     for (const id of this.#networkName === ''
@@ -93,7 +93,7 @@ export class DockerHealthMonitor {
     this.#setNetworkName(name)
     this.checkNetwork()
     // Ignore write errors. Disk problems are reported elsewhere, and the agent still has the network's name in memory.
-    if (isNew) await writeFile(networkNameFile(stateDir), `${name}\n`).catch(() => undefined)
+    if (isNew) await writeFile(networkNameFilePath(stateDir), `${name}\n`).catch(() => undefined)
   }
 
   checkNetwork(): void {

@@ -5,9 +5,9 @@
 
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { replaceFile } from '../../adapters/host/atomic-file.ts'
+import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { createWorkload } from '../../core/addresses/workload.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
@@ -34,7 +34,7 @@ export class ContainerLabelStore {
 
   set(id: string, { project, service, labels, imageLabels }: WorkloadLabels): void {
     const labelled = createWorkload({ project, service, labels, imageLabels })
-    if (isEqual(labelled, this.labelsOf(id))) return
+    if (isDeepEqual(labelled, this.labelsOf(id))) return
     this.#byId.set(id, labelled)
     this.lastWrite = this.#write()
   }
@@ -58,7 +58,7 @@ function read(file: string): Map<string, WorkloadLabels> {
 const write = (file: string, byId: ReadonlyMap<string, WorkloadLabels>): Promise<void> =>
   byId.size === 0
     ? rm(file, { force: true })
-    : replaceFile(
+    : replaceFileAtomically(
         file,
         JSON.stringify(Object.fromEntries(byId)),
         0o600,

@@ -5,7 +5,7 @@
 
 import type { Label } from '../../core/addresses/workload.ts'
 import type { ProblemReport } from '../../core/event.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 
 interface ContainerSharingNamespace {
@@ -51,7 +51,8 @@ export class SharedNamespaceWarnings {
     const names = [...this.#sharingContainers.values()].flatMap(
       ({ name, networkOwner, labels }) => {
         const ownerLabels = this.#labelsOf(networkOwner)
-        const isAlsoOnOwner = (label: Label) => ownerLabels?.some((each) => isEqual(each, label))
+        const isAlsoOnOwner = (label: Label) =>
+          ownerLabels?.some((each) => isDeepEqual(each, label))
         return ownerLabels && !labels.every(isAlsoOnOwner) ? name : []
       },
     )

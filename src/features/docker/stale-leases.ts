@@ -5,10 +5,10 @@ import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
-import { type DockerEngine, ignoreNotFound } from './engine.ts'
+import { type DockerClient, ignoreNotFound } from './engine.ts'
 
 export interface StaleLeaseDeps {
-  readonly engine: Pick<DockerEngine, 'networks' | 'attachedContainers'>
+  readonly engine: Pick<DockerClient, 'networks' | 'attachedContainers'>
   readonly agentControl: AgentControl
   readonly findUnresponsive: UnresponsiveAddressFinder
   readonly signal: AbortSignal

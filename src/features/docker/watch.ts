@@ -15,13 +15,13 @@ import type { DockerContainersView, DockerContainerView } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './descriptions.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
-import type { DockerEngine, DockerEvent } from './engine.ts'
+import type { DockerClient, DockerEvent } from './engine.ts'
 import { DockerHealthMonitor } from './health.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
 
 export interface DockerWatchDeps
   extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem'> {
-  readonly engine: DockerEngine
+  readonly engine: DockerClient
   /** Returns an identifier of the running dockerd, or an empty string if none is running. */
   readonly identifyDockerd: () => Promise<string>
   /** The name under which Docker knows the agent's IPAM driver. */

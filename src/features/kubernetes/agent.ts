@@ -12,7 +12,7 @@ import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesClient } from './api-server.ts'
-import { KubernetesNodes } from './nodes.ts'
+import { KubernetesNodeTracker } from './nodes.ts'
 import { Reflector } from './reflector.ts'
 import { KubernetesRetryBackoff } from './retries.ts'
 
@@ -30,7 +30,7 @@ export async function start(context: DaemonContext): Promise<RunningFeature> {
   const stop = new AbortController()
   const onChange = coalesceCalls(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
   const server = new KubernetesClient(stop.signal)
-  const nodes: KubernetesNodes = new KubernetesNodes(server, {
+  const nodes: KubernetesNodeTracker = new KubernetesNodeTracker(server, {
     clock,
     rng: Math.random,
     reportProblem,
@@ -67,7 +67,7 @@ function coalesceCalls(clock: Clock, act: () => void): () => void {
  * also read the condition when choosing which Nodes to contact first.
  */
 function markNetworkReadyTask(
-  nodes: KubernetesNodes,
+  nodes: KubernetesNodeTracker,
   { config, agentControl, reportProblem }: DaemonContext,
 ): Task {
   const retries = new KubernetesRetryBackoff('clear NetworkUnavailable', reportProblem, Math.random)

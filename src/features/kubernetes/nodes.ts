@@ -5,7 +5,7 @@ import type { InventoryHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import type { KubernetesClient } from './api-server.ts'
 import {
   type CachedKubernetesObject,
@@ -36,7 +36,7 @@ export const nodeResourceKind: KubernetesResourceKind<Node, KubernetesNode> = {
   extractFields: extractNodeFields,
 }
 
-export class KubernetesNodes {
+export class KubernetesNodeTracker {
   readonly #server: KubernetesClient
   readonly #reflector: Reflector<Node, KubernetesNode>
   /**
@@ -125,7 +125,7 @@ function extractNodeFields({ metadata, spec, status }: Node): KubernetesNode {
   const { addresses = [], conditions = [], capacity } = status ?? {}
   const isReady = conditions.some(({ type, status }) => type === 'Ready' && status === 'True')
   const isNetworkMarkedReady = conditions.some(({ type, status, reason }) =>
-    isEqual({ type, status, reason }, networkReadyCondition),
+    isDeepEqual({ type, status, reason }, networkReadyCondition),
   )
   return {
     name: shortenNodeName(fullName),

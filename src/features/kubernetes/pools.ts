@@ -1,7 +1,7 @@
 /** Chooses the address pools for Pods when starling is first installed in a Kubernetes cluster. */
 
 import type { ConfigMap } from 'kubernetes-types/core/v1.d.ts'
-import { addressBits, parseAddress } from '../../core/ip/address.ts'
+import { addressBitLength, parseAddress } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import {
   contains,
@@ -87,7 +87,7 @@ export function choosePodSubnetSize(
   { prefix: pool, subnetLength: defaultLength }: Pool,
   nodes: readonly NodeFacts[],
 ): Pool {
-  const bits = addressBits(pool.family)
+  const bits = addressBitLength(pool.family)
   const assigned = nodes.flatMap(({ subnets }) => subnets).find((each) => contains(pool, each))
   const pods = Math.max(0, ...nodes.map(({ podsMax }) => podsMax))
   // Add 3 for the network, gateway and broadcast addresses, which Pods cannot use.

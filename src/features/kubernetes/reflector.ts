@@ -8,7 +8,7 @@
 
 import type { ObjectMeta } from 'kubernetes-types/meta/v1.d.ts'
 import type { ProblemReport } from '../../core/event.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
@@ -258,7 +258,7 @@ async function listAllPages<T extends ApiObject, Facts>(
  * Returns `known` if it deeply equals `fresh`, and otherwise `fresh`. An unchanged value thus stays the same object.
  */
 const reuseIfEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
-  known !== undefined && isEqual(known, fresh) ? known : fresh
+  known !== undefined && isDeepEqual(known, fresh) ? known : fresh
 
 /**
  * Returns the recovery step to take if the API server has rejected our resource version, or undefined for any other

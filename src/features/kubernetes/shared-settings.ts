@@ -9,7 +9,7 @@ import { DurableFile, pathOf, readIfPresent } from '../../adapters/store/durable
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredState } from '../../adapters/store/store.ts'
 import { createLogger, type Log } from '../../adapters/telemetry/log.ts'
-import { isExplicitlySet, kubernetesSettingsFile, loadConfig } from '../../config/config.ts'
+import { isExplicitlySet, kubernetesSettingsFileName, loadConfig } from '../../config/config.ts'
 import { type Config, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { formatSettingsFile, readSettingsFile } from '../../config/file.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -17,7 +17,7 @@ import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { recordUnlessTombstone } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
-import type { AgentExit } from '../../daemon/hooks.ts'
+import type { AgentExitCodeOrSignal } from '../../daemon/hooks.ts'
 import { defaultNoteFormatter } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
@@ -66,7 +66,7 @@ const fetchTimeoutMs = 3_000
 export async function fetchClusterWideSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
-): Promise<AgentExit | undefined> {
+): Promise<AgentExitCodeOrSignal | undefined> {
   const log = createLogger({
     ...loaded.config.log,
     clock: systemClock,
@@ -95,7 +95,7 @@ export async function fetchClusterWideSettings(
  */
 async function updateLocalCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
   const { schema } = loaded
-  const place = { directory: loaded.config.stateDir, name: kubernetesSettingsFile }
+  const place = { directory: loaded.config.stateDir, name: kubernetesSettingsFileName }
   const copy = (await readIfPresent(place))?.toString()
   const previousSettings = copy
     ? readLocalCopy(schema, pathOf(place))

@@ -3,7 +3,7 @@
  * they change.
  */
 
-import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
@@ -78,7 +78,7 @@ export async function start(
   const refreshLoop = runRepeatedly(clock, async () => {
     const own = gateways()
     await resolvers.refresh(
-      ({ family, text }) => own.has(text) || text === clusterNameserver[family].text,
+      ({ family, text }) => own.has(text) || text === clusterNameserverByFamily[family].text,
     )
     await queueListenerUpdate()
     if (docker && docker.revision !== reportedRevision) {

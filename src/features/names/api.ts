@@ -4,7 +4,7 @@ import { toArrayWithoutBlocking } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import { compareStrings } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -22,7 +22,7 @@ export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ agentControl }) => ({
 export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ names, ipam }) => {
   const gateways = ipam.subnets.map(({ gateway }) => gateway)
   const addresses = gateways.map(({ text }) => text)
-  const nameservers = gateways.map(({ family }) => clusterNameserver[family].text)
+  const nameservers = gateways.map(({ family }) => clusterNameserverByFamily[family].text)
   return { dns: names ? { addresses, domain: clusterDomain, nameservers } : null }
 }
 

@@ -4,7 +4,7 @@ import { queryClusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { WebPageSettings } from './feature.ts'
 import { serveWebPage } from './server.ts'
-import { createSnapshotSource } from './snapshot.ts'
+import { createWebPageDataSource } from './snapshot.ts'
 
 export async function listen(
   context: DaemonContext<WebPageSettings>,
@@ -13,7 +13,7 @@ export async function listen(
   const { uiListen: endpoint, web } = config
   if (!endpoint) return undefined
   const page = await serveWebPage({
-    ...(await createSnapshotSource(context)),
+    ...(await createWebPageDataSource(context)),
     clock,
     recent: recentNotes,
     watch: agentControl.watch,

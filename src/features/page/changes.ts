@@ -70,7 +70,7 @@ export function diffSnapshots(
   return `{${head}"lists":{${parts.join(',')}}}`
 }
 
-export const toSafeJson = (value: object): string => printableJson(JSON.stringify(value))
+export const toPrintableJson = (value: object): string => printableJson(JSON.stringify(value))
 
 function formatTableDiff(
   name: string,

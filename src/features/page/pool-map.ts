@@ -1,6 +1,6 @@
 /** Lays out the used part of a pool as a map of up to 4096 equal cells, and locates prefixes on it. */
 
-import { addressBits } from '../../core/ip/address.ts'
+import { addressBitLength } from '../../core/ip/address.ts'
 import { type Pool, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.ts'
 
@@ -69,7 +69,7 @@ export function poolMapCellsForPrefix(
 ): MapCellRange {
   for (const [index, { family, first, cellBits, cellLength }] of pools.entries()) {
     if (family !== prefix.family) continue
-    const size = BigInt(addressBits(family) - cellLength)
+    const size = BigInt(addressBitLength(family) - cellLength)
     const from = (prefix.first - BigInt(first)) >> size
     const to = (prefix.last - BigInt(first)) >> size
     const cells = 1n << BigInt(cellBits)

@@ -1,6 +1,6 @@
 /** Caches the rows of one of the web page's tables, so that a row stays the same object until its content changes. */
 
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 
 interface CachedRow<T, R> {
   readonly of: T
@@ -20,14 +20,14 @@ export class RowCache<T extends object, R extends object> {
     context: object,
     { key, row }: { key: (each: T) => string; row: (each: T) => R },
   ): ReadonlyMap<string, R> {
-    const before = isEqual(this.#context, context) ? this.#cachedRows : undefined
+    const before = isDeepEqual(this.#context, context) ? this.#cachedRows : undefined
     const cachedRows = new Map<string, CachedRow<T, R>>()
     const rows = new Map<string, R>()
     for (const each of list) {
       if (rows.size >= tableRowsMax) break
       const name = key(each)
       const old = before?.get(name)
-      const entry = old && isEqual(old.of, each) ? old : { of: each, row: row(each) }
+      const entry = old && isDeepEqual(old.of, each) ? old : { of: each, row: row(each) }
       cachedRows.set(name, entry)
       rows.set(name, entry.row)
     }

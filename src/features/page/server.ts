@@ -12,7 +12,7 @@ import {
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { toSafeJson } from './changes.ts'
+import { toPrintableJson } from './changes.ts'
 import { type WebPageDataSource, WebPageEventStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
 
@@ -108,7 +108,7 @@ function serveEventStream(
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
   else if (stream.isFull)
-    response.end(`event: refused\ndata: ${toSafeJson({ problem: tooManyViewersMessage })}\n\n`)
+    response.end(`event: refused\ndata: ${toPrintableJson({ problem: tooManyViewersMessage })}\n\n`)
   else stream.addViewer(response)
 }
 
@@ -172,7 +172,7 @@ const maxConcurrentSearches = 8
 
 function sendJson(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': 'application/json; charset=utf-8' })
-  response.end(toSafeJson(body))
+  response.end(toPrintableJson(body))
 }
 
 export interface WebPageAsset {

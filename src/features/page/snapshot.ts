@@ -42,7 +42,7 @@ interface HostInfo {
  * Creates the web page's data source. It builds snapshots of the agent's state, formats log events, and explains
  * prefixes.
  */
-export async function createSnapshotSource({
+export async function createWebPageDataSource({
   agentControl: { view },
   listMissingPrivileges,
   clock,

@@ -12,7 +12,7 @@ import {
   formatFullSnapshot,
   type SerializedSnapshot,
   serializeSnapshot,
-  toSafeJson,
+  toPrintableJson,
 } from './changes.ts'
 import { ConnectedViewers, type ResponseStreamToBrowser } from './viewers.ts'
 
@@ -81,7 +81,7 @@ export class WebPageEventStream {
     this.#viewers.add(stream, [
       encodeServerSentEvent('beat', this.#heartbeatPayload()),
       this.#fullSnapshotMessage,
-      encodeServerSentEvent('events', toSafeJson({ events, missed: 0 })),
+      encodeServerSentEvent('events', toPrintableJson({ events, missed: 0 })),
     ])
   }
 
@@ -135,7 +135,7 @@ export class WebPageEventStream {
       messages.push(
         encodeServerSentEvent(
           'events',
-          toSafeJson({ events: this.#pendingEvents, missed: this.#droppedEventCount }),
+          toPrintableJson({ events: this.#pendingEvents, missed: this.#droppedEventCount }),
         ),
       )
       this.#pendingEvents = []

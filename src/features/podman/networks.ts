@@ -13,10 +13,10 @@ export interface PodmanNetwork {
 }
 
 /** The driver's name, which podman takes from the plugin's file name. */
-export const podmanDriver = 'starling'
+export const podmanDriverName = 'starling'
 
 /** Returns `netavark` or `cni`. */
-export const networkBackend = (): Promise<string> =>
+export const readPodmanNetworkBackend = (): Promise<string> =>
   runPodman(['info', '--format', '{{.Host.NetworkBackend}}'])
 
 export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
@@ -40,7 +40,7 @@ export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
 export async function listStarlingNetworks(): Promise<readonly string[]> {
   try {
     return (await listNetworks())
-      .filter((each) => each.driver === podmanDriver)
+      .filter((each) => each.driver === podmanDriverName)
       .map(({ name }) => name)
   } catch (thrown) {
     if (thrown instanceof PodmanError && thrown.code === 'no-podman') return []

@@ -2,7 +2,7 @@
 
 import {
   debugMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   errorMessage,
   warningMessage,
@@ -179,7 +179,7 @@ export const policyMessages = {
       ),
     check: '`starling policy`',
   }),
-  'policy-written': defineEvent<{ containers: number }>({
+  'policy-written': defineLogEvent<{ containers: number }>({
     meaning: "The kernel has new rules for this host's containers.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>

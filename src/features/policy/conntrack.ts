@@ -3,8 +3,8 @@
 import { release } from 'node:os'
 import {
   type ConntrackEntry,
-  checkConntrackSupport,
   deleteConntrackEntries,
+  requireConntrackSupport,
 } from '../../adapters/netlink/conntrack.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
@@ -87,7 +87,7 @@ export class ConntrackCleaner {
   }
 
   async #check(): Promise<void> {
-    await checkConntrackSupport(this.#socket)
+    await requireConntrackSupport(this.#socket)
   }
 
   async #processPendingRemovals(): Promise<void> {

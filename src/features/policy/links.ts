@@ -12,7 +12,7 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
 import { isInterfaceNameUsableInRules } from '../../core/kernel/tables/table.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -124,8 +124,8 @@ async function readLinks(
       const addresses = behind.get(link.ifindex)
       const siblingNames = siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? []
       const known = portCache.get(link)
-      const isSame = known && known.mac === mac && isEqual(known.addresses, addresses)
-      if (isSame && isEqual(known.siblings, siblingNames)) return known
+      const isSame = known && known.mac === mac && isDeepEqual(known.addresses, addresses)
+      if (isSame && isDeepEqual(known.siblings, siblingNames)) return known
       const port = {
         name: link.name,
         isVeth: link.kind === 'veth',

@@ -2,7 +2,7 @@
 
 import {
   debugMessage,
-  defineEvent,
+  defineLogEvent,
   defineProblem,
   infoMessage,
   type ReportedProblemFields,
@@ -168,12 +168,12 @@ export const serviceMessages = {
       ),
     check: '`dmesg`',
   }),
-  'services-found': defineEvent({
+  'services-found': defineLogEvent({
     meaning: 'The agent has seen its first service, and loads the code for service addresses.',
     examples: [{}],
     describe: () => infoMessage('the cluster has a service'),
   }),
-  'services-written': defineEvent({
+  'services-written': defineLogEvent({
     meaning:
       'The rules for service addresses have lost a container, or those of this host have changed.',
     examples: [{}],

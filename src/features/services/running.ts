@@ -4,7 +4,7 @@ import { setMaxListeners } from 'node:events'
 import { deleteConntrackEntries } from '../../adapters/netlink/conntrack.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
-import { isEqual } from '../../core/step/equal.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
@@ -40,7 +40,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     if (macs.length === 0) return
     const before = bridgeState
     bridgeState = await bridge.readAndEnableHairpin(macs)
-    if (!isEqual(before, bridgeState)) deliver({ type: 'bridge-read', ...bridgeState })
+    if (!isDeepEqual(before, bridgeState)) deliver({ type: 'bridge-read', ...bridgeState })
   })
 
   let conntrack: NetlinkRequestSocket | undefined

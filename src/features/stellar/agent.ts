@@ -3,7 +3,7 @@
  * forwarded by another agent.
  */
 
-import { forwardCall } from '../../api/forward.ts'
+import { forwardCallToPeer } from '../../api/forward.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import {
@@ -14,7 +14,7 @@ import {
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { StellarNetworkService } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
-import { type GrpcOverTcpSettings, listenOnTcp } from './tcp.ts'
+import { createGrpcTcpListener, type GrpcOverTcpSettings } from './tcp.ts'
 
 const descriptor = readProto(new URL('./proto/network.proto', import.meta.url))
 
@@ -38,7 +38,7 @@ export function createGrpcService({
   const { grpcListen } = config
   const definition = buildGrpcServiceDefinition(descriptor, serviceName)
   const forClients = new StellarNetworkService(agentControl, (node, method, request) =>
-    forwardCall(peerRpc, node, { service: definition, method, request }),
+    forwardCallToPeer(peerRpc, node, { service: definition, method, request }),
   )
   const forAgents = new StellarNetworkService(agentControl, async (node) => {
     const message = `the two nodes do not agree yet about ${node.name}: try again`
@@ -50,7 +50,7 @@ export function createGrpcService({
     files,
     calls: bindHandlers(forClients, Object.keys(definition)),
     forwardableCalls: bindHandlers(forAgents, forwardedMethods),
-    createTcpListener: grpcListen && (() => listenOnTcp(grpcListen, config)),
+    createTcpListener: grpcListen && (() => createGrpcTcpListener(grpcListen, config)),
   }
 }
 

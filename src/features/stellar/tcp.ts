@@ -16,7 +16,7 @@ import type { StellarApiSettings } from './feature.ts'
 export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarApiSettings>>
 
 /** Creates the TCP listener for the gRPC API. Throws a `SocketError` if a TLS certificate cannot be read. */
-export function listenOnTcp(
+export function createGrpcTcpListener(
   endpoint: ListenEndpoint,
   settings: GrpcOverTcpSettings,
 ): GrpcTcpListener {

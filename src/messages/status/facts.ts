@@ -44,7 +44,7 @@ const livenessTexts: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Formats a multiaddr such as `/ip4/10.0.1.71/tcp/7871` as `10.0.1.71:7871`. */
-export function formatMultiaddr(multiaddr: string): string {
+export function multiaddrToHostAndPort(multiaddr: string): string {
   const [, kind, host, port] = /^\/(ip4|ip6)\/([^/]+)\/tcp\/([0-9]+)/.exec(multiaddr) ?? []
   if (host === undefined) return multiaddr
   return kind === 'ip6' ? `[${host}]:${port}` : `${host}:${port}`

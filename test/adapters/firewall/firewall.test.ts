@@ -17,7 +17,7 @@ import {
   type FirewallCommandRunner,
   ProgramError,
   runProgram,
-  tryRunProgram,
+  runProgramAllowingNonzeroExit,
 } from '../../../src/adapters/firewall/program.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
@@ -28,7 +28,7 @@ import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
-import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow, realClock } from '../../cli/fake-agent.ts'
 import { starlingNftTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
@@ -62,8 +62,8 @@ const masquerade = (
 ): HostFirewall => ({
   ...nothing,
   masquerade: {
-    sources: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(prefixOf),
-    inside: inside.map(prefixOf),
+    sources: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(parsePrefixOrThrow),
+    inside: inside.map(parsePrefixOrThrow),
     bridge: 'starling0',
     probePort: 7871,
     ...more,
@@ -126,8 +126,8 @@ if (await rerunInNamespace(import.meta.url)) {
       thrown instanceof ProgramError &&
       thrown.isProgramMissing &&
       /no-such is not/.test(thrown.message)
-    await assert.rejects(tryRunProgram(['no-such']), isAbsent)
-    assert.equal((await tryRunProgram(['false'])).exitCode, 1)
+    await assert.rejects(runProgramAllowingNonzeroExit(['no-such']), isAbsent)
+    assert.equal((await runProgramAllowingNonzeroExit(['false'])).exitCode, 1)
   })
 }
 
@@ -148,8 +148,8 @@ function guard(): void {
       gateways: [],
       isTracked: false,
       senders: senders.map(([address, prefix]) => ({
-        address: addressOf(address),
-        prefix: prefixOf(prefix),
+        address: parseAddressOrThrow(address),
+        prefix: parsePrefixOrThrow(prefix),
       })),
     },
   })

@@ -9,7 +9,7 @@ import {
   isConntrackNeededForTunnel,
 } from '../../../src/adapters/firewall/survey.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
-import { prefixOf } from '../../cli/fake-agent.ts'
+import { parsePrefixOrThrow } from '../../cli/fake-agent.ts'
 
 const kubeProxy = `:KUBE-FORWARD - [0:0]
 -A KUBE-FORWARD -m comment --comment "kubernetes forwarding rules" -m mark --mark 0x4000/0x4000 -j ACCEPT
@@ -27,7 +27,7 @@ function dropping(chain: string, rules: string) {
 }
 
 test('only rules that let no connection begin count as closed', () => {
-  const passage = { pool: prefixOf('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
+  const passage = { pool: parsePrefixOrThrow('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
   const docker = '-o starling0 -j DOCKER; -i starling0 ! -o starling0 -j ACCEPT'
   const cni = '-j CNI-FORWARD; -A CNI-FORWARD -s 172.16.0.2/32 -j ACCEPT'
   for (const [isClosed, rules] of [
@@ -76,7 +76,7 @@ test('tracking is needed only if a rule for outer packets asks for it', () => {
 })
 
 test('DNS counts as dropped only if no rule may accept it', () => {
-  const subnet = prefixOf('172.16.8.0/22')
+  const subnet = parsePrefixOrThrow('172.16.8.0/22')
   const accepting = (name: string) => `-i starling0 -p ${name} -m ${name} --dport 53 -j ACCEPT`
   for (const [isDropped, rules] of [
     [true, '-i lo -j ACCEPT; -p tcp -m tcp --dport 22 -j ACCEPT'],
@@ -100,7 +100,7 @@ test('DNS counts as dropped only if no rule may accept it', () => {
 })
 
 test('dropped DNS is blamed on the rule that drops it, behind a chain like that of ufw', () => {
-  const subnet = prefixOf('172.16.8.0/22')
+  const subnet = parsePrefixOrThrow('172.16.8.0/22')
   const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet), port: 53 }
   const local =
     '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'

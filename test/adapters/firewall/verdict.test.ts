@@ -6,12 +6,12 @@ import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-cha
 import { parseBaseChains, parseNftTable } from '../../../src/adapters/firewall/nft-chains.ts'
 import { evaluateChains } from '../../../src/adapters/firewall/verdict.ts'
 import type { Packet } from '../../../src/core/paths/explain/lookup.ts'
-import { addressOf } from '../../cli/fake-agent.ts'
+import { parseAddressOrThrow } from '../../cli/fake-agent.ts'
 
 const packet: Packet = {
   family: 4,
-  from: addressOf('172.16.0.9'),
-  to: addressOf('172.16.4.7'),
+  from: parseAddressOrThrow('172.16.0.9'),
+  to: parseAddressOrThrow('172.16.4.7'),
   iif: 'starling0',
   oif: 'eth0',
   isReply: false,

@@ -9,9 +9,9 @@ import { setImmediate } from 'node:timers/promises'
 import { until } from '../../../simulations/lab/poll.ts'
 import { UdpProbeSender } from '../../../src/adapters/host/udp-probes.ts'
 import type { ProbeEvent } from '../../../src/ports/probes.ts'
-import { addressOf, testNode } from '../../core/fixtures.ts'
+import { parseAddressOrThrow, testNode } from '../../core/fixtures.ts'
 
-const loopback = addressOf('127.0.0.1')
+const loopback = parseAddressOrThrow('127.0.0.1')
 
 /** Sends one probe to a socket of the test. With `isTaken`, that socket has the agent's port. */
 async function sent(t: TestContext, isTaken = false) {

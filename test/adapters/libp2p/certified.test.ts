@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { HandshakeCredentials } from '../../../src/adapters/libp2p/certified.ts'
-import { keyPairsInIdOrder, startTestNode, waitForGossip } from './cluster.ts'
+import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './cluster.ts'
 
 const pass = new Uint8Array([1, 2, 3])
 
@@ -34,7 +34,7 @@ describe('a node that needs certificates', () => {
       seeds: [`127.0.0.1:${b.port}`],
     })
     await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
-    await waitForGossip(a, b)
+    await publishUntilGossipArrives(a, b)
     for (const each of [a, b])
       assert.deepEqual(each.eventsOfType('peer-connected')[0]?.certificate, pass)
   })

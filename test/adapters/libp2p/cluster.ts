@@ -2,14 +2,14 @@
 
 import type { TestContext } from 'node:test'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
-import { libp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
+import { createLibp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
 import type { DesiredPeerConnection, GossipVerdict } from '../../../src/core/effect.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { systemClock } from '../../../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../../src/wire/signature.ts'
-import { prefixOf } from '../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 import { findFreePort } from '../free-port.ts'
 
 export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, { type: T }>
@@ -37,7 +37,7 @@ export class TestNode {
   constructor(keys: KeyPair, port: number, options: Partial<Libp2pOptions> = {}) {
     this.keys = keys
     this.port = port
-    this.transport = libp2pTransport({
+    this.transport = createLibp2pTransport({
       keys,
       cluster: 'test',
       clusterKeys: () => [],
@@ -45,7 +45,7 @@ export class TestNode {
       port,
       seeds: [],
       defaultPort: 7871,
-      dialNetworks: [prefixOf('127.0.0.0/8')],
+      dialNetworks: [parsePrefixOrThrow('127.0.0.0/8')],
       isKnownNode: () => false,
       watchMs: 1_000,
       isDialableMember: () => false,
@@ -145,7 +145,10 @@ export async function startTestNode(
  * Waits until gossip from `from` reaches each of `others`, by publishing test messages repeatedly. This is needed
  * because gossipsub does not use a new connection straight away.
  */
-export async function waitForGossip(from: TestNode, ...others: TestNode[]): Promise<void> {
+export async function publishUntilGossipArrives(
+  from: TestNode,
+  ...others: TestNode[]
+): Promise<void> {
   let seqno = 1_000_000
   const reached = (other: TestNode) =>
     other

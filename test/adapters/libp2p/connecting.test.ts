@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findFreePort } from '../free-port.ts'
-import { keyPairsInIdOrder, startTestNode, waitForGossip } from './cluster.ts'
+import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './cluster.ts'
 
 test('a node finds another through its seed, and each is told once', async (t) => {
   const [low, high] = keyPairsInIdOrder(2)
@@ -55,7 +55,7 @@ test("two nodes that are each other's seeds and start together connect once", as
     startTestNode(t, high!, { port: ports[1]!, seeds: [`127.0.0.1:${ports[0]}`] }),
   ])
   await Promise.all([a.waitForConnect(b), b.waitForConnect(a)])
-  await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
+  await Promise.all([publishUntilGossipArrives(a, b), publishUntilGossipArrives(b, a)])
   assert.equal(a.eventsOfType('peer-connected').length, 1)
   assert.equal(b.eventsOfType('peer-connected').length, 1)
   assert.deepEqual(
@@ -88,7 +88,7 @@ test('a peer that stops and returns on its port is redialled', async (t) => {
   const again = await startTestNode(t, high!, { port: b.port })
   await a.waitForConnect(again, 2)
   await again.waitForConnect(a)
-  await waitForGossip(again, a)
+  await publishUntilGossipArrives(again, a)
   assert.equal(a.eventsOfType('peer-disconnected').length, 1)
 })
 
@@ -134,6 +134,6 @@ test('sixteen nodes on one address form a full mesh that gossip reaches', async 
       ),
     ),
   )
-  await waitForGossip(nodes[7]!, ...nodes.filter((each) => each !== nodes[7]))
+  await publishUntilGossipArrives(nodes[7]!, ...nodes.filter((each) => each !== nodes[7]))
   for (const each of nodes) assert.deepEqual(each.eventsOfType('peer-disconnected'), [])
 })

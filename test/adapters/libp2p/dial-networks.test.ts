@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DialAllowlist } from '../../../src/adapters/libp2p/dial-networks.ts'
-import { prefixOf } from '../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 
 test('private, shared and link-local addresses are dialled, public and loopback ones are not', () => {
   const networks = new DialAllowlist(undefined)
@@ -27,7 +27,7 @@ test('addresses near a seed are dialled, distant ones are not', () => {
 })
 
 test('a configured value replaces the defaults', () => {
-  const networks = new DialAllowlist([prefixOf('203.0.113.0/24')])
+  const networks = new DialAllowlist([parsePrefixOrThrow('203.0.113.0/24')])
   networks.allowSeedNetwork('10.0.0.1')
   assert.ok(networks.allows('203.0.113.9'))
   assert.equal(networks.allows('10.0.0.1'), false)

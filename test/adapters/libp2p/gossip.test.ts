@@ -3,10 +3,10 @@ import { test } from 'node:test'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/wire/body.ts'
 import {
   keyPairsInIdOrder,
+  publishUntilGossipArrives,
   startTestNode,
   type TestNode,
   testKeyPair,
-  waitForGossip,
 } from './cluster.ts'
 import { connectRoguePeer } from './stranger.ts'
 
@@ -15,7 +15,7 @@ async function line(t: import('node:test').TestContext): Promise<[TestNode, Test
   const a = await startTestNode(t, first!)
   const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
   const c = await startTestNode(t, third!, { seeds: [`127.0.0.1:${b.port}`] })
-  await waitForGossip(a, b, c)
+  await publishUntilGossipArrives(a, b, c)
   return [a, b, c]
 }
 
@@ -68,7 +68,7 @@ test('malformed bytes and forged entries never reach the core, and close no conn
   const a = await startTestNode(t, testKeyPair(0))
   const bad = await connectRoguePeer(t, testKeyPair(1), a)
   await a.waitForConnect(bad)
-  await waitForGossip(bad, a)
+  await publishUntilGossipArrives(bad, a)
   const envelope = decodeEnvelope(bad.makeSignedRecord(1).envelope)
   const forged = encodeEnvelope({ ...envelope, publicKey: testKeyPair(2).publicKey })
   const torn = bad.makeSignedRecord(2).envelope.subarray(0, 100)
@@ -88,7 +88,7 @@ test('a suspended peer does not delay gossip with others', async (t) => {
   const { unansweredStreams } = suspended
   await suspended.incomingStream
   const b = await startTestNode(t, testKeyPair(2), { seeds: [`127.0.0.1:${a.port}`] })
-  await waitForGossip(a, b)
+  await publishUntilGossipArrives(a, b)
   assert.ok(unansweredStreams.length > 0, 'a speaks to the suspended one')
   assert.ok(
     unansweredStreams.every(({ status }) => status === 'open'),
@@ -110,7 +110,7 @@ test('a record reaches a peer that gossip does not reach yet, and no other peer 
   await a.until(() => deltas().length + seqnosOf(a, b).length > 0, 'the first record')
   assert.ok(deltas().every(({ seqno, last }) => seqno === 1 && !last))
 
-  await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
+  await Promise.all([publishUntilGossipArrives(a, b), publishUntilGossipArrives(b, a)])
   const { messages } = b.traffic.sync.sent.delta
   b.transport.publish(b.makeSignedRecord(2))
   await a.until(() => seqnosOf(a, b).includes(2), 'the second record')
@@ -122,7 +122,7 @@ test('publishing without connections is silent', async (t) => {
   a.transport.publish(a.makeSignedRecord(1))
   a.transport.publish(a.makeSignedRecord(1))
   const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${a.port}`] })
-  await waitForGossip(a, b)
+  await publishUntilGossipArrives(a, b)
   assert.deepEqual(seqnosOf(b, a), [])
 })
 
@@ -130,7 +130,7 @@ test('sent and received messages are counted, whatever happens to them', async (
   const [first, second] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, first!)
   const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
-  await waitForGossip(a, b)
+  await publishUntilGossipArrives(a, b)
   const verdicts = { ...b.traffic.verdicts }
   const { sent } = a.traffic.gossip
   const { received } = b.traffic.gossip

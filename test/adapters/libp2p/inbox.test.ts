@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { decodeMessage, encodeMessage, splitDeltaMessage } from '../../../src/wire/codec.ts'
+import { decodeSyncMessage, encodeSyncMessage, splitDeltaMessage } from '../../../src/wire/codec.ts'
 import { makeRecord, nodesInIdOrder } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
@@ -49,7 +49,7 @@ test('only the last part of a delta asks for entries and ends the comparison', (
     { ...delta, carried: carried.slice(0, 4), want: [], last: false },
     { ...delta, carried: carried.slice(4) },
   ]
-  assert.deepEqual(splitDeltaMessage(encodeMessage(delta), 4), parts.map(encodeMessage))
-  const [scrap] = splitDeltaMessage(encodeMessage(delta).subarray(0, 100), 4)
-  assert.equal(scrap && decodeMessage(scrap).ok, false)
+  assert.deepEqual(splitDeltaMessage(encodeSyncMessage(delta), 4), parts.map(encodeSyncMessage))
+  const [scrap] = splitDeltaMessage(encodeSyncMessage(delta).subarray(0, 100), 4)
+  assert.equal(scrap && decodeSyncMessage(scrap).ok, false)
 })

@@ -12,7 +12,7 @@ import { encodeHeartbeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { TransportEvent } from '../../../src/ports/transport.ts'
-import { encodeMessage } from '../../../src/wire/codec.ts'
+import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { VerifiedEntryCache } from '../../../src/wire/verified.ts'
 import { FakeClock } from './fake-clock.ts'
 
@@ -90,7 +90,7 @@ test('messages that wait in the inbox are delivered before their sender is repor
   for (let at = 0; at < 2_000; at += 1)
     inbox.pushGossip('other' as NodeId, 100, () => (others += 1))
   links.handleSyncStream(near, connection)
-  await lpStream(far).write(encodeMessage({ type: 'clock', wallMs: 1 }))
+  await lpStream(far).write(encodeSyncMessage({ type: 'clock', wallMs: 1 }))
   while (seen.length === 0) await nextTurn()
   inbox.pushGossip(peer, 100, () => seen.push('gossip'))
   assert.deepEqual(seen, ['peer-connected'])

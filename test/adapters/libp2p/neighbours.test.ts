@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { prefixOf } from '../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 import { findFreePort } from '../free-port.ts'
 import { keyPairsInIdOrder, startTestNode } from './cluster.ts'
 
@@ -26,7 +26,7 @@ describe('a neighbour', () => {
 
   it('outside dialNetworks is not dialled', async (t) => {
     const other = await startTestNode(t, second)
-    const one = await startTestNode(t, first, { dialNetworks: [prefixOf('10.0.0.0/8')] })
+    const one = await startTestNode(t, first, { dialNetworks: [parsePrefixOrThrow('10.0.0.0/8')] })
     one.transport.setDiscoveredHosts([{ address, port: other.port }])
     const { report } = await one.waitForEvent('problem-reported')
     assert.equal(report.code, 'dial-forbidden')

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it, type TestContext } from 'node:test'
-import { createClusterKey } from '../../../src/wire/cluster-key.ts'
+import { clusterKeyFromHex } from '../../../src/wire/cluster-key.ts'
 import { keyPairsInIdOrder, startTestNode, type TestNode } from './cluster.ts'
 
 const [before, after, foreign] = [1, 2, 3].map((byte) => new Uint8Array(32).fill(byte)) as [
@@ -49,7 +49,7 @@ describe('two nodes', () => {
 
   it('do not connect if the one that dials refuses the key that the other has', async (t) => {
     const b = await startTestNode(t, high, { clusterKeys: () => [before] })
-    const oldId = createClusterKey(Buffer.from(before).toString('hex')).id
+    const oldId = clusterKeyFromHex(Buffer.from(before).toString('hex')).id
     const a = await startTestNode(t, low, {
       clusterKeys: () => [after, before],
       admitsKey: (_peer, keyId) => keyId !== oldId,

@@ -3,7 +3,11 @@
 import type { TestContext } from 'node:test'
 import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { createNode, type Libp2pNode, startNode } from '../../../src/adapters/libp2p/node.ts'
+import {
+  createLibp2pNode,
+  type Libp2pNode,
+  startLibp2pNode,
+} from '../../../src/adapters/libp2p/node.ts'
 import type { KeyPair } from '../../../src/wire/signature.ts'
 import { findFreePort } from '../free-port.ts'
 import { TestNode } from './cluster.ts'
@@ -63,10 +67,10 @@ export async function connectRoguePeer(
     refused: () => undefined,
     selfMet: () => undefined,
   }
-  const node = await createNode(options)
+  const node = await createLibp2pNode(options)
   const { promise, resolve } = Promise.withResolvers<Stream>()
   await node.handle(syncProtocol, (stream) => resolve(stream))
-  await startNode(node, options)
+  await startLibp2pNode(node, options)
   t.after(() => node.stop())
   node.services.gossip.subscribe(topic)
   const roguePeer = new RoguePeer(keys, options.port, node, promise)

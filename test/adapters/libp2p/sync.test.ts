@@ -4,7 +4,7 @@ import { lpStream } from '@libp2p/utils'
 import { peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
-import { encodeMessage } from '../../../src/wire/codec.ts'
+import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.ts'
 import {
   type EventOf,
@@ -122,7 +122,7 @@ test('the queue for a peer that does not read is limited, and the rest keeps its
   incoming.pause()
   await a.waitForConnect(slow)
   const message = padded(0, 4_096)
-  const size = encodeMessage(message).length
+  const size = encodeSyncMessage(message).length
   for (let n = 0; n < 1_000; n += 1)
     a.transport.send(slow.id, { ...message, root: String(n) } as SyncMessage)
   const frames = lpStream(incoming)
@@ -150,13 +150,13 @@ test('an unknown message is ignored, and a frame above the limit ends only the s
   const stream = await rude.openStream()
   const frames = lpStream(stream)
   await frames.write(new Uint8Array([0xc1, 1, 2, 3]))
-  await frames.write(encodeMessage(probe(1)))
+  await frames.write(encodeSyncMessage(probe(1)))
   await a.waitForEvent('sync-received')
   const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
   await frames.write(new Uint8Array(70_000)).catch(() => undefined)
   await closed
   const again = lpStream(await rude.openStream())
-  await again.write(encodeMessage(probe(2)))
+  await again.write(encodeSyncMessage(probe(2)))
   await a.waitForEvent('sync-received', () => true, 2)
   assert.deepEqual(rootsOf(a), ['1', '2'])
   assert.deepEqual(a.eventsOfType('peer-disconnected'), [])

@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
-import { prefixOf } from '../../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../../simulations/literal.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { TrafficActivityReader } from '../../../src/adapters/netlink/activity.ts'
 import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
@@ -17,9 +17,9 @@ const contents = trafficActivityTable.contents({
   bridge: 'starling0',
   probePort,
   groups: [
-    { within: [prefixOf('172.16.0.0/12')], length: 22 },
-    { within: ['192.168.1.0/24', '192.168.7.0/24'].map(prefixOf), length: 24 },
-    { within: [prefixOf('fd00:10::/48')], length: 64 },
+    { within: [parsePrefixOrThrow('172.16.0.0/12')], length: 22 },
+    { within: ['192.168.1.0/24', '192.168.7.0/24'].map(parsePrefixOrThrow), length: 24 },
+    { within: [parsePrefixOrThrow('fd00:10::/48')], length: 64 },
   ],
 })
 

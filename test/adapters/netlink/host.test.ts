@@ -14,7 +14,14 @@ import {
 } from '../../../src/core/kernel/route.ts'
 import { EventLog } from '../../conformance/event-log.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
-import { addressOf, eventually, ip, makeKernel, makeKernelFixture, prefixOf } from './host.ts'
+import {
+  eventually,
+  ip,
+  makeKernel,
+  makeKernelFixture,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+} from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 if (await rerunInNamespace(import.meta.url)) {
@@ -38,8 +45,8 @@ function bridges(): void {
     host.kernel.configureBridge({
       name: 'starling0',
       addresses: [
-        { address: addressOf('172.16.4.1'), length: 22 },
-        { address: addressOf('fd00:10:0:4::1'), length: 64 },
+        { address: parseAddressOrThrow('172.16.4.1'), length: 22 },
+        { address: parseAddressOrThrow('fd00:10:0:4::1'), length: 64 },
       ],
       former: [],
       answers: disabledNeighbourProxyConfig,
@@ -62,7 +69,10 @@ function bridges(): void {
     const gateways = (...addresses: readonly (readonly [string, number])[]) =>
       host.kernel.configureBridge({
         name: 'starling0',
-        addresses: addresses.map(([text, length]) => ({ address: addressOf(text), length })),
+        addresses: addresses.map(([text, length]) => ({
+          address: parseAddressOrThrow(text),
+          length,
+        })),
         former: [],
         answers: disabledNeighbourProxyConfig,
       })
@@ -81,8 +91,8 @@ function bridges(): void {
       host.kernel.configureBridge({
         name: 'starling0',
         addresses: [
-          { address: addressOf('172.16.4.1'), length: 22 },
-          { address: addressOf('fd00:10:0:4::1'), length: 64 },
+          { address: parseAddressOrThrow('172.16.4.1'), length: 22 },
+          { address: parseAddressOrThrow('fd00:10:0:4::1'), length: 64 },
         ],
         former: [],
         answers: proxyConfig,
@@ -94,7 +104,10 @@ function bridges(): void {
         .split('\n')
         .filter((line) => line !== '')
         .sort()
-    const [one, two] = ['fd00:10:0:4::5', 'fd00:10:0:4::6'].map(addressOf) as [Address, Address]
+    const [one, two] = ['fd00:10:0:4::5', 'fd00:10:0:4::6'].map(parseAddressOrThrow) as [
+      Address,
+      Address,
+    ]
     assert.equal(await answering(disabledNeighbourProxyConfig), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.equal(await answering({ arp: true, neighbours: [one] }), undefined)
@@ -322,7 +335,7 @@ function uplinks(): void {
     return [name, ...nextHops.map(({ text }) => text)]
   }
   const seeds = (...texts: string[]) => ({
-    resolveSeedAddresses: () => Promise.resolve(texts.map(addressOf)),
+    resolveSeedAddresses: () => Promise.resolve(texts.map(parseAddressOrThrow)),
   })
 
   test('is where the seeds are, with the address that the kernel would send from', async () => {
@@ -405,26 +418,29 @@ function uplinks(): void {
     const kernel = makeKernel(seeds('172.16.0.9', '10.0.1.71'))
     await kernel.configureBridge({
       name: 'starling0',
-      addresses: [{ address: addressOf('172.16.0.1'), length: 22 }],
+      addresses: [{ address: parseAddressOrThrow('172.16.0.1'), length: 22 }],
       former: [],
       answers: disabledNeighbourProxyConfig,
     })
     assert.equal((await kernel.locateUplink([])).name, host.linkName)
     await ip('address add 172.16.0.8/22 dev other0')
     await ip('address del 10.0.5.1/24 dev other0')
-    assert.equal((await kernel.locateUplink([prefixOf('172.16.0.0/22')])).name, host.linkName)
+    assert.equal(
+      (await kernel.locateUplink([parsePrefixOrThrow('172.16.0.0/22')])).name,
+      host.linkName,
+    )
     await kernel.stop()
   })
 
   test('uses a configured next hop on the interface that has it', async () => {
-    assert.deepEqual((await locate({ nextHops: [addressOf('10.0.5.1')] })).slice(0, 2), [
+    assert.deepEqual((await locate({ nextHops: [parseAddressOrThrow('10.0.5.1')] })).slice(0, 2), [
       'other0',
       '10.0.5.1',
     ])
   })
 
   test('uses a configured next hop even if no interface has it', async () => {
-    const options = { nextHops: [addressOf('192.0.2.77')], ...seeds('10.0.1.71') }
+    const options = { nextHops: [parseAddressOrThrow('192.0.2.77')], ...seeds('10.0.1.71') }
     assert.deepEqual(await locate(options), [host.linkName, '192.0.2.77', 'fd00:1::70'])
   })
 }

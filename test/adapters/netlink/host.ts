@@ -27,7 +27,7 @@ export const uplinkName = 'uplink0'
 export const routesOfInterestInTests: RoutesOfInterest = {
   table: 254,
   protocol: 83,
-  interest: [prefixOf('172.16.0.0/12'), prefixOf('fd00:10::/40')],
+  interest: [parsePrefixOrThrow('172.16.0.0/12'), parsePrefixOrThrow('fd00:10::/40')],
 }
 
 /** Runs one `ip` command. If it fails, rejects with its message. */
@@ -78,7 +78,7 @@ export function isKernelMonitorProcess(pid: number | string): boolean {
 /** Returns the prefix and metric of `count` /32 routes, all inside the range that the kernel adapter watches. */
 export function makeSingleAddressRouteKeys(count: number, metric = 0): RouteKey[] {
   return Array.from({ length: count }, (_, i) => ({
-    prefix: prefixOf(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
+    prefix: parsePrefixOrThrow(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
     metric,
   }))
 }
@@ -90,7 +90,10 @@ export const eventually = (
 ): Promise<true> => until(what, condition, 60_000, { pauseMs: 5 })
 
 /** Runs many `ip` commands in one batch, and ignores those that fail. */
-export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): Promise<void> {
+export async function runIpBatchIgnoringErrors(
+  commands: readonly string[],
+  family: 4 | 6 = 4,
+): Promise<void> {
   const running = execute('ip', [`-${family}`, '-force', '-batch', '-'])
   running.child.stdin?.end(`${commands.join('\n')}\n`)
   await running.catch((thrown: unknown) => {
@@ -145,10 +148,13 @@ async function removeHost(): Promise<void> {
   for (const name of [uplinkName, 'starling0', 'other0']) {
     if (links.some(({ ifname }) => ifname === name)) await ip(`link del ${name}`)
   }
-  // Flushing fails if the routing table is empty, because the kernel then has no such table. Use `ipBatch`, which
+  // Flushing fails if the routing table is empty, because the kernel then has no such table. Use a batch, which
   // ignores failures.
   for (const family of [4, 6] as const) {
-    await ipBatch([`route flush table main proto ${routesOfInterestInTests.protocol}`], family)
+    await runIpBatchIgnoringErrors(
+      [`route flush table main proto ${routesOfInterestInTests.protocol}`],
+      family,
+    )
   }
 }
 
@@ -178,13 +184,13 @@ function formatRouteArgs({ prefix, via, metric, protocol, table }: ExternalRoute
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }
 
-export function prefixOf(text: string): Prefix {
+export function parsePrefixOrThrow(text: string): Prefix {
   const parsed = parsePrefix(text)
   if (!parsed) throw new Error(`not a prefix: ${text}`)
   return parsed
 }
 
-export function addressOf(text: string): Address {
+export function parseAddressOrThrow(text: string): Address {
   const parsed = parseAddress(text)
   if (!parsed) throw new Error(`not an address: ${text}`)
   return parsed

@@ -4,7 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeAddressChange } from '../../../src/adapters/netlink/address-message.ts'
 import { AddressInterner } from '../../../src/adapters/netlink/interner.ts'
-import { decodeLinkMessage, encodeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
+import {
+  decodeLinkMessage,
+  encodeLinkAttributeChanges,
+} from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
 import {
   KernelNotificationQueue,
@@ -22,7 +25,7 @@ import {
   RelevantRouteFilter,
   serializeRoutesOfInterest,
 } from '../../../src/adapters/netlink/scope.ts'
-import { addressOf, prefixOf, routesOfInterestInTests } from './host.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow, routesOfInterestInTests } from './host.ts'
 
 const ownPort = 77
 
@@ -40,8 +43,8 @@ interface Reported {
 /** A notification looks like the request for the change that it reports. */
 function route(reported: Reported): Buffer {
   const writer = new MessageWriter(128)
-  const key = { prefix: prefixOf(reported.prefix ?? '172.16.4.0/22'), metric: 0 }
-  const nextHop = addressOf(reported.via ?? '10.0.1.71')
+  const key = { prefix: parsePrefixOrThrow(reported.prefix ?? '172.16.4.0/22'), metric: 0 }
+  const nextHop = parseAddressOrThrow(reported.via ?? '10.0.1.71')
   const target = { type: 'via', nextHop, ifindex: 3 } as const
   writer.seq = reported.seq ?? 0
   encodeRouteChange(
@@ -62,7 +65,7 @@ function route(reported: Reported): Buffer {
 
 function address(action: 'add' | 'remove', text: string): Buffer {
   const writer = new MessageWriter(128)
-  const { family, value } = addressOf(text)
+  const { family, value } = parseAddressOrThrow(text)
   encodeAddressChange(writer, action, { family, value, length: 24, ifindex: 3, protocol: 83 })
   return Buffer.from(writer.bytes)
 }
@@ -73,7 +76,7 @@ function link(state: 'up' | 'down'): Buffer {
 
 function linkWith(flags: number, mtu = 1500): Buffer {
   const writer = new MessageWriter(128)
-  encodeLinkChange(writer, 3, { up: true, mtu })
+  encodeLinkAttributeChanges(writer, 3, { up: true, mtu })
   const bytes = Buffer.from(writer.bytes)
   bytes.writeUInt32LE(flags, 16 + 8)
   return bytes
@@ -176,12 +179,12 @@ test('a route equal to or inside the interest is kept, and an owned one anywhere
 
 test('a watched prefix is kept even outside the interest', () => {
   const way = hopsOf()
-  way.watch([prefixToMapKey(prefixOf('192.168.7.0/24'))])
+  way.watch([prefixToMapKey(parsePrefixOrThrow('192.168.7.0/24'))])
   way.offer(
     route({ type: 'remove', prefix: '192.168.7.0/24' }),
     route({ type: 'remove', prefix: '192.168.7.0/25' }),
   )
-  const key = prefixToMapKey(prefixOf('192.168.7.0/24'))
+  const key = prefixToMapKey(parsePrefixOrThrow('192.168.7.0/24'))
   assert.deepEqual(textsOf(way.take(), [key]), ['0 route-removed 192.168.7.0/24'])
 })
 

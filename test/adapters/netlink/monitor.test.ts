@@ -20,7 +20,6 @@ import { prefixToMapKey, serializeRoutesOfInterest } from '../../../src/adapters
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
 import {
-  addressOf,
   ExternalRouteWriter,
   eventually,
   ip,
@@ -28,7 +27,8 @@ import {
   kernelMonitorPid,
   makeKernelFixture,
   makeSingleAddressRouteKeys,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   routesOfInterestInTests,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
@@ -59,7 +59,7 @@ function suite(reader: string): void {
   const add = (key: RouteKey): RouteChange => ({
     type: 'add',
     key,
-    target: { type: 'via', nextHop: addressOf('10.0.1.71'), ifindex },
+    target: { type: 'via', nextHop: parseAddressOrThrow('10.0.1.71'), ifindex },
   })
   const remove = (key: RouteKey): RouteChange => ({ type: 'remove', key })
   const apply = async (changes: readonly RouteChange[]) => {
@@ -146,7 +146,7 @@ function suite(reader: string): void {
 
   test('prefixes watched outside the interest survive a restart', async () => {
     await ip('route add 192.168.7.0/24 via 10.0.1.80')
-    const key = { prefix: prefixOf('192.168.7.0/24'), metric: 0 }
+    const key = { prefix: parsePrefixOrThrow('192.168.7.0/24'), metric: 0 }
     assert.deepEqual(await apply([add(key)]), ['exists'])
     await model.log.waitForChange('the alien', (change) => change.type === 'route-added')
     process.kill(pidOfMonitor(), 'SIGKILL')
@@ -165,7 +165,7 @@ function suite(reader: string): void {
   })
 
   test('a link that goes down and up at once is reported as both', async () => {
-    await apply([add({ prefix: prefixOf('172.16.4.0/22'), metric: 0 })])
+    await apply([add({ prefix: parsePrefixOrThrow('172.16.4.0/22'), metric: 0 })])
     await ip(`link set ${host.linkName} down`)
     await ip(`link set ${host.linkName} up`)
     const isState = (up: boolean) => (change: KernelChange) =>
@@ -226,7 +226,9 @@ function readers(): void {
       ownPort: 1,
       readsRoutes: true,
       scope: serializeRoutesOfInterest(routesOfInterestInTests),
-      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => prefixToMapKey(prefixOf(text))),
+      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) =>
+        prefixToMapKey(parsePrefixOrThrow(text)),
+      ),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))
     const processes = output.map(

@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
-import { addressOf, ip, ipBatch, makeKernelFixture } from './host.ts'
+import { ip, makeKernelFixture, parseAddressOrThrow, runIpBatchIgnoringErrors } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 if (await rerunInNamespace(import.meta.url)) describe('asking who answers', suite)
@@ -24,7 +24,7 @@ function suite(): void {
     host = await makeKernelFixture()
     await host.kernel.start(() => undefined)
     const gateway = (family: 4 | 6, length: number) => ({
-      address: addressOf(gateways[family]),
+      address: parseAddressOrThrow(gateways[family]),
       length,
     })
     const addresses = [gateway(4, 22), gateway(6, 64)]
@@ -62,7 +62,7 @@ function suite(): void {
 
   /** The kernel removes the links of a namespace some time after its last process, when their names may be in use again. */
   async function end(child: ChildProcess): Promise<void> {
-    await ipBatch([`link del ${ports.get(child)}`])
+    await runIpBatchIgnoringErrors([`link del ${ports.get(child)}`])
     ports.delete(child)
     const exited = once(child, 'exit')
     if (child.kill('SIGKILL')) await exited
@@ -71,8 +71,14 @@ function suite(): void {
   /** Returns which of these addresses are silent, by their last part and family. */
   async function silent(...numbers: readonly number[]): Promise<string[]> {
     const questions = numbers.flatMap((number) => [
-      { address: addressOf(`172.16.8.${number}`), from: addressOf(gateways[4]) },
-      { address: addressOf(`fd00:10:0:8::${number}`), from: addressOf(gateways[6]) },
+      {
+        address: parseAddressOrThrow(`172.16.8.${number}`),
+        from: parseAddressOrThrow(gateways[4]),
+      },
+      {
+        address: parseAddressOrThrow(`fd00:10:0:8::${number}`),
+        from: parseAddressOrThrow(gateways[6]),
+      },
     ])
     const { silent: found } = await host.kernel.probeNeighbours(questions)
     return found.map(({ family, text }) => `${text.split(/[.:]/).at(-1)}/${family}`).sort()
@@ -114,14 +120,19 @@ function suite(): void {
     await container(11)
     const known = () => ip(`neigh show dev ${bridge} to 172.16.8.11`)
     assert.match(await known(), /lladdr/)
-    await host.kernel.forgetNeighbours([addressOf('172.16.8.11'), addressOf('172.16.8.99')])
+    await host.kernel.forgetNeighbours([
+      parseAddressOrThrow('172.16.8.11'),
+      parseAddressOrThrow('172.16.8.99'),
+    ])
     assert.equal(await known(), '')
   })
 
   test('other requests do not wait until a flood of new leases has been handled', async () => {
     let forgotten = 0
     const flood = Array.from({ length: 1_000 }, async (_, at) => {
-      await host.kernel.forgetNeighbours([addressOf(`172.16.${8 + (at >> 8)}.${at & 255}`)])
+      await host.kernel.forgetNeighbours([
+        parseAddressOrThrow(`172.16.${8 + (at >> 8)}.${at & 255}`),
+      ])
       forgotten += 1
     })
     await host.kernel.dump()

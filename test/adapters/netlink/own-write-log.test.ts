@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogOfOwnRouteWrites } from '../../../src/adapters/netlink/own-write-log.ts'
 import type { KernelRoute, RouteChangeResult } from '../../../src/core/kernel/route.ts'
-import { makeSingleAddressRouteKeys, prefixOf } from './host.ts'
+import { makeSingleAddressRouteKeys, parsePrefixOrThrow } from './host.ts'
 
-const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
+const key = { prefix: parsePrefixOrThrow('172.16.4.0/22'), metric: 0 }
 const target = { type: 'unreachable' } as const
 const owned: KernelRoute = { ...key, target, owned: true }
 const alien: KernelRoute = { ...key, target, owned: false }

@@ -8,7 +8,7 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
 import { BridgePortReader } from '../../../src/adapters/netlink/port-reader.ts'
 import { NetlinkRequestSocket } from '../../../src/adapters/netlink/socket.ts'
-import { ip, ipBatch, makeKernelFixture } from './host.ts'
+import { ip, makeKernelFixture, runIpBatchIgnoringErrors } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 const macOf = (number: number): string => `02:00:00:00:00:${number.toString(16).padStart(2, '0')}`
@@ -26,7 +26,7 @@ if (await rerunInNamespace(import.meta.url))
     t.after(() => Promise.all([containers.kill('SIGKILL'), socket.close(), host.stop()]))
     await once(containers.stdout, 'data')
     const add = (numbers: readonly number[]) =>
-      ipBatch(
+      runIpBatchIgnoringErrors(
         numbers.map(
           (at) =>
             `link add v${at} master br0 type veth peer name eth${at} address ${macOf(at)} netns ${containers.pid}`,

@@ -11,15 +11,15 @@ import type {
 } from '../../../src/core/kernel/route.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
 import {
-  addressOf,
   ExternalRouteWriter,
   ip,
-  ipBatch,
   kernelMonitorPid,
   makeKernelFixture,
   makeSingleAddressRouteKeys,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   routesOfInterestInTests,
+  runIpBatchIgnoringErrors,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
@@ -43,7 +43,7 @@ function suite(): void {
 
   const via = (nextHop: string): RouteTarget => ({
     type: 'via',
-    nextHop: addressOf(nextHop),
+    nextHop: parseAddressOrThrow(nextHop),
     ifindex,
   })
   const add = (key: RouteKey, nextHop = '10.0.1.71'): RouteChange => ({
@@ -99,7 +99,9 @@ function suite(): void {
   test('in a large batch each failure belongs to its own change', async () => {
     const keys = makeSingleAddressRouteKeys(2_000)
     const taken = keys.filter((_, i) => i % 7 === 0)
-    await ipBatch(taken.map(({ prefix }) => `route add ${prefix.text} via 10.0.1.80`))
+    await runIpBatchIgnoringErrors(
+      taken.map(({ prefix }) => `route add ${prefix.text} via 10.0.1.80`),
+    )
     const changes = keys.map((key, i) =>
       i % 11 === 0 ? remove(key) : add(key, i % 13 === 0 ? '10.9.9.9' : '10.0.1.71'),
     )
@@ -118,10 +120,10 @@ function suite(): void {
   })
 
   test('IPv6 routes are written, found and removed like IPv4 routes', async () => {
-    const key = { prefix: prefixOf('fd00:10:0:4::/64'), metric: 1024 }
-    const other = { prefix: prefixOf('fd00:10:0:5::/64'), metric: 1024 }
+    const key = { prefix: parsePrefixOrThrow('fd00:10:0:4::/64'), metric: 1024 }
+    const other = { prefix: parsePrefixOrThrow('fd00:10:0:5::/64'), metric: 1024 }
     await ip('-6 route add fd00:10:0:7::/64 via fd00:1::80')
-    const alien = { prefix: prefixOf('fd00:10:0:7::/64'), metric: 1024 }
+    const alien = { prefix: parsePrefixOrThrow('fd00:10:0:7::/64'), metric: 1024 }
     assert.deepEqual(
       await apply([
         add(key, 'fd00:1::71'),
@@ -146,10 +148,10 @@ function suite(): void {
 
   test('a link-local next hop is looked up on the given interface', async () => {
     const answers = await host.kernel.lookUpNextHops([
-      { nextHop: addressOf('fe80::71'), ifindex },
-      { nextHop: addressOf('fd00:1::71'), ifindex: 0 },
-      { nextHop: addressOf('fd00:9::1'), ifindex: 0 },
-      { nextHop: addressOf('fe80::71'), ifindex: 0 },
+      { nextHop: parseAddressOrThrow('fe80::71'), ifindex },
+      { nextHop: parseAddressOrThrow('fd00:1::71'), ifindex: 0 },
+      { nextHop: parseAddressOrThrow('fd00:9::1'), ifindex: 0 },
+      { nextHop: parseAddressOrThrow('fe80::71'), ifindex: 0 },
     ])
     assert.deepEqual(
       answers.map((answer) => answer.ifindex),
@@ -178,7 +180,7 @@ function suite(): void {
   })
 
   test('a replaced route is reported as its replacement', async () => {
-    const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
+    const key = { prefix: parsePrefixOrThrow('172.16.4.0/22'), metric: 0 }
     await apply([add(key)])
     await ip('route replace 172.16.4.0/22 via 10.0.1.80')
     const added = await model.log.waitForChange('it', (change) => change.type === 'route-added')
@@ -195,13 +197,15 @@ function suite(): void {
     const meddling: string[] = []
     // Multiplicative steps visit keys and actions in a mixed but fixed order.
     for (let i = 1; i <= 4_000; i += 1) {
-      const { prefix } = keys[(i * 7_919) % keys.length] ?? { prefix: prefixOf('172.16.0.0/32') }
+      const { prefix } = keys[(i * 7_919) % keys.length] ?? {
+        prefix: parsePrefixOrThrow('172.16.0.0/32'),
+      }
       const protocol = i % 3 === 0 ? 'static' : String(routesOfInterestInTests.protocol)
       const action = (i * 31) % 5 < 2 ? 'add' : 'del'
       meddling.push(`route ${action} ${prefix.text} via 10.0.1.80 proto ${protocol}`)
     }
     let done = false
-    const meddler = ipBatch(meddling).then(() => {
+    const meddler = runIpBatchIgnoringErrors(meddling).then(() => {
       done = true
     })
     for (let round = 0; !done; round += 1) {
@@ -247,11 +251,14 @@ function suite(): void {
     )
     await settle()
     await model.assertMatchesKernel()
-    await ipBatch(['route flush table main proto 4', 'route flush table main proto 83'])
+    await runIpBatchIgnoringErrors([
+      'route flush table main proto 4',
+      'route flush table main proto 83',
+    ])
   })
 
   test('removing an IPv6 route keeps a next hop that another program added to it', async () => {
-    const key = { prefix: prefixOf('fd00:10:4::/64'), metric: 1024 }
+    const key = { prefix: parsePrefixOrThrow('fd00:10:4::/64'), metric: 1024 }
     await apply([add(key, 'fd00:1::71')])
     await ip('-6 route append fd00:10:4::/64 via fd00:1::99 proto static')
     const fib = FibView.fromRoutes((await host.kernel.dump()).routes)

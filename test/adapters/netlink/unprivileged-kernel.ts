@@ -1,21 +1,21 @@
 /** Prints as JSON what the kernel adapter can do without CAP_NET_ADMIN. */
 
 import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
-import { addressOf, makeKernel, prefixOf, uplinkName } from './host.ts'
+import { makeKernel, parseAddressOrThrow, parsePrefixOrThrow, uplinkName } from './host.ts'
 
 const kernel = makeKernel()
 await kernel.start(() => undefined)
 const { links } = await kernel.dump()
 const ifindex = links.find(({ name }) => name === uplinkName)?.ifindex ?? 0
-const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
-const target = { type: 'via', nextHop: addressOf('10.0.1.71'), ifindex } as const
+const key = { prefix: parsePrefixOrThrow('172.16.4.0/22'), metric: 0 }
+const target = { type: 'via', nextHop: parseAddressOrThrow('10.0.1.71'), ifindex } as const
 const results = await kernel.apply([
   { type: 'add', key, target },
   { type: 'remove', key },
 ])
 const bridge = await kernel.configureBridge({
   name: 'starling0',
-  addresses: [{ address: addressOf('172.16.4.1'), length: 22 }],
+  addresses: [{ address: parseAddressOrThrow('172.16.4.1'), length: 22 }],
   former: [],
   answers: disabledNeighbourProxyConfig,
 })

@@ -16,14 +16,18 @@ import {
   buildReplyToBucketDigests,
   buildReplyToSummary,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
-import { addressBits } from '../../../src/core/ip/address.ts'
+import { addressBitLength } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
-import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
+import {
+  decodeAndVerifyEntry,
+  decodeSyncMessage,
+  encodeSyncMessage,
+} from '../../../src/wire/codec.ts'
 import { anyPrefix, anySignedEntry } from '../../core/arbitraries.ts'
-import { addressOf, makeClaim, makeRecord, testNode } from '../../core/fixtures.ts'
+import { makeClaim, makeRecord, parseAddressOrThrow, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { anyRecordOrTombstoneByAuthor } from '../../wire/arbitraries.ts'
 
@@ -45,11 +49,14 @@ test('every body within its limits fits an envelope, a message and the state fil
       fc.array(anyPrefix),
       (body, incarnation, announced) => {
         const entry = self.signer(body)
-        assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })
+        assert.deepEqual(decodeAndVerifyEntry(entry.envelope), { ok: true, value: entry })
         const remainMs = body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000
         const carried = [{ entry, remainMs }]
         const message = { type: 'delta', carried, want: [], last: true } as const
-        assert.deepEqual(decodeMessage(encodeMessage(message)), { ok: true, value: message })
+        assert.deepEqual(decodeSyncMessage(encodeSyncMessage(message)), {
+          ok: true,
+          value: message,
+        })
         assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(carried))), carried)
         const extras = announced.slice(0, recordLimits.extras)
         const credentials = body.certificate
@@ -77,7 +84,7 @@ test('others can read a record with everything at its limit', () => {
       prefix(
         6,
         (0x1111n << 112n) | (BigInt(from + index) << 16n) | (0x1111_2222n << 64n),
-        addressBits(6),
+        addressBitLength(6),
       ),
     )
   const entry = self.signer(
@@ -86,8 +93,8 @@ test('others can read a record with everything at its limit', () => {
       software: 's'.repeat(recordLimits.nameLength),
       version: { incarnation: 2 ** 40, seqno: 2 ** 40 },
       nextHops: [
-        addressOf('255.255.255.254'),
-        addressOf('1111:1111:1111:1111:1111:1111:1111:1111'),
+        parseAddressOrThrow('255.255.255.254'),
+        parseAddressOrThrow('1111:1111:1111:1111:1111:1111:1111:1111'),
       ],
       addresses: Array.from(
         { length: recordLimits.addresses },
@@ -103,7 +110,7 @@ test('others can read a record with everything at its limit', () => {
       certificate: new Uint8Array(credentialLimits.bytes),
     }),
   )
-  assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })
+  assert.deepEqual(decodeAndVerifyEntry(entry.envelope), { ok: true, value: entry })
 })
 
 test("a record set can always be stored and sent within its readers' limits", () => {
@@ -118,12 +125,12 @@ test("a record set can always be stored and sent within its readers' limits", ()
       assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(all))), all)
       const empty = new RecordMap(60_000)
       for (const summary of buildReplyToBucketDigests(empty, set.buckets)) {
-        assert.ok(decodeMessage(encodeMessage(summary)).ok)
+        assert.ok(decodeSyncMessage(encodeSyncMessage(summary)).ok)
         assert.ok(summary.type === 'summary')
         for (const delta of buildReplyToSummary(set, summary, 0)) {
-          const bytes = encodeMessage(delta)
+          const bytes = encodeSyncMessage(delta)
           assert.ok(bytes.length <= syncLimits.messageBytes)
-          assert.deepEqual(decodeMessage(bytes), { ok: true, value: delta })
+          assert.deepEqual(decodeSyncMessage(bytes), { ok: true, value: delta })
         }
       }
     }),

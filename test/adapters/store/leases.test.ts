@@ -12,7 +12,7 @@ import { type OpenedLeaseStore, openLeaseStore } from '../../../src/adapters/sto
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
 import { type DnsNames, toDnsNames } from '../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
-import { addressOf, prefixOf, testNode } from '../../core/fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow, testNode } from '../../core/fixtures.ts'
 
 const owner = testNode(1).id
 
@@ -257,11 +257,11 @@ describe('the file of the leases', () => {
 })
 
 const leaseOf = (text: string): Lease => {
-  const address = addressOf(text)
+  const address = parseAddressOrThrow(text)
   return {
     attachment: { door: 'cni', network: 'pods', id: `id-${text}`, ifname: 'eth0' },
     address,
-    subnet: prefixOf(address.family === 4 ? '172.16.8.0/22' : 'fd00::/64'),
+    subnet: parsePrefixOrThrow(address.family === 4 ? '172.16.8.0/22' : 'fd00::/64'),
     name: 'default/web',
     sinceMs: 1_700_000_000_000,
     witness: { bootId: 'boot', path: '/run/netns/x', inode: '4:4026532281' },

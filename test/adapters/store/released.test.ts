@@ -9,7 +9,7 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openLeaseStore } from '../../../src/adapters/store/leases.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { isRecord } from '../../../src/core/records/record.ts'
-import { decodeEntry } from '../../../src/wire/codec.ts'
+import { decodeAndVerifyEntry } from '../../../src/wire/codec.ts'
 import { createEntrySigner } from '../../../src/wire/signature.ts'
 import { withTempDirectory } from './scratch.ts'
 
@@ -42,7 +42,7 @@ test('the state directory of the released version can be read whole', () =>
     await leases.close()
     // The contents, signed again, have the bytes that agents of that version write and read.
     assert.deepEqual(createEntrySigner(keys)(body).envelope, envelope)
-    assert.ok(decodeEntry(envelope).ok)
+    assert.ok(decodeAndVerifyEntry(envelope).ok)
   }))
 
 test('credentials are stored under the keys that released versions read', () => {

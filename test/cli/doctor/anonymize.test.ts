@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { createAnonymizer } from '../../../src/cli/doctor/anonymize.ts'
 import {
   address,
-  addressBits,
+  addressBitLength,
   type Family,
   isPrivate,
   parseAddress,
@@ -25,7 +25,7 @@ const replace = createAnonymizer(names, key)
 /** Returns how many leading bits two addresses share. */
 function shared(a: bigint, b: bigint, family: Family): number {
   const difference = (a ^ b).toString(2)
-  return a === b ? addressBits(family) : addressBits(family) - difference.length
+  return a === b ? addressBitLength(family) : addressBitLength(family) - difference.length
 }
 
 const numberOf = (text: string): bigint => {
@@ -46,7 +46,7 @@ describe('anonymized', () => {
         fc.property(
           text(family),
           text(family),
-          fc.nat(addressBits(family)),
+          fc.nat(addressBitLength(family)),
           (one, random, bits) => {
             // Random addresses would hardly share any bits, so the second one is derived from the first.
             const other = address(family, numberOf(one) ^ (numberOf(random) >> BigInt(bits))).text

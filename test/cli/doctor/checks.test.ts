@@ -6,23 +6,32 @@ import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../../src/adapters/doctor/forwarding.ts'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
 import type { AgentFacts, DoctorFacts, ReportLine } from '../../../src/cli/doctor/check.ts'
-import { allChecks, runChecks as diagnoseBy, worstVerdict } from '../../../src/cli/doctor/checks.ts'
+import {
+  collectDoctorChecks,
+  runChecks as diagnoseBy,
+  worstVerdict,
+} from '../../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../../src/cli/feature.ts'
 import { features } from '../../../src/features/features.ts'
-import { prefixOf } from '../fake-agent.ts'
+import { parsePrefixOrThrow } from '../fake-agent.ts'
 import {
   type DoctorCase,
   factsWithIptablesRules,
   registerTestsForDoctorChecks,
   unreadableFact,
 } from './cases.ts'
-import { agentFacts, doctorFactsOfHealthyHost, doctorSettings, makeHostRoute } from './facts.ts'
+import {
+  doctorFactsOfHealthyHost,
+  makeHealthyAgentFacts,
+  makeHostRoute,
+  sampleDoctorSettings,
+} from './facts.ts'
 
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
   sysctls: new Map([...doctorFactsOfHealthyHost().sysctls, ...changed]),
 })
 const agentWith = (status: Partial<AgentFacts['status']>, rest: Partial<AgentFacts> = {}) => {
-  const agent = agentFacts()
+  const agent = makeHealthyAgentFacts()
   return { agent: { ...agent, ...rest, status: { ...agent.status, ...status } } }
 }
 const offLink: AgentFacts['routes'][number] = {
@@ -85,7 +94,7 @@ const kernel = (
   const sound = doctorFactsOfHealthyHost().kernel
   return {
     kernel: { ...sound, modules: { ...sound.modules, ...modules } },
-    setup: { ...doctorSettings, ...settings },
+    setup: { ...sampleDoctorSettings, ...settings },
   }
 }
 const noAgent = { agent: undefined, absence: 'no agent listens on /x' }
@@ -162,7 +171,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'fail',
     /net\.ipv6\.conf\.all\.forwarding/,
     {
-      setup: { ...doctorSettings, pools: [prefixOf('fd00::/48')] },
+      setup: { ...sampleDoctorSettings, pools: [parsePrefixOrThrow('fd00::/48')] },
       ...sysctls(['ipv6/conf/all/forwarding', '0']),
     },
   ],
@@ -185,7 +194,9 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'neighbours',
     'warn',
     /for \d+ nodes? and 768 containers$/,
-    agentWith({ subnets: agentFacts().status.subnets.map((each) => ({ ...each, used: 768 })) }),
+    agentWith({
+      subnets: makeHealthyAgentFacts().status.subnets.map((each) => ({ ...each, used: 768 })),
+    }),
   ],
   [
     'router-advertisements',
@@ -279,7 +290,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'uplink',
     'fail',
     /no interface eth7/,
-    { ...noAgent, setup: { ...doctorSettings, interface: 'eth7' } },
+    { ...noAgent, setup: { ...sampleDoctorSettings, interface: 'eth7' } },
   ],
   [
     'uplink',
@@ -306,7 +317,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /1200/,
     {
       links: new Map([['eth0', 1_200]]),
-      setup: { ...doctorSettings, pools: [prefixOf('fd00::/48')] },
+      setup: { ...sampleDoctorSettings, pools: [parsePrefixOrThrow('fd00::/48')] },
     },
   ],
   ['mtu', 'unknown', /not known/, { uplink: '' }],
@@ -345,7 +356,10 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'fail',
     /fd00::\/49.* all of it/,
     {
-      setup: { ...doctorSettings, pools: [prefixOf('172.16.0.0/12'), prefixOf('fd00::/48')] },
+      setup: {
+        ...sampleDoctorSettings,
+        pools: [parsePrefixOrThrow('172.16.0.0/12'), parsePrefixOrThrow('fd00::/48')],
+      },
       ...routes(
         makeHostRoute('172.20.0.0/24', 'wg0'),
         makeHostRoute('fd00::/49', 'eth1'),
@@ -394,8 +408,8 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /10\.9\.0\.1 of b/,
     {
       agent: {
-        ...agentFacts(),
-        peers: agentFacts().peers.map((peer) => ({
+        ...makeHealthyAgentFacts(),
+        peers: makeHealthyAgentFacts().peers.map((peer) => ({
           ...peer,
           nextHops: peer.name === 'b' ? ['10.9.0.1'] : peer.nextHops,
         })),
@@ -414,7 +428,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /1 of them behind routers/,
     {
       ...noAgent,
-      setup: { ...doctorSettings, isTunnelEnabled: true },
+      setup: { ...sampleDoctorSettings, isTunnelEnabled: true },
       seeds: [{ seed: 'h2', addresses: ['10.9.0.2'], answer: dropped }],
     },
   ],
@@ -498,7 +512,12 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
   ],
   ['forward-unlimited', 'warn', /IPv4 and IPv6 forwarding/, { unlimited: [4, 6] }],
   ['agent', 'unknown', /no agent listens/, noAgent],
-  ['agent-here', 'unknown', /namespace/, { agent: { ...agentFacts(), isInThisNamespace: false } }],
+  [
+    'agent-here',
+    'unknown',
+    /namespace/,
+    { agent: { ...makeHealthyAgentFacts(), isInThisNamespace: false } },
+  ],
   [
     'convergence',
     'warn',
@@ -595,8 +614,8 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /1 run 0\.2\.0/,
     {
       agent: {
-        ...agentFacts(),
-        peers: agentFacts().peers.map((peer) =>
+        ...makeHealthyAgentFacts(),
+        peers: makeHealthyAgentFacts().peers.map((peer) =>
           peer.name === 'b' ? { ...peer, software: '0.2.0' } : peer,
         ),
       },
@@ -621,8 +640,8 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
   ],
 ]
 
-const baseChecks = allChecks([])
-const checks = allChecks(await loadFeatureChecks(features))
+const baseChecks = collectDoctorChecks([])
+const checks = collectDoctorChecks(await loadFeatureChecks(features))
 const diagnose = (facts: DoctorFacts) => diagnoseBy(facts, baseChecks)
 
 const linesOf = (code: string, change: Partial<DoctorFacts>): readonly ReportLine[] =>
@@ -638,7 +657,7 @@ describe('the doctor', () => {
   test('says nothing about a firewall if no bridge is managed', () => {
     const lines = diagnose({
       ...doctorFactsOfHealthyHost(),
-      setup: { ...doctorSettings, bridge: '' },
+      setup: { ...sampleDoctorSettings, bridge: '' },
     })
     assert.ok(!lines.some(({ code, group }) => group === 'firewall' || code === 'kernel'))
   })
@@ -666,10 +685,10 @@ test('suggests no setting that is already on, and never opens the host to the LA
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
   assert.match(
-    fixOf({ setup: { ...doctorSettings, isTunnelEnabled: true } }) ?? '',
+    fixOf({ setup: { ...sampleDoctorSettings, isTunnelEnabled: true } }) ?? '',
     /--add-port=4790\/udp/,
   )
-  const opens = { setup: { ...doctorSettings, opensForwarding: true } }
+  const opens = { setup: { ...sampleDoctorSettings, opensForwarding: true } }
   for (const change of [
     factsWithIptablesRules(':FORWARD DROP [0:0]'),
     forwarding('t', ['drop', 'drop']),

@@ -9,10 +9,10 @@ import type { RouteOnHost } from '../../../src/adapters/doctor/routes.ts'
 import { toClaimInfo, toPeerInfo, toStatusResponse } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
 import { messageCatalogue } from '../../product.ts'
-import { healthyView, prefixOf } from '../fake-agent.ts'
+import { healthyView, parsePrefixOrThrow } from '../fake-agent.ts'
 
-export const doctorSettings: DoctorSettings = {
-  pools: [prefixOf('172.16.0.0/12')],
+export const sampleDoctorSettings: DoctorSettings = {
+  pools: [parsePrefixOrThrow('172.16.0.0/12')],
   bridge: 'starling0',
   interface: '',
   stateDir: '/var/lib/starling',
@@ -31,9 +31,9 @@ export const makeHostRoute = (
   prefix: string,
   link: string,
   { isOnLink = true, protocol = 2 }: { isOnLink?: boolean; protocol?: number | undefined } = {},
-): RouteOnHost => ({ prefix: prefixOf(prefix), link, isOnLink, protocol, metric: 0 })
+): RouteOnHost => ({ prefix: parsePrefixOrThrow(prefix), link, isOnLink, protocol, metric: 0 })
 
-export function agentFacts(): AgentFacts {
+export function makeHealthyAgentFacts(): AgentFacts {
   const view = healthyView()
   return {
     status: {
@@ -48,7 +48,7 @@ export function agentFacts(): AgentFacts {
   }
 }
 
-export const emptyIptables = [
+export const emptyIptablesSaveLines = [
   '*raw',
   ':PREROUTING ACCEPT [0:0]',
   'COMMIT',
@@ -59,8 +59,8 @@ export const emptyIptables = [
 
 export function doctorFactsOfHealthyHost(): DoctorFacts {
   return {
-    setup: doctorSettings,
-    agent: agentFacts(),
+    setup: sampleDoctorSettings,
+    agent: makeHealthyAgentFacts(),
     absence: undefined,
     ownSoftware: healthyView().own.software,
     netAdmin: knownFact(true),
@@ -99,7 +99,7 @@ export function doctorFactsOfHealthyHost(): DoctorFacts {
     networkManager: knownFact({ isRunning: false, unmanaged: [] }),
     docker: knownFact({ isThere: false, pools: undefined }),
     iptables: knownFact([
-      { family: 4, program: 'iptables-nft', saveOutput: emptyIptables.join('\n') },
+      { family: 4, program: 'iptables-nft', saveOutput: emptyIptablesSaveLines.join('\n') },
     ]),
     forwarding: knownFact([]),
     unlimited: [],

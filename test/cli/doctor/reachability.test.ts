@@ -9,10 +9,10 @@ import type { GatewayReachability } from '../../../src/cli/doctor/check.ts'
 import { guessUplink } from '../../../src/cli/doctor/gather.ts'
 import { probeGateways, randomSample } from '../../../src/cli/doctor/reachability.ts'
 import { parseSeedEndpoint } from '../../../src/wire/seed.ts'
-import { agentFacts, makeHostRoute } from './facts.ts'
+import { makeHealthyAgentFacts, makeHostRoute } from './facts.ts'
 
 describe('a thousand gateways', () => {
-  const { status, claims, peers } = agentFacts()
+  const { status, claims, peers } = makeHealthyAgentFacts()
   const claim = claims[1]
   const peer = peers[1]
   assert.ok(claim && peer && status.claims[0])

@@ -19,7 +19,7 @@ import {
   flattenProblems,
   type ProblemsByTopic,
 } from '../../../src/core/step/context.ts'
-import { addressOf, makeCoreConfig, prefixOf, testNode } from '../fixtures.ts'
+import { makeCoreConfig, parseAddressOrThrow, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {
   readonly name?: string
@@ -84,7 +84,7 @@ export class AllocatorFixture {
 
   serveSubnets(subnets: readonly string[]): void {
     this.#subnets = subnets
-    this.ipam.allocator.setActiveSubnets(subnets.map(prefixOf))
+    this.ipam.allocator.setActiveSubnets(subnets.map(parsePrefixOrThrow))
     this.processEffects()
   }
 
@@ -101,7 +101,7 @@ export class AllocatorFixture {
 
   requestRelease(id: string, onlyAddress?: string): number {
     this.#lastCommandId += 1
-    const address = onlyAddress === undefined ? undefined : addressOf(onlyAddress)
+    const address = onlyAddress === undefined ? undefined : parseAddressOrThrow(onlyAddress)
     this.ipam.release(this.#lastCommandId, makeAttachment(id), address)
     this.processEffects()
     return this.#lastCommandId
@@ -167,7 +167,7 @@ export class AllocatorFixture {
   #createIpam(stored: StoredLeases | string): Ipam {
     const ipam = new Ipam(this.context, stored)
     ipam.start()
-    ipam.allocator.setActiveSubnets(this.#subnets.map(prefixOf))
+    ipam.allocator.setActiveSubnets(this.#subnets.map(parsePrefixOrThrow))
     this.#collectEffects(ipam)
     return ipam
   }
@@ -200,7 +200,7 @@ export const makeAttachment = (id: string): ContainerAttachment => ({
 export const makeLeaseRequest = (id: string, requested: AllocationOptions): LeaseRequest => ({
   attachment: makeAttachment(id),
   name: requested.name ?? '',
-  addresses: (requested.addresses ?? []).map(addressOf),
+  addresses: (requested.addresses ?? []).map(parseAddressOrThrow),
   families: requested.families ?? 'served',
   witness: { bootId: '', path: '', inode: '' },
   mac: '',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseReservedRange } from '../../../src/core/addresses/reserve.ts'
-import { addressOf, prefixOf } from '../fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../fixtures.ts'
 import { AllocatorFixture, formatAllocationResult } from './allocator-fixture.ts'
 
 const small = '172.16.8.0/29'
@@ -52,7 +52,9 @@ describe('ipam', () => {
     const fixture = new AllocatorFixture([small], { rng: () => 0 })
     for (const id of ['a', 'b', 'c']) fixture.allocate(id)
     fixture.release('b')
-    fixture.ipam.allocator.excludeFromAllocation(['172.16.8.3', '172.16.8.5'].map(addressOf))
+    fixture.ipam.allocator.excludeFromAllocation(
+      ['172.16.8.3', '172.16.8.5'].map(parseAddressOrThrow),
+    )
     const view = fixture.ipam.view().subnets[0]
     assert.deepEqual([view?.used, view?.resting, view?.withheld, view?.free], [2, 0, 2, 1n])
     assert.equal(fixture.allocate('d'), '172.16.8.6')
@@ -336,8 +338,8 @@ describe('ipam', () => {
     assert.equal(fixture.allocate('a'), 'leases-unreadable')
     assert.equal(fixture.release('a'), 'leases-unreadable')
     const held = [
-      { id: 'a', address: addressOf('172.16.8.2') },
-      { id: 'b', address: addressOf('10.0.0.1') },
+      { id: 'a', address: parseAddressOrThrow('172.16.8.2') },
+      { id: 'b', address: parseAddressOrThrow('10.0.0.1') },
     ]
     const question = fixture.requestAdopt(held)
     fixture.completeAllWrites()
@@ -347,7 +349,7 @@ describe('ipam', () => {
   })
 
   it('is as fast in a /16 that is 99 % full as in an empty one', () => {
-    const subnet = prefixOf('10.1.0.0/16')
+    const subnet = parsePrefixOrThrow('10.1.0.0/16')
     const fixture = new AllocatorFixture([subnet.text])
     for (let index = 0; index < 64_800; index += 1) fixture.request(`c${index}`)
     fixture.completeAllWrites()

@@ -6,7 +6,7 @@ import { LeaseLeakDetector } from '../../../src/core/addresses/leaks.ts'
 import type { ContainerLivenessResult } from '../../../src/core/addresses/lease.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { addressOf } from '../fixtures.ts'
+import { parseAddressOrThrow } from '../fixtures.ts'
 import { AllocatorFixture } from './allocator-fixture.ts'
 
 const leakMs = 60_000
@@ -292,7 +292,7 @@ describe('leaks', () => {
 
   it('ends leases from before a boot, and remembers their names', () => {
     const web = scene.desk.allocate('w', { name: 'default/web' })
-    scene.desk.requestAdopt([{ id: 'adopted', address: addressOf('172.16.8.200') }])
+    scene.desk.requestAdopt([{ id: 'adopted', address: parseAddressOrThrow('172.16.8.200') }])
     scene.run()
     assert.ok(scene.held.includes('172.16.8.200'))
     scene.desk.bootId = 'next'
@@ -307,7 +307,7 @@ function grant(scene: Scene, grantor: 'docker' | 'manual', text: string): void {
   const request = {
     attachment: { door: grantor, network: '', id: text, ifname: '' },
     name: '',
-    addresses: [addressOf(text)],
+    addresses: [parseAddressOrThrow(text)],
     families: [],
     witness: { bootId: '', path: '', inode: '' },
     mac,
@@ -318,4 +318,4 @@ function grant(scene: Scene, grantor: 'docker' | 'manual', text: string): void {
 }
 
 const inodeOf = ({ desk }: Scene, address: string): string =>
-  desk.ipam.leaseAt(addressOf(address))?.witness.inode ?? ''
+  desk.ipam.leaseAt(parseAddressOrThrow(address))?.witness.inode ?? ''

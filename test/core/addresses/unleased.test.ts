@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
 import { UnleasedAddressScanner } from '../../../src/core/addresses/unleased.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { prefixOf } from '../fixtures.ts'
+import { parsePrefixOrThrow } from '../fixtures.ts'
 import { AllocatorFixture } from './allocator-fixture.ts'
 
 describe('the search for containers without a lease', () => {
@@ -28,7 +28,7 @@ describe('the search for containers without a lease', () => {
       .map(({ address }) => address)
   }
   const scan = (subnet: string, ...answering: readonly string[]): void => {
-    unleased.start([prefixOf(subnet)])
+    unleased.start([parsePrefixOrThrow(subnet)])
     while (unleased.subnetsBeingSearched.length > 0) {
       const found = asked().filter(({ text }) => answering.includes(text))
       unleased.handleScanResult({ answering: found, silentPorts: [7] })
@@ -50,7 +50,7 @@ describe('the search for containers without a lease', () => {
     fixture = new AllocatorFixture(['172.16.8.0/22'])
     unleased = new UnleasedAddressScanner(fixture.context, fixture.ipam)
     for (let count = 0; count < 500; count += 1) fixture.allocate(`c${count}`)
-    unleased.start([prefixOf('172.16.8.0/22')])
+    unleased.start([parsePrefixOrThrow('172.16.8.0/22')])
     unleased.handleScanResult({ answering: asked(), silentPorts: [] })
     assert.deepEqual([asked(), unleased.subnetsBeingSearched], [[], []])
   })
@@ -72,18 +72,18 @@ describe('the search for containers without a lease', () => {
 
   it('keeps addresses of a subnet that is not served, as on a former node', () => {
     scan('172.16.0.0/24', '172.16.0.9')
-    const [stray] = fixture.ipam.leasesInLostSubnets([prefixOf('172.16.8.0/29')])
+    const [stray] = fixture.ipam.leasesInLostSubnets([parsePrefixOrThrow('172.16.8.0/29')])
     assert.equal(stray?.address.text, '172.16.0.9')
   })
 
   it('asks for a few hundred at a time, and for none in a subnet that is too large', () => {
-    unleased.start([prefixOf('172.16.0.0/22')])
+    unleased.start([parsePrefixOrThrow('172.16.0.0/22')])
     for (const count of [0, 400, 400, 221]) {
       assert.equal(asked().length, count)
       unleased.handleScanResult({ answering: [], silentPorts: [7] })
     }
     assert.deepEqual(unleased.subnetsBeingSearched, [])
-    unleased.start([prefixOf('172.16.0.0/16'), prefixOf('fd00::/64')])
+    unleased.start([parsePrefixOrThrow('172.16.0.0/16'), parsePrefixOrThrow('fd00::/64')])
     assert.deepEqual(unleased.subnetsBeingSearched, [])
   })
 })

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
-import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
+import { makeClaim, makeRecord, makeTombstone, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const recordNumber = (number: number) =>
   makeRecord(testNode(number), {
     addresses: [],
     claims: [makeClaim(`172.${16 + number}.0.0/22`)],
-    extras: number === 2 ? [prefixOf('192.168.7.0/24')] : [],
+    extras: number === 2 ? [parsePrefixOrThrow('192.168.7.0/24')] : [],
   })
 
 function amongFour() {
@@ -32,8 +32,8 @@ it('the activity table exists only from five nodes on, and covers announced pref
   )
   join(5)
   assert.deepEqual(host.desiredStates(trafficActivityTable).at(-1)?.groups, [
-    { within: [prefixOf('172.16.0.0/12')], length: 22 },
-    { within: [prefixOf('192.168.7.0/24')], length: 24 },
+    { within: [parsePrefixOrThrow('172.16.0.0/12')], length: 22 },
+    { within: [parsePrefixOrThrow('192.168.7.0/24')], length: 24 },
   ])
   host.receive(testNode(5).signer(makeTombstone(recordNumber(5))))
   cluster.advance(60_000)

@@ -14,13 +14,13 @@ import {
   verifyTestCredential,
 } from '../admission/operator.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -111,14 +111,17 @@ describe('a cluster of certified nodes', () => {
       ['wrong-name', { ...plain, certificate: certificateFor(b, { name: 'else' }) }],
       [
         'wrong-prefix',
-        { ...plain, certificate: certificateFor(b, { pinned: [prefixOf('172.16.4.0/22')] }) },
+        {
+          ...plain,
+          certificate: certificateFor(b, { pinned: [parsePrefixOrThrow('172.16.4.0/22')] }),
+        },
       ],
       [
         'wrong-announce',
         {
           ...plain,
-          extras: [prefixOf('192.168.0.0/16')],
-          certificate: certificateFor(b, { announce: [prefixOf('192.168.7.0/24')] }),
+          extras: [parsePrefixOrThrow('192.168.0.0/16')],
+          certificate: certificateFor(b, { announce: [parsePrefixOrThrow('192.168.7.0/24')] }),
         },
       ],
     ] as const) {
@@ -157,13 +160,15 @@ describe('a cluster of certified nodes', () => {
     const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, {
-      pinned: [prefixOf('172.16.8.0/22')],
-      announce: [prefixOf('192.168.0.0/16')],
+      pinned: [parsePrefixOrThrow('172.16.8.0/22')],
+      announce: [parsePrefixOrThrow('192.168.0.0/16')],
       notAfterMs: wallMs - day / 2,
     })
     const claims = [makeClaim('172.16.8.0/22')]
     host.receive(
-      b.signer(makeRecord(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })),
+      b.signer(
+        makeRecord(b, { claims, extras: [parsePrefixOrThrow('192.168.7.0/24')], certificate }),
+      ),
     )
     table.advance(1_000)
     assert.deepEqual(host.routes, [
@@ -198,7 +203,7 @@ describe('a cluster of certified nodes', () => {
   })
 
   it('gives a node the subnet that the operator pinned to it, whoever has held it', () => {
-    const subnet = prefixOf('172.16.0.0/22')
+    const subnet = parsePrefixOrThrow('172.16.0.0/22')
     const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     table.advance(120_000)
@@ -363,10 +368,10 @@ describe('a node without a certificate', () => {
 
   it('gets the subnet that its certificate pins, and announces what that allows', () => {
     const certificate = certificateFor(b, {
-      pinned: [prefixOf('172.16.40.0/22')],
-      announce: [prefixOf('192.168.7.0/24')],
+      pinned: [parsePrefixOrThrow('172.16.40.0/22')],
+      announce: [parsePrefixOrThrow('192.168.7.0/24')],
     })
-    const announce = [prefixOf('192.168.7.0/25'), prefixOf('10.9.0.0/16')]
+    const announce = [parsePrefixOrThrow('192.168.7.0/25'), parsePrefixOrThrow('10.9.0.0/16')]
     const { cluster: table, hosts } = cluster(
       [a, b],
       (node) => (node === b ? certificate : certificateFor(node)),
@@ -381,14 +386,14 @@ describe('a node without a certificate', () => {
       `192.168.7.0/25 via ${b.nextHop.text}`,
     ])
     assert.deepEqual(codes(second), ['announce-not-allowed'])
-    const prefix = prefixOf('10.8.0.0/16')
+    const prefix = parsePrefixOrThrow('10.8.0.0/16')
     assert.equal(asked(table, second, { type: 'announce', prefix }), 'not-allowed')
   })
 
   it('moves to the subnet that a later certificate pins', () => {
     const { cluster: table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
-    const pinned = [prefixOf('172.16.40.0/22')]
+    const pinned = [parsePrefixOrThrow('172.16.40.0/22')]
     const later = certificateFor(b, { serial: 2, pinned })
     asked(table, second, { type: 'install', credentials: [later] })
     table.advance(3_000)
@@ -404,7 +409,7 @@ describe('a node without a certificate', () => {
 
 describe('a pin that a later certificate removes', () => {
   it('no longer counts for anybody, including its own node', () => {
-    const subnet = prefixOf('172.16.0.0/22')
+    const subnet = parsePrefixOrThrow('172.16.0.0/22')
     const testCluster = new TestCluster()
     const pinned = certificateFor(b, { pinned: [subnet] })
     const first = testCluster.startHost(a, configRequiringCertificates(certificateFor(a)))
@@ -426,8 +431,8 @@ describe('a revocation', () => {
   it("makes way for another node's prefix inside the revoked node's one", () => {
     const { cluster: table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
-    const wide = prefixOf('10.1.0.0/16')
-    const narrow = prefixOf('10.1.2.0/24')
+    const wide = parsePrefixOrThrow('10.1.0.0/16')
+    const narrow = parsePrefixOrThrow('10.1.2.0/24')
     for (const [node, extra] of [
       [b, wide],
       [c, narrow],
@@ -444,10 +449,10 @@ describe('a revocation', () => {
 
   it('answers the commands of its node that were waiting', () => {
     const { cluster: table, hosts } = cluster([a, b], (node) =>
-      certificateFor(node, { announce: [prefixOf('10.0.0.0/8')] }),
+      certificateFor(node, { announce: [parsePrefixOrThrow('10.0.0.0/8')] }),
     )
     const [, second] = hosts as [TestHost, TestHost]
-    const id = second.command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
+    const id = second.command({ type: 'announce', prefix: parsePrefixOrThrow('10.1.0.0/16') })
     second.push({
       type: 'sync-received',
       peer: a.id,
@@ -625,7 +630,7 @@ describe('what an operator sees', () => {
       admission: {
         mode: 'open' as const,
         verifyCredential: verifyTestCredential,
-        listen: [addressOf(listen)],
+        listen: [parseAddressOrThrow(listen)],
       },
     })
     const testCluster = new TestCluster()
@@ -635,7 +640,7 @@ describe('what an operator sees', () => {
     const atHome = testCluster.startHost(b, open('10.0.0.1'))
     atHome.push({
       type: 'uplink-located',
-      uplink: { ifindex: 2, name: 'wan0', nextHops: [addressOf('192.0.2.1')] },
+      uplink: { ifindex: 2, name: 'wan0', nextHops: [parseAddressOrThrow('192.0.2.1')] },
     })
     testCluster.settle()
     assert.deepEqual(codes(atHome), [], 'nobody reaches it at its next hop')

@@ -5,7 +5,14 @@ import { it } from 'node:test'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
+import {
+  makeClaim,
+  makeRecord,
+  makeTombstone,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+  testNode,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false }
@@ -57,9 +64,9 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
         const node = testNode(300 + index)
         const record = makeRecord(node, {
           version: { incarnation: 1 + seqno, seqno: 1 },
-          nextHops: [addressOf(`${lan}.${1 + index}`)],
+          nextHops: [parseAddressOrThrow(`${lan}.${1 + index}`)],
           claims: isClaiming ? [makeClaim(subnets[index] ?? '', { fence: seqno })] : [],
-          extras: extras.map(prefixOf),
+          extras: extras.map(parsePrefixOrThrow),
           ...(offer && { tunnel: { port: 4790, ...offer } }),
         })
         const entries: SignedEntry[] = [node.signer(record)]

@@ -13,7 +13,7 @@ import {
   anySignedEntry,
   plainObjectArbitrary,
 } from '../arbitraries.ts'
-import { addressOf, poolOf, testNode } from '../fixtures.ts'
+import { makePool, parseAddressOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** One of the eight nodes of the generated entries, so that some entries are about this one. */
@@ -23,7 +23,7 @@ const peer = fc.integer({ min: 1, max: 8 }).map((number) => testNode(number).id)
 const target: fc.Arbitrary<RouteTarget> = fc.oneof(
   fc
     .constantFrom('10.0.1.1', '10.0.1.2', '10.9.9.9')
-    .map((text) => ({ type: 'via' as const, nextHop: addressOf(text), ifindex: 2 })),
+    .map((text) => ({ type: 'via' as const, nextHop: parseAddressOrThrow(text), ifindex: 2 })),
   fc.constant({ type: 'other' as const, ifindex: 7, text: 'dev if7' }),
 )
 
@@ -44,7 +44,9 @@ const link = plainObjectArbitrary({
 
 const address = plainObjectArbitrary({
   ifindex: fc.constantFrom(2, 3, 4),
-  address: fc.constantFrom('10.0.1.3', '172.16.0.1', '172.16.4.1', 'fd00::1').map(addressOf),
+  address: fc
+    .constantFrom('10.0.1.3', '172.16.0.1', '172.16.4.1', 'fd00::1')
+    .map(parseAddressOrThrow),
   length: fc.constantFrom(16, 22, 24),
 })
 
@@ -182,7 +184,7 @@ function happen(cluster: TestCluster, host: TestHost, what: Happening): void {
   cluster.settle()
 }
 
-const config = { pools: [poolOf('172.16.0.0/18', 22)], timing: { joinTimeoutMs: 1_000 } }
+const config = { pools: [makePool('172.16.0.0/18', 22)], timing: { joinTimeoutMs: 1_000 } }
 
 describe('an agent under random events', () => {
   it('neither throws nor loops, and keeps its contract', () => {

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   makeClaim,
+  makePool,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  poolOf,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -79,7 +79,7 @@ describe('an agent alone', () => {
 
   it('claims one subnet of each family', () => {
     const cluster = new TestCluster()
-    const pools = [poolOf('10.0.0.0/8', 20), poolOf('fd00:10::/40', 64)]
+    const pools = [makePool('10.0.0.0/8', 20), makePool('fd00:10::/40', 64)]
     const host = cluster.startHost(a, { pools })
     cluster.advance(1_000)
     // The host's own network is 10.0.0.0/16.
@@ -212,7 +212,7 @@ describe('a tentative claim', () => {
     const cluster = new TestCluster()
     const host = cluster.startHost(a)
     host.kernel.putRoute({
-      prefix: prefixOf('172.16.0.0/16'),
+      prefix: parsePrefixOrThrow('172.16.0.0/16'),
       metric: 0,
       target: { type: 'other', ifindex: 9, text: '' },
       owned: false,
@@ -258,7 +258,7 @@ describe('a confirmed claim', () => {
 })
 
 describe('a full pool', () => {
-  const pools = [poolOf('172.16.0.0/23', 24)]
+  const pools = [makePool('172.16.0.0/23', 24)]
 
   it('leaves the third of three without a subnet, which says so and takes the first free one', () => {
     const cluster = new TestCluster()
@@ -304,7 +304,7 @@ describe('a full pool', () => {
 
 describe('local networks inside the pool', () => {
   const alien = (text: string) => ({
-    prefix: prefixOf(text),
+    prefix: parsePrefixOrThrow(text),
     metric: 0,
     target: { type: 'other' as const, ifindex: 9, text: '' },
     owned: false,
@@ -312,7 +312,7 @@ describe('local networks inside the pool', () => {
 
   it('are claimed by nobody: docker0 excludes 172.17.0.0/16', () => {
     const cluster = new TestCluster()
-    const pools = [poolOf('172.16.0.0/12', 16)]
+    const pools = [makePool('172.16.0.0/12', 16)]
     const host = cluster.addHost(a, { pools })
     host.kernel.putRoute(alien('172.17.0.0/16'))
     host.start()
@@ -353,7 +353,7 @@ describe('local networks inside the pool', () => {
     assert.deepEqual(host.agent.view().problems, [])
     // Leaves only the first subnet, which lies in a network of the host.
     const exclusions = Array.from({ length: 10 }, (_, bit) =>
-      prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
+      parsePrefixOrThrow(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
     )
     host.receive(testNode(60).signer(makeRecord(testNode(60), { exclusions })))
     const other = cluster.startHost(b, { hasSeeds: true })
@@ -397,7 +397,7 @@ describe('local networks inside the pool', () => {
     host.receive(
       ...['172.16.0.0/13', '172.24.0.0/13'].map((half, index) => {
         const node = testNode(60 + index)
-        return node.signer(makeRecord(node, { exclusions: [prefixOf(half)] }))
+        return node.signer(makeRecord(node, { exclusions: [parsePrefixOrThrow(half)] }))
       }),
     )
     cluster.advance(1_000)
@@ -417,7 +417,7 @@ describe('nodes with different pools', () => {
     const wide = cluster.startHost(a)
     cluster.advance(1_000)
     const other = cluster
-      .addHost(b, { hasSeeds: true, pools: [poolOf('172.16.0.0/12', 20)] })
+      .addHost(b, { hasSeeds: true, pools: [makePool('172.16.0.0/12', 20)] })
       .start()
     cluster.connectAll()
     cluster.advance(3_000)
@@ -431,9 +431,9 @@ describe('nodes with different pools', () => {
 })
 
 describe('the networks that other nodes exclude', () => {
-  const small = poolOf('172.16.0.0/20', 22)
+  const small = makePool('172.16.0.0/20', 22)
   const excluding = (node: NodeFixture, ...exclusions: string[]) =>
-    node.signer(makeRecord(node, { claims: [], exclusions: exclusions.map(prefixOf) }))
+    node.signer(makeRecord(node, { claims: [], exclusions: exclusions.map(parsePrefixOrThrow) }))
 
   it('are avoided if there is a choice, but keep nobody out of the last subnets', () => {
     const cluster = new TestCluster()
@@ -452,7 +452,7 @@ describe('the networks that other nodes exclude', () => {
     const host = cluster.startHost(a)
     cluster.advance(3_000)
     const held = host.claims
-    const half = poolOf('128.0.0.0/1', 2)
+    const half = makePool('128.0.0.0/1', 2)
     const claims = [makeClaim('128.0.0.0/2', { used: true, confirmedAtMs: 1 })]
     host.receive(b.signer(makeRecord(b, { pools: [half], claims })))
     cluster.advance(5_000)

@@ -9,7 +9,7 @@ import {
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -58,7 +58,7 @@ describe('agents that compare', () => {
     ] as const
     cluster.connect(...hosts)
     cluster.advance(10_000)
-    hosts[0].command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
+    hosts[0].command({ type: 'announce', prefix: parsePrefixOrThrow('10.1.0.0/16') })
     const before = sent(hosts)
     for (let second = 0; second < 10; second += 1) {
       for (const host of hosts) host.push({ type: 'starved' })
@@ -86,7 +86,7 @@ describe('agents that compare', () => {
     }
     cluster.advance(20_000)
     // One change reaches everybody, and makes outdated what all peers sent before.
-    hosts[0]?.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    hosts[0]?.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(3_000)
     assert.equal(new Set(hosts.map(({ agent }) => agent.view().root)).size, 1)
     for (const { agent, node } of hosts) {

@@ -10,7 +10,7 @@ import {
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -47,7 +47,7 @@ const thief = (node: NodeFixture, victim: TestHost) =>
   node.signer(
     makeRecord(node, {
       claims: [makeClaim(victim.claims[0] ?? '', earliest)],
-      witnessed: [{ prefix: prefixOf(victim.claims[0] ?? ''), holder: node.id }],
+      witnessed: [{ prefix: parsePrefixOrThrow(victim.claims[0] ?? ''), holder: node.id }],
     }),
   )
 
@@ -126,7 +126,7 @@ describe('a claim that pretends to be first', () => {
     const hosts = cluster(testCluster, nodesInIdOrder(5), minute)
     const [victim] = hosts as [TestHost]
     const before = stateOf(hosts)
-    const prefix = prefixOf(victim.claims[0] ?? '')
+    const prefix = parsePrefixOrThrow(victim.claims[0] ?? '')
     const friends = strangers(3).map((node) =>
       node.signer(makeRecord(node, { witnessed: [{ prefix, holder: stranger.id }] })),
     )

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Effect, OwnNodeState } from '../../../src/core/effect.ts'
 import type { AgentEvent } from '../../../src/core/event.ts'
-import { type Address, addressBits } from '../../../src/core/ip/address.ts'
+import { type Address, addressBitLength } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
@@ -86,7 +86,7 @@ export class AgentInvariantChecker {
     const claims = body?.kind === 'record' ? body.claims : []
     // A /32 or /128 needs no current claim. It is the gateway of a former subnet, kept for the containers that remain
     // there.
-    if (length === addressBits(gateway.family)) return true
+    if (length === addressBitLength(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>
         state === 'confirmed' &&

@@ -9,7 +9,7 @@ import {
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
@@ -44,7 +44,7 @@ function history(): SignedEntry[] {
       makeRecord(second, {
         claims: claimed('172.16.8.0/22', 9),
         ...at(2),
-        extras: [prefixOf('192.168.1.0/24')],
+        extras: [parsePrefixOrThrow('192.168.1.0/24')],
       }),
     ),
     third.signer(gone),
@@ -79,7 +79,7 @@ const scenes: readonly Scene[] = [
       cluster.connect(left, right)
       cluster.connect(right, third)
       cluster.advance(3_000)
-      right.command({ type: 'announce', prefix: prefixOf('192.168.9.0/24') })
+      right.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.9.0/24') })
       cluster.advance(3_000)
       third.command({ type: 'leave' })
       cluster.advance(3_000)

@@ -9,14 +9,14 @@ import {
   isRecord,
   versionNumberLimits,
 } from '../../../src/core/records/record.ts'
-import { decodeEntry } from '../../../src/wire/codec.ts'
+import { decodeAndVerifyEntry } from '../../../src/wire/codec.ts'
 import {
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -110,8 +110,11 @@ describe('a node that leaves', () => {
   it('answers commands that still arrive', () => {
     const { cluster: table, hosts } = cluster([a, b])
     const [, second] = hosts as [TestHost, TestHost]
-    const announced = second.command({ type: 'announce', prefix: prefixOf('192.168.1.0/24') })
-    second.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
+    const announced = second.command({
+      type: 'announce',
+      prefix: parsePrefixOrThrow('192.168.1.0/24'),
+    })
+    second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.2.0/24') })
     const left = second.command({ type: 'leave' })
     second.deliveryFaults = { batch: true }
     const late = second.command({ type: 'resync' })
@@ -334,7 +337,7 @@ describe('an eviction', () => {
     host.restart()
     testCluster.advance(5_000)
     const { entry } = host.stored.own
-    assert.ok(entry && decodeEntry(entry.envelope).ok)
+    assert.ok(entry && decodeAndVerifyEntry(entry.envelope).ok)
     assert.deepEqual(host.claims, [subnet])
   })
 

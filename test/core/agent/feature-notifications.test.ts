@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
-import { addressOf, testNode } from '../fixtures.ts'
+import { parseAddressOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 /** Starts two hosts. The first has a feature that calls `read` at each notification, and remembers the result. */
@@ -26,7 +26,7 @@ function startObserving<Value>(read: (base: Base) => Value) {
 }
 
 test('a feature learns of a new address of the host', () => {
-  const address = addressOf('10.9.0.2')
+  const address = parseAddressOrThrow('10.9.0.2')
   const { cluster, host, seen } = startObserving(({ kernel }) =>
     kernel.interfaces.hasAddress(address),
   )

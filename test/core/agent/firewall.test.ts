@@ -6,13 +6,13 @@ import type { FirewallConfig } from '../../../src/core/config.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -59,7 +59,7 @@ function masqueradeOf(host: TestHost): string {
 describe('a firewall that is not configured', () => {
   it('is swept once, and not touched again whatever happens', () => {
     const { cluster, first, second } = pair({})
-    second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     cluster.advance(100_000)
@@ -71,18 +71,18 @@ describe('a firewall that is not configured', () => {
 
 describe('masquerading', () => {
   it("covers the own subnet, except towards nodes' prefixes and the operator's list", () => {
-    const internalPrefixes = ['10.8.0.0/16', '172.16.4.0/24'].map(prefixOf)
+    const internalPrefixes = ['10.8.0.0/16', '172.16.4.0/24'].map(parsePrefixOrThrow)
     const { cluster, first, second } = pair({
       firewall: { ...masquerading, internalPrefixes },
-      announce: [prefixOf('192.168.1.0/24')],
+      announce: [parsePrefixOrThrow('192.168.1.0/24')],
     })
     const before = '10.8.0.0/16, 172.16.0.0/22, 172.16.4.0/22, 192.168.1.0/24'
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
     assert.equal(wantedBy(first).opening, undefined)
-    second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}, 192.168.7.0/24`)
-    second.command({ type: 'withdraw', prefix: prefixOf('192.168.7.0/24') })
+    second.command({ type: 'withdraw', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
   })
@@ -90,14 +90,16 @@ describe('masquerading', () => {
   it('continues for prefixes that this node refuses to route to', () => {
     const { cluster, first, second } = pair({ firewall: masquerading })
     for (const refused of ['0.0.0.0/0', '203.0.113.0/24', '10.0.0.0/16'])
-      second.command({ type: 'announce', prefix: prefixOf(refused) })
+      second.command({ type: 'announce', prefix: parsePrefixOrThrow(refused) })
     cluster.advance(1_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
   })
 
   it('continues for a LAN that the accept list covers', () => {
     const accepted = ['10.0.0.0/8', '10.0.1.128/25', '192.168.0.0/16']
-    const { first } = pair({ firewall: { ...masquerading, accepted: accepted.map(prefixOf) } })
+    const { first } = pair({
+      firewall: { ...masquerading, accepted: accepted.map(parsePrefixOrThrow) },
+    })
     assert.equal(
       masqueradeOf(first),
       '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22, 192.168.0.0/16',
@@ -132,7 +134,7 @@ describe('masquerading', () => {
 
   it("covers this host's own announcements at once", () => {
     const { cluster, first } = pair({ firewall: masquerading })
-    first.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    first.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(100)
     assert.match(masqueradeOf(first), /192\.168\.7\.0\/24/)
   })
@@ -142,7 +144,7 @@ describe('masquerading', () => {
     cluster.advance(1_000)
     const asked = first.desiredStates(masqueradeTable).length
     second.command({ type: 'resync' })
-    second.command({ type: 'announce', prefix: prefixOf('172.31.0.0/24') })
+    second.command({ type: 'announce', prefix: parsePrefixOrThrow('172.31.0.0/24') })
     cluster.advance(5_000)
     assert.equal(first.desiredStates(masqueradeTable).length, asked)
   })
@@ -153,7 +155,7 @@ describe('masquerading', () => {
     for (const host of [first, second]) host.kill()
     const booted = cluster.startHost(a, { ...options, hasSeeds: true, snapshot: first.stored })
     assert.equal(booted.agent.view().phase, 'joining')
-    assert.ok(booted.kernel.hasAddress(addressOf('172.16.0.1')))
+    assert.ok(booted.kernel.hasAddress(parseAddressOrThrow('172.16.0.1')))
     assert.deepEqual(booted.desiredStates('forwarding').at(-1)?.families, [4])
     assert.ok(wantedBy(booted).opening)
     assert.equal(masqueradeOf(booted), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
@@ -300,10 +302,10 @@ describe("the exemptions from Docker's policy", () => {
       ?.traffic?.cluster.map(({ text }) => text)
 
   it('follow the other nodes only on a host that announces a prefix', () => {
-    const { cluster, first, second } = pair({ announce: [prefixOf('192.168.1.0/24')] })
+    const { cluster, first, second } = pair({ announce: [parsePrefixOrThrow('192.168.1.0/24')] })
     assert.deepEqual(clusterOf(second), [])
     assert.match(`${clusterOf(first)}`, /^10\.[\d.]+\/32,172\.16\.0\.0\/12$/)
-    second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(2_000)
     assert.equal(clusterOf(first)?.at(-1), '192.168.7.0/24')
     first.command({ type: 'purge' })

@@ -44,7 +44,7 @@ import type { Clock } from '../../../src/ports/clock.ts'
 import type { EffectRunnerDeps } from '../../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../../src/runtime/event-loop.ts'
-import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
+import { decodeSyncMessage, encodeSyncMessage } from '../../../src/wire/codec.ts'
 import {
   defaultPool,
   findNodeFixture,
@@ -400,7 +400,7 @@ export class TestHost {
       },
       reportVerdict: (id, verdict) => this.#applyValidation({ id, verdict }),
       send: (to, message) => {
-        const decoded = decodeMessage(encodeMessage(message))
+        const decoded = decodeSyncMessage(encodeSyncMessage(message))
         assert.ok(decoded.ok, decoded.ok ? '' : decoded.reason)
         const peer = this.#cluster.peersOf(this).find(({ node }) => node.id === to)
         peer?.push({ type: 'sync-received', peer: this.node.id, message: decoded.value })

@@ -8,7 +8,13 @@ import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import { isSameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, makeClaim, makeRecord, prefixOf, testNode } from '../fixtures.ts'
+import {
+  makeClaim,
+  makeRecord,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+  testNode,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /**
@@ -25,7 +31,7 @@ const target: fc.Arbitrary<RouteTarget> = fc.constantFrom<RouteTarget>(
   { type: 'other', ifindex: undefined, text: 'blackhole' },
   { type: 'other', ifindex: uplinkIfindex, text: 'nhid 7' },
   { type: 'other', ifindex: 3, text: '' },
-  { type: 'via', nextHop: addressOf('10.0.9.9'), ifindex: uplinkIfindex },
+  { type: 'via', nextHop: parseAddressOrThrow('10.0.9.9'), ifindex: uplinkIfindex },
 )
 
 const alien: fc.Arbitrary<KernelRoute> = fc
@@ -45,12 +51,12 @@ const alien: fc.Arbitrary<KernelRoute> = fc
   })
   .map(({ text, table, ...rest }) => ({
     ...rest,
-    prefix: prefixOf(text),
+    prefix: parsePrefixOrThrow(text),
     owned: false,
     ...(table === undefined ? {} : { otherTable: table }),
   }))
 
-const second = { ifindex: uplinkIfindex, address: addressOf('192.168.7.9'), length: 25 }
+const second = { ifindex: uplinkIfindex, address: parseAddressOrThrow('192.168.7.9'), length: 25 }
 
 const change: fc.Arbitrary<Change> = fc.oneof(
   alien.map(
@@ -66,7 +72,7 @@ const change: fc.Arbitrary<Change> = fc.oneof(
   fc.constantFrom(...theirs).map(
     (text): Change =>
       ({ kernel }) =>
-        kernel.removeRoute({ prefix: prefixOf(text), metric: 0 }),
+        kernel.removeRoute({ prefix: parsePrefixOrThrow(text), metric: 0 }),
   ),
   fc.constantFrom<Change>(
     ({ kernel }) => kernel.setLink('eth0', 'down'),
@@ -105,7 +111,7 @@ test("after any changes and a quiet period, the agent's beliefs are true", () =>
     fc.property(steps, (happenings) => {
       const cluster = new TestCluster()
       const host = cluster.startHost(testNode(3), {})
-      const extras = [prefixOf('192.168.7.0/24')]
+      const extras = [parsePrefixOrThrow('192.168.7.0/24')]
       host.receive(
         other.signer(makeRecord(other, { claims: [makeClaim('172.16.20.0/22')], extras })),
       )

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { recordLimits } from '../../../src/core/records/record.ts'
-import { addressOf, testNode } from '../fixtures.ts'
+import { parseAddressOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const a = testNode(1)
 const b = testNode(2)
 const c = testNode(3)
 const home = a.nextHop
-const away = addressOf('10.0.9.9')
+const away = parseAddressOrThrow('10.0.9.9')
 
 /** Two nodes that know each other. Each of two agents with one identity is connected to one of them. */
 function witnesses(cluster: TestCluster): [TestHost, TestHost] {
@@ -48,7 +48,7 @@ it('a host with more clones than its record can list does not keep republishing 
   const [original] = witnesses(cluster)
   const meetClones = () => {
     for (let clone = 1; clone <= recordLimits.copies + 1; clone += 1)
-      original.push({ type: 'self-met', address: addressOf(`10.0.9.${clone}`) })
+      original.push({ type: 'self-met', address: parseAddressOrThrow(`10.0.9.${clone}`) })
     cluster.advance(10_000)
     return original.effectsOfType('publish').length
   }

@@ -10,12 +10,12 @@ import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits, type VersionStamp } from '../../../src/core/sync-message.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -24,9 +24,9 @@ const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const other = testNode(400)
 
 const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({
-  prefix: prefixOf(prefix),
+  prefix: parsePrefixOrThrow(prefix),
   metric: 0,
-  target: { type: 'via', nextHop: addressOf(nextHop), ifindex: 2 },
+  target: { type: 'via', nextHop: parseAddressOrThrow(nextHop), ifindex: 2 },
   owned: true,
 })
 
@@ -411,8 +411,8 @@ describe('an agent that was killed and restarted', () => {
 
   it('announces what commands and the configuration named', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.startHost(a, { announce: [prefixOf('192.168.1.0/24')] })
-    const id = host.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
+    const host = testCluster.startHost(a, { announce: [parsePrefixOrThrow('192.168.1.0/24')] })
+    const id = host.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.2.0/24') })
     testCluster.advance(100)
     assert.equal(host.replies.get(id)?.ok, true)
     host.restart()

@@ -5,17 +5,17 @@ import { describe, it } from 'node:test'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const subnet = prefixOf('172.16.0.0/22')
+const subnet = parsePrefixOrThrow('172.16.0.0/22')
 const [low, ...nodes] = nodesInIdOrder(5) as [NodeFixture, ...NodeFixture[]]
 
 let containers = 0
@@ -84,7 +84,7 @@ describe('an address of a lost subnet', () => {
 
   it('stays at its host after the holder has left', () => {
     const { cluster, holder, loser, third, address } = joined()
-    const liar = makeRecord(low, { kept: [packAddresses(subnet, [addressOf(address)])] })
+    const liar = makeRecord(low, { kept: [packAddresses(subnet, [parseAddressOrThrow(address)])] })
     for (const host of [holder, loser, third]) host.receive(low.signer(liar))
     cluster.advance(5_000)
     holder.command({ type: 'leave', force: true })
@@ -97,8 +97,8 @@ describe('an address of a lost subnet', () => {
     const [first, second, holder] = nodes as [NodeFixture, NodeFixture, NodeFixture]
     const cluster = new TestCluster()
     const host = cluster.startHost(low, { timing: { tombstoneMs: 60_000 } })
-    const address = addressOf('172.16.8.20')
-    const lost = prefixOf('172.16.8.0/22')
+    const address = parseAddressOrThrow('172.16.8.20')
+    const lost = parsePrefixOrThrow('172.16.8.0/22')
     const kept = [packAddresses(lost, [address])]
     const awarded = kept.map((list) => ({ ...list, node: second.id }))
     const held = makeRecord(holder, { claims: [makeClaim(lost.text)], awarded })
@@ -139,10 +139,12 @@ describe('a dishonest member', () => {
     const { cluster, holder, loser, third } = joined()
     const used = grant(cluster, holder)
     const wanted = ['172.16.0.0', '172.16.0.1', used, '172.16.3.255'].sort(
-      (a, b) => Number(addressOf(a).value) - Number(addressOf(b).value),
+      (a, b) => Number(parseAddressOrThrow(a).value) - Number(parseAddressOrThrow(b).value),
     )
     const before = keptBy(third)
-    const record = makeRecord(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
+    const record = makeRecord(low, {
+      kept: [packAddresses(subnet, wanted.map(parseAddressOrThrow))],
+    })
     for (const host of [holder, loser, third]) host.receive(low.signer(record))
     cluster.advance(5_000)
     assert.deepEqual(keptBy(third), before)
@@ -151,8 +153,8 @@ describe('a dishonest member', () => {
   it('cannot fill the kernel with routes outside our subnets', () => {
     const { cluster, holder, loser, third } = joined()
     const before = third.routes
-    const wide = prefixOf('172.24.0.0/16')
-    const all = Array.from({ length: 200 }, (_, at) => addressOf(`172.24.0.${at + 2}`))
+    const wide = parsePrefixOrThrow('172.24.0.0/16')
+    const all = Array.from({ length: 200 }, (_, at) => parseAddressOrThrow(`172.24.0.${at + 2}`))
     const record = makeRecord(low, { kept: [packAddresses(wide, all)] })
     for (const host of [holder, loser, third]) host.receive(low.signer(record))
     cluster.advance(5_000)

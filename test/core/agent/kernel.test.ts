@@ -7,20 +7,20 @@ import type { SignedEntry } from '../../../src/core/records/record.ts'
 import type { KernelEvent } from '../../../src/ports/kernel.ts'
 import { describe as describeNote } from '../../product.ts'
 import {
-  addressOf,
   defaultPool,
   makeClaim,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInIdOrder(1) as [NodeFixture]
 const other = testNode(300)
-const theirs = prefixOf('172.16.20.0/22')
+const theirs = parsePrefixOrThrow('172.16.20.0/22')
 const key = { prefix: theirs, metric: 0 }
 /** Doubts are resolved within this time. */
 const doubtMs = 500
@@ -36,7 +36,7 @@ const ours: RouteTarget = { type: 'via', nextHop: other.nextHop, ifindex: 2 }
 const elsewhere: RouteTarget = { type: 'other', ifindex: 7, text: '' }
 
 const alien = (text: string, target: RouteTarget = elsewhere): KernelRoute => ({
-  prefix: prefixOf(text),
+  prefix: parsePrefixOrThrow(text),
   metric: 0,
   target,
   owned: false,
@@ -63,7 +63,7 @@ it('a host without a subnet forwards once it announces a prefix', () => {
   const host = cluster.startHost(a, { timing: { settleMs: 60_000 } })
   cluster.advance(5_000)
   assert.equal(host.desiredStates('forwarding').length, 0)
-  host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+  host.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
   cluster.advance(1_000)
   assert.equal(host.desiredStates('forwarding').length, 1)
 })
@@ -155,7 +155,7 @@ describe('an owned route', () => {
     const { cluster, host } = settled()
     host.kernel.putRoute({
       ...key,
-      target: { ...ours, nextHop: addressOf('10.0.9.9') },
+      target: { ...ours, nextHop: parseAddressOrThrow('10.0.9.9') },
       owned: true,
     })
     cluster.settle()
@@ -169,7 +169,9 @@ describe('an owned route', () => {
   it('gets its new next hop when its node moves', () => {
     const { cluster, host } = settled()
     const version = { incarnation: 1, seqno: 2 }
-    host.receive(subnetOf(other, theirs.text, { version, nextHops: [addressOf('10.0.7.7')] }))
+    host.receive(
+      subnetOf(other, theirs.text, { version, nextHops: [parseAddressOrThrow('10.0.7.7')] }),
+    )
     cluster.settle()
     assert.deepEqual(host.routes, ['172.16.20.0/22 via 10.0.7.7'])
     assert.deepEqual(
@@ -204,7 +206,7 @@ describe('an owned route', () => {
     host.receive(subnetOf(testNode(301), '172.16.24.0/22'))
     cluster.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'failed')
-    host.kernel.addAddress({ ifindex: 2, address: addressOf('10.9.0.2'), length: 24 })
+    host.kernel.addAddress({ ifindex: 2, address: parseAddressOrThrow('10.9.0.2'), length: 24 })
     cluster.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'installed')
   })
@@ -214,7 +216,7 @@ describe('an owned route', () => {
     const host = cluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute({
       ...key,
-      target: { ...ours, nextHop: addressOf('10.0.9.9') },
+      target: { ...ours, nextHop: parseAddressOrThrow('10.0.9.9') },
       owned: true,
     })
     host.start().receive(subnetOf(other, theirs.text))
@@ -282,7 +284,7 @@ describe('an alien route', () => {
   it('that no dump shows makes the agent give up after a few tries', () => {
     const { cluster, host } = settled()
     // This route is outside the interest, like a route in another table.
-    const extra = prefixOf('192.168.5.0/24')
+    const extra = parsePrefixOrThrow('192.168.5.0/24')
     host.kernel.putRoute(alien(extra.text))
     const before = host.effectsOfType('dump-kernel').length
     host.receive(
@@ -335,14 +337,14 @@ describe('a next hop that is not on-link', () => {
   it('is reported, not installed, and used as soon as a link leads there', () => {
     const { cluster, host } = settled()
     const far = testNode(302)
-    host.receive(subnetOf(far, '172.16.24.0/22', { nextHops: [addressOf('10.9.0.1')] }))
+    host.receive(subnetOf(far, '172.16.24.0/22', { nextHops: [parseAddressOrThrow('10.9.0.1')] }))
     cluster.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'not-on-link')
     assert.deepEqual(
       host.notes('route-off-link').map(({ nextHop }) => nextHop),
       ['10.9.0.1'],
     )
-    host.kernel.addAddress({ ifindex: 2, address: addressOf('10.9.0.2'), length: 24 })
+    host.kernel.addAddress({ ifindex: 2, address: parseAddressOrThrow('10.9.0.2'), length: 24 })
     cluster.advance(doubtMs)
     assert.equal(stateOf(host, '172.16.24.0/22'), 'installed')
   })
@@ -363,7 +365,7 @@ describe('an announced prefix', () => {
   const announced = (text: string): SignedEntry =>
     subnetOf(other, theirs.text, {
       version: { incarnation: 1, seqno: 2 },
-      extras: [prefixOf(text)],
+      extras: [parsePrefixOrThrow(text)],
     })
 
   it('is installed inside the accept list and refused outside, without a default route', () => {
@@ -447,8 +449,8 @@ describe('an announced prefix', () => {
   it("does not keep a rule from being reported that takes this host's own subnet or its announced LAN", () => {
     const { cluster, host } = settled()
     const ifindex = host.kernel.addLink('lan')
-    host.kernel.addAddress({ ifindex, address: addressOf('192.168.7.2'), length: 24 })
-    host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    host.kernel.addAddress({ ifindex, address: parseAddressOrThrow('192.168.7.2'), length: 24 })
+    host.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     const shadowed = () => {
       cluster.advance(5_000)
       return host.problems('route-shadowed').map((problem) => 'prefix' in problem && problem.prefix)
@@ -458,7 +460,7 @@ describe('an announced prefix', () => {
       host.kernel.putRoute({ ...alien(text), otherTable: 52 })
     host.kernel.setRule(52, 'present')
     assert.deepEqual(shadowed(), [host.claims[0], '192.168.7.0/24'])
-    host.command({ type: 'withdraw', prefix: prefixOf('192.168.7.0/24') })
+    host.command({ type: 'withdraw', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     assert.deepEqual(shadowed(), [host.claims[0]])
     host.kernel.setRule(52, 'absent')
     assert.deepEqual(shadowed(), [])
@@ -466,10 +468,10 @@ describe('an announced prefix', () => {
 
   it("is refused if one of this host's addresses would disappear with its network, and only then", () => {
     const { cluster, host } = settled()
-    host.kernel.addAddress({ ifindex: 2, address: addressOf('172.16.20.9'), length: 32 })
+    host.kernel.addAddress({ ifindex: 2, address: parseAddressOrThrow('172.16.20.9'), length: 32 })
     cluster.advance(doubtMs)
     assert.notEqual(stateOf(host), 'refused')
-    host.kernel.addAddress({ ifindex: 2, address: addressOf('192.168.7.9'), length: 24 })
+    host.kernel.addAddress({ ifindex: 2, address: parseAddressOrThrow('192.168.7.9'), length: 24 })
     host.receive(announced('192.168.7.0/24'))
     cluster.advance(doubtMs)
     assert.equal(stateOf(host, '192.168.7.0/24'), 'refused')
@@ -651,7 +653,7 @@ describe('changes by other programs:', () => {
     const before = asked(host)
     for (let index = 10; index < 40; index += 1) {
       const link = { ifindex: index, name: `veth${index}`, up: true, carrier: true, mtu: 1_500 }
-      const held = { ifindex: index, address: addressOf(`fe80::${index}`), length: 64 }
+      const held = { ifindex: index, address: parseAddressOrThrow(`fe80::${index}`), length: 64 }
       host.pushKernelChanges(
         { type: 'link-changed', link },
         { type: 'address-added', address: held },

@@ -7,7 +7,7 @@ import {
   makeRecord,
   makeTombstone,
   type NodeFixture,
-  prefixOf,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -119,7 +119,9 @@ describe('routes to announced prefixes', () => {
     const host = cluster.startHost(self, { limits: { routes: 4 } })
     const extras = (count: number, seqno: number) => {
       const node = testNode(10)
-      const prefixes = Array.from({ length: count }, (_, at) => prefixOf(`10.50.${at}.0/24`))
+      const prefixes = Array.from({ length: count }, (_, at) =>
+        parsePrefixOrThrow(`10.50.${at}.0/24`),
+      )
       return node.signer(makeRecord(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
     }
     host.receive(extras(4, 1))

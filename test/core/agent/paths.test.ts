@@ -10,11 +10,18 @@ import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordUnlessTombstone } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
-import { addressOf, defaultPool, makeClaim, makeRecord, prefixOf, testNode } from '../fixtures.ts'
+import {
+  defaultPool,
+  makeClaim,
+  makeRecord,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+  testNode,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false }
-const behindRouter = { address: addressOf('10.9.0.1') }
+const behindRouter = { address: parseAddressOrThrow('10.9.0.1') }
 
 /** The conditions and options are those of the second host. */
 function pair(conditions: UnderlayConditions = {}, options: TestHostOptions = {}) {
@@ -27,7 +34,7 @@ function pair(conditions: UnderlayConditions = {}, options: TestHostOptions = {}
   cluster.advance(10_000)
   const container = ({ kernel, claims }: TestHost) => ({
     kernel,
-    address: address(4, prefixOf(claims[0] ?? '').first + 9n),
+    address: address(4, parsePrefixOrThrow(claims[0] ?? '').first + 9n),
   })
   const passes = () => canExchangePackets(container(a), container(b))
   /** Lets time pass, in which containers must reach each other throughout. */
@@ -113,10 +120,14 @@ describe('a path that works', () => {
 
   it('gets its share of the routine tests while others cannot start', () => {
     const cluster = new TestCluster()
-    const pools = [defaultPool, { prefix: prefixOf('fd00:10::/63'), subnetLength: 64 }]
+    const pools = [defaultPool, { prefix: parsePrefixOrThrow('fd00:10::/63'), subnetLength: 64 }]
     const hosts = [1, 2, 3, 4, 5].map((n) => {
       const host = cluster.addHost(testNode(n), { tunnel, pools, hasSeeds: n > 1 })
-      host.kernel.addAddress({ ifindex: 2, address: addressOf(`fd00:a::${n}`), length: 64 })
+      host.kernel.addAddress({
+        ifindex: 2,
+        address: parseAddressOrThrow(`fd00:a::${n}`),
+        length: 64,
+      })
       host.start()
       cluster.connectAll()
       cluster.advance(3_000)
@@ -442,7 +453,7 @@ describe('a path between a host that keeps the gateway of a lost subnet and its 
     cluster.advance(1_000)
     cluster.connect(a, b)
     cluster.advance(20_000)
-    assert.ok([a, b].every(({ kernel }) => kernel.hasAddress(addressOf('172.16.0.1'))))
+    assert.ok([a, b].every(({ kernel }) => kernel.hasAddress(parseAddressOrThrow('172.16.0.1'))))
     return { cluster, a, b, texts: () => [a, b].map(pathText) }
   }
 

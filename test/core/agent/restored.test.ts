@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
-import { poolOf, testNode } from '../fixtures.ts'
+import { makePool, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 function allocate(host: TestHost, id: string): number {
@@ -18,7 +18,7 @@ function allocate(host: TestHost, id: string): number {
 /** Returns a host whose containers have all five addresses, and a copy of its state from before they started. */
 function filled(): { cluster: TestCluster; host: TestHost; copy: StoredState } {
   const cluster = new TestCluster()
-  const host = cluster.startHost(testNode(1), { pools: [poolOf('172.16.0.0/24', 29)] })
+  const host = cluster.startHost(testNode(1), { pools: [makePool('172.16.0.0/24', 29)] })
   cluster.advance(3_000)
   const copy = host.stored
   for (const id of 'abcde') allocate(host, id)

@@ -4,11 +4,18 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { countExecutedBasicBlocks } from '../../steps.ts'
-import { addressOf, makeClaim, makeRecord, poolOf, prefixOf, testNode } from '../fixtures.ts'
+import {
+  makeClaim,
+  makePool,
+  makeRecord,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+  testNode,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const count = 4_095
-const pools = [poolOf('172.16.0.0/12', 24)]
+const pools = [makePool('172.16.0.0/12', 24)]
 
 /** Entries are not signed, because that would cost more than what is measured. Ids look like real ones. */
 function entryOf(index: number, seqno: number): SignedEntry {
@@ -18,7 +25,7 @@ function entryOf(index: number, seqno: number): SignedEntry {
   const body = makeRecord(testNode(1), {
     name: `node ${index}`,
     version: { incarnation: 1, seqno },
-    nextHops: [addressOf(`10.0.${1 + (index >> 8)}.${index & 255}`)],
+    nextHops: [parseAddressOrThrow(`10.0.${1 + (index >> 8)}.${index & 255}`)],
     pools,
     claims: [makeClaim(`172.${16 + (index >> 8)}.${index & 255}.0/24`)],
     draining: seqno % 2 === 0,
@@ -52,7 +59,7 @@ describe(`an agent among ${count} others`, () => {
   it('asks the kernel only about a new route and the subnet around it', () => {
     const before = host.effectsOfType('look-up-usage').length
     const entry = entryOf(7, 3)
-    const extras = [prefixOf('172.16.7.9/32')]
+    const extras = [parsePrefixOrThrow('172.16.7.9/32')]
     host.receive({ ...entry, body: { ...entry.body, extras } as NodeRecord })
     cluster.advance(2_000)
     const questions = host
@@ -82,7 +89,7 @@ describe(`an agent among ${count} others`, () => {
   })
 
   it('judges its routes in batches after a change of the host, and has not converged before the last', () => {
-    const held = { ifindex: 2, address: addressOf('10.0.16.254'), length: 16 }
+    const held = { ifindex: 2, address: parseAddressOrThrow('10.0.16.254'), length: 16 }
     host.kernel.addAddress(held)
     cluster.settle()
     assert.equal(host.problems('route-refused').length, 0)

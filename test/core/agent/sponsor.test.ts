@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
-import { prefixOf, testNode } from '../fixtures.ts'
+import { parsePrefixOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** A full mesh whose sponsorships have ended. */
@@ -84,7 +84,7 @@ describe('a newcomer', () => {
     for (const subnet of ['172.16.0.0/22', '10.9.0.0/22', '172.16.8.0/24']) {
       const { cluster: table, seed, join } = cluster(1)
       const newcomer = join()
-      const message = { type: 'welcome', subnets: [prefixOf(subnet)] } as const
+      const message = { type: 'welcome', subnets: [parsePrefixOrThrow(subnet)] } as const
       newcomer.push({ type: 'sync-received', peer: seed.node.id, message })
       table.connect(newcomer, seed)
       table.advance(100)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
-import { type NodeFixture, nodesInIdOrder, prefixOf } from '../fixtures.ts'
+import { type NodeFixture, nodesInIdOrder, parsePrefixOrThrow } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
@@ -44,7 +44,7 @@ for (const state of ['hung', 'full'] as const) {
     assert.equal(host.routes.length, 2)
     const announce = host.command({
       type: 'announce',
-      prefix: prefixOf('10.1.0.0/16'),
+      prefix: parsePrefixOrThrow('10.1.0.0/16'),
     })
     const allocate = host.command({ type: 'allocate', request: makeLeaseRequest('c1', {}) })
     other.command({ type: 'evict', node: a.name })
@@ -78,7 +78,7 @@ for (const state of ['hung', 'full'] as const) {
     cluster.advance(5_000)
     assert.equal(host.routes.length, 1)
     const published = host.effectsOfType('publish').length
-    const id = host.command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
+    const id = host.command({ type: 'announce', prefix: parsePrefixOrThrow('10.1.0.0/16') })
     cluster.advance(3_000)
     const reply = host.replies.get(id)
     assert.equal(reply?.ok === false && reply.code, 'unwritable')

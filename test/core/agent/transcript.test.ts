@@ -3,12 +3,12 @@
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
@@ -33,9 +33,9 @@ describe('the transcript', () => {
     const startedAt = cluster.now
     const host = cluster.addHost(a, { hasSeeds: true })
     host.kernel.putRoute({
-      prefix: prefixOf('172.16.200.0/22'),
+      prefix: parsePrefixOrThrow('172.16.200.0/22'),
       metric: 0,
-      target: { type: 'via', nextHop: addressOf('10.0.9.9'), ifindex: 2 },
+      target: { type: 'via', nextHop: parseAddressOrThrow('10.0.9.9'), ifindex: 2 },
       owned: true,
     })
     host.start()

@@ -9,21 +9,21 @@ import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import {
-  addressOf,
   defaultPool,
   makeClaim,
+  makePool,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  poolOf,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInIdOrder(1) as [NodeFixture]
 const far = testNode(300)
-const outer = addressOf('10.9.0.1')
+const outer = parseAddressOrThrow('10.9.0.1')
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false }
 const offer = { port: 4790, isUsedOnLan: false, hasGateway: true }
 const encap = `encap ip id 83 src ${a.nextHop.text} dst 10.9.0.1 ttl 64 dev starling-x src 172.16.0.1`
@@ -74,10 +74,10 @@ describe('a host behind a router', () => {
     const sources = host.agent.view().own.claims.map(({ prefix }) => prefix)
     assert.deepEqual(guardOf(host), {
       port: 4790,
-      senders: [{ address: outer, prefix: prefixOf('172.16.20.0/22') }],
+      senders: [{ address: outer, prefix: parsePrefixOrThrow('172.16.20.0/22') }],
       hosts: [outer],
       sources,
-      inside: outermostPrefixes([...sources, prefixOf('172.16.20.0/22')]),
+      inside: outermostPrefixes([...sources, parsePrefixOrThrow('172.16.20.0/22')]),
       gateways: sources.map(gatewayOf),
       device: 'starling-x',
       bridge: 'starling0',
@@ -103,9 +103,12 @@ describe('a host behind a router', () => {
   })
 
   it('without a subnet is reached if it announces a prefix, and nobody is asked', () => {
-    const { cluster, host } = apart(wordOf({ claims: [], extras: [prefixOf('192.168.7.0/24')] }), {
-      accept: [prefixOf('192.168.0.0/16')],
-    })
+    const { cluster, host } = apart(
+      wordOf({ claims: [], extras: [parsePrefixOrThrow('192.168.7.0/24')] }),
+      {
+        accept: [parsePrefixOrThrow('192.168.0.0/16')],
+      },
+    )
     assert.deepEqual(routes(host), [`192.168.7.0/24 ${encap}`])
     host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
     cluster.advance(5_000)
@@ -123,7 +126,7 @@ describe('a host behind a router', () => {
   })
 
   it('is reached by a host that gets no subnet', () => {
-    const pools = [poolOf('172.16.20.0/23', 24)]
+    const pools = [makePool('172.16.20.0/23', 24)]
     const cluster = new TestCluster()
     const host = cluster.startHost(a, { tunnel, pools })
     const rival = testNode(301)
@@ -190,7 +193,7 @@ describe('a host behind a router', () => {
       const host = cluster.startHost(a, { tunnel })
       cluster.advance(2_000)
       host.diskState = diskState
-      host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+      host.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
       host.kernel.removeLink('starling0')
       host.receive(wordOf())
       cluster.advance(5_000)
@@ -199,17 +202,17 @@ describe('a host behind a router', () => {
   }
 
   it('is reached from the new place after this host has moved', () => {
-    const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
+    const pools = [defaultPool, makePool('fd00:10::/40', 64)]
     const { cluster, host } = apart(
       wordOf({
         claims: [makeClaim('172.16.20.0/22'), makeClaim('fd00:10:1::/64')],
-        nextHops: [outer, addressOf('fe80::1')],
+        nextHops: [outer, parseAddressOrThrow('fe80::1')],
         pools,
       }),
       { pools },
     )
     cluster.advance(5_000)
-    host.kernel.setUplinkAddresses([{ address: addressOf('10.7.0.1'), length: 24 }])
+    host.kernel.setUplinkAddresses([{ address: parseAddressOrThrow('10.7.0.1'), length: 24 }])
     cluster.advance(5_000)
     for (const route of routes(host)) assert.match(route, /src 10\.7\.0\.1 dst 10\.9\.0\.1/)
     assert.equal(routes(host).length, 2)
@@ -236,7 +239,7 @@ describe('a host behind a router', () => {
   })
 
   it('cannot announce a prefix that contains its own outer address', () => {
-    const { cluster, host } = apart(wordOf({ extras: [prefixOf('10.9.0.0/24')] }))
+    const { cluster, host } = apart(wordOf({ extras: [parsePrefixOrThrow('10.9.0.0/24')] }))
     cluster.advance(5_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     assert.equal(host.problems('route-refused').length, 1)

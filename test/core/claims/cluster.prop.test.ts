@@ -19,19 +19,19 @@ import {
 } from '../admission/operator.ts'
 import { plainObjectArbitrary } from '../arbitraries.ts'
 import {
-  addressOf,
   makeClaim,
   makeCoreConfig,
   makeRecord,
   makeTombstone,
   type NodeFixture,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../fixtures.ts'
 
-const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(prefixOf)
-const extras = ['10.1.0.0/16', '10.1.2.0/24', '10.0.0.0/8', '172.16.4.0/24'].map(prefixOf)
-const addresses = ['172.16.0.9', '172.16.4.9'].map(addressOf)
+const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(parsePrefixOrThrow)
+const extras = ['10.1.0.0/16', '10.1.2.0/24', '10.0.0.0/8', '172.16.4.0/24'].map(parsePrefixOrThrow)
+const addresses = ['172.16.0.9', '172.16.4.9'].map(parseAddressOrThrow)
 const nodes = [1, 2, 3, 4, 5, 6].map(testNode)
 const tombstoneMs = 100
 
@@ -146,7 +146,7 @@ const record: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
       witnessed: witnessed ? [{ prefix: claimed, holder: witnessed.id }] : [],
       certificate: certificateFor(published.node, {
         serial: published.serial,
-        announce: [prefixOf('0.0.0.0/0')],
+        announce: [parsePrefixOrThrow('0.0.0.0/0')],
         pinned: published.isPinned ? [claimed] : [],
       }),
     }),
@@ -154,7 +154,7 @@ const record: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
 })
 
 const subnetOf = (address: string): Prefix =>
-  prefixOf(address.startsWith('172.16.0') ? '172.16.0.0/22' : '172.16.4.0/22')
+  parsePrefixOrThrow(address.startsWith('172.16.0') ? '172.16.0.0/22' : '172.16.4.0/22')
 
 const change = fc.oneof(
   { weight: 6, arbitrary: record.map((entry) => (to: Derived) => to.receive(entry)) },

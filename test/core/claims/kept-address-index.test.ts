@@ -6,13 +6,13 @@ import { AddressOwnerIndex } from '../../../src/core/claims/kept-address-index.t
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
 } from '../fixtures.ts'
 
 const [self, low, high, holder] = nodesInIdOrder(4) as [
@@ -21,9 +21,9 @@ const [self, low, high, holder] = nodesInIdOrder(4) as [
   NodeFixture,
   NodeFixture,
 ]
-const subnet = prefixOf('172.16.0.0/22')
-const kept = prefixOf('172.16.0.5/32')
-const list = (...texts: string[]) => packAddresses(subnet, texts.map(addressOf))
+const subnet = parsePrefixOrThrow('172.16.0.0/22')
+const kept = parsePrefixOrThrow('172.16.0.5/32')
+const list = (...texts: string[]) => packAddresses(subnet, texts.map(parseAddressOrThrow))
 
 const isOurs = (prefix: Prefix) => prefix.length === 22
 
@@ -59,7 +59,7 @@ describe('the node that keeps an address', () => {
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(holder, '172.16.0.5'))
     assert.equal(keepers.resolveOwner(kept, holder.id, low.id), undefined)
-    assert.equal(keepers.ownerChosenBy(addressOf('172.16.0.5'), holder.id), holder.id)
+    assert.equal(keepers.ownerChosenBy(parseAddressOrThrow('172.16.0.5'), holder.id), holder.id)
   })
 
   it('is named by nobody but the holder', () => {
@@ -107,17 +107,19 @@ describe('the node that keeps an address', () => {
     keepers.update(holder.id, published)
     keepers.update(holder.id, makeTombstone(published))
     assert.equal(keepers.resolveOwner(kept, undefined, self.id), high.id)
-    assert.equal(keepers.ownerChosenByDeparted(addressOf('172.16.0.5')), high.id)
+    assert.equal(keepers.ownerChosenByDeparted(parseAddressOrThrow('172.16.0.5')), high.id)
   })
 
   it('is nobody if the address is in no subnet of ours, or its node does not claim it', () => {
     const keepers = new AddressOwnerIndex(isOurs)
-    const wide = packAddresses(prefixOf('172.16.0.0/12'), [addressOf('172.16.0.5')])
+    const wide = packAddresses(parsePrefixOrThrow('172.16.0.0/12'), [
+      parseAddressOrThrow('172.16.0.5'),
+    ])
     keepers.update(low.id, makeRecord(low, { claims: [], kept: [wide] }))
     assert.equal(keepers.resolveOwner(kept, undefined, self.id), undefined)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, { ...awards(low, '172.16.0.5'), claims: [] })
-    assert.equal(keepers.ownerChosenBy(addressOf('172.16.0.5'), high.id), undefined)
+    assert.equal(keepers.ownerChosenBy(parseAddressOrThrow('172.16.0.5'), high.id), undefined)
   })
 
   it('depends on the entries alone, in any order', () => {

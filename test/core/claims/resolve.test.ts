@@ -8,7 +8,7 @@ import {
   type ClaimPrecedenceRule,
   type ClaimRankingRules,
   type ClaimWithOwner,
-  compareClaims,
+  compareClaimsByPrecedence,
   PrefixOwnership,
   type ResolvedClaim,
   resolveClaims,
@@ -17,7 +17,7 @@ import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { NodeId, SubnetClaim } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anyClaim, anyOverlappingSubnet } from '../arbitraries.ts'
-import { defaultPool, makeClaim, nodesInIdOrder, prefixOf } from '../fixtures.ts'
+import { defaultPool, makeClaim, nodesInIdOrder, parsePrefixOrThrow } from '../fixtures.ts'
 
 const nodes = nodesInIdOrder(8).map(({ id }) => id)
 const node = fc.constantFrom(...nodes)
@@ -120,7 +120,10 @@ describe('the order of precedence', () => {
         fc.record({ origin: node, claim: anyClaim }),
         fc.record({ origin: node, claim: anyClaim }),
         (a, b) => {
-          assert.equal(Math.sign(compareClaims(a, b)) + Math.sign(compareClaims(b, a)), 0)
+          assert.equal(
+            Math.sign(compareClaimsByPrecedence(a, b)) + Math.sign(compareClaimsByPrecedence(b, a)),
+            0,
+          )
         },
       ),
     )
@@ -183,7 +186,7 @@ describe('the order of precedence', () => {
     const lone = [{ origin: low, claim: makeClaim('172.16.0.0/22') }]
     const [standing] = resolveClaims(
       lone,
-      rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 9 }]),
+      rulesOf([{ prefix: parsePrefixOrThrow('172.16.0.0/22'), fence: 9 }]),
     )
     assert.equal(standing?.standing, 'winner')
   })
@@ -257,7 +260,7 @@ describe('the order of precedence', () => {
         { origin: low, claim: makeClaim('172.16.0.0/22', { used: true, confirmedAtMs: 1 }) },
         { origin: high, claim: makeClaim('172.16.0.0/22', { state: 'tentative', fence: 1 }) },
       ],
-      rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 1 }]),
+      rulesOf([{ prefix: parsePrefixOrThrow('172.16.0.0/22'), fence: 1 }]),
     )
     const fenced = standings.find(({ origin }) => origin === low)
     assert.deepEqual([fenced?.standing, fenced?.lostBy], ['fenced', 'fence'])
@@ -366,6 +369,6 @@ describe('ownership', () => {
         .map(({ origin }) => origin),
     )
     assert.deepEqual(ownership.tentativeLosersIn(defaultPool.prefix), [...losers].sort())
-    assert.deepEqual(ownership.tentativeLosersIn(prefixOf('10.0.0.0/8')), [])
+    assert.deepEqual(ownership.tentativeLosersIn(parsePrefixOrThrow('10.0.0.0/8')), [])
   }
 })

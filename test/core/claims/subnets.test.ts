@@ -6,7 +6,7 @@ import {
   buildTrieOfExcludedPrefixes,
   excludedFractionOfPool,
   exclusionsThatApplyToPool,
-  findFreeSubnet,
+  findNthFreeSubnet,
   poolUsage,
   positionAmongLosers,
   subnetsOverlappingHostNetworks,
@@ -20,9 +20,9 @@ import {
   prefix,
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
-import { defaultPool, nodesInIdOrder, poolOf, prefixOf } from '../fixtures.ts'
+import { defaultPool, makePool, nodesInIdOrder, parsePrefixOrThrow } from '../fixtures.ts'
 
-const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf))
+const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(parsePrefixOrThrow))
 
 function occupiedBy(taken: readonly Prefix[]) {
   const trie = buildTrieOfExcludedPrefixes(taken)
@@ -31,40 +31,46 @@ function occupiedBy(taken: readonly Prefix[]) {
 
 describe('the free subnet', () => {
   it('is the lowest one', () => {
-    assert.equal(findFreeSubnet(defaultPool, 0, occupied())?.text, '172.16.0.0/22')
+    assert.equal(findNthFreeSubnet(defaultPool, 0, occupied())?.text, '172.16.0.0/22')
     const taken = occupied('172.16.0.0/22', '172.16.4.0/22', '172.16.12.0/22')
-    assert.equal(findFreeSubnet(defaultPool, 0, taken)?.text, '172.16.8.0/22')
+    assert.equal(findNthFreeSubnet(defaultPool, 0, taken)?.text, '172.16.8.0/22')
   })
 
   it('of the k-th loser is the k-th', () => {
     const taken = occupied('172.16.0.0/22', '172.16.8.0/22')
-    assert.equal(findFreeSubnet(defaultPool, 1, taken)?.text, '172.16.12.0/22')
-    assert.equal(findFreeSubnet(defaultPool, 2, taken)?.text, '172.16.16.0/22')
+    assert.equal(findNthFreeSubnet(defaultPool, 1, taken)?.text, '172.16.12.0/22')
+    assert.equal(findNthFreeSubnet(defaultPool, 2, taken)?.text, '172.16.16.0/22')
   })
 
   it('comes after a holder that is broader than a subnet', () => {
-    assert.equal(findFreeSubnet(defaultPool, 0, occupied('172.16.0.0/16'))?.text, '172.17.0.0/22')
+    assert.equal(
+      findNthFreeSubnet(defaultPool, 0, occupied('172.16.0.0/16'))?.text,
+      '172.17.0.0/22',
+    )
   })
 
   it('does not share an address with a holder that is narrower than a subnet', () => {
-    assert.equal(findFreeSubnet(defaultPool, 0, occupied('172.16.3.5/32'))?.text, '172.16.4.0/22')
+    assert.equal(
+      findNthFreeSubnet(defaultPool, 0, occupied('172.16.3.5/32'))?.text,
+      '172.16.4.0/22',
+    )
   })
 
   it('does not exist in a full pool', () => {
-    const pool = poolOf('10.0.0.0/23', 24)
-    assert.equal(findFreeSubnet(pool, 0, occupied('10.0.0.0/24', '10.0.1.0/24')), undefined)
-    assert.equal(findFreeSubnet(pool, 0, occupied('10.0.0.0/8')), undefined)
-    assert.equal(findFreeSubnet(pool, 1, occupied('10.0.0.0/24')), undefined)
+    const pool = makePool('10.0.0.0/23', 24)
+    assert.equal(findNthFreeSubnet(pool, 0, occupied('10.0.0.0/24', '10.0.1.0/24')), undefined)
+    assert.equal(findNthFreeSubnet(pool, 0, occupied('10.0.0.0/8')), undefined)
+    assert.equal(findNthFreeSubnet(pool, 1, occupied('10.0.0.0/24')), undefined)
   })
 
   it('of a vast IPv6 pool is found without walking through it', () => {
-    const pool = poolOf('fd00::/8', 64)
-    assert.equal(findFreeSubnet(pool, 0, occupied('fd00::/9'))?.text, 'fd80::/64')
-    assert.equal(findFreeSubnet(pool, 0, occupied('fd00::/8')), undefined)
+    const pool = makePool('fd00::/8', 64)
+    assert.equal(findNthFreeSubnet(pool, 0, occupied('fd00::/9'))?.text, 'fd80::/64')
+    assert.equal(findNthFreeSubnet(pool, 0, occupied('fd00::/8')), undefined)
   })
 
   it('equals the result of a search through every subnet', () => {
-    const pool = poolOf('172.16.0.0/18', 22)
+    const pool = makePool('172.16.0.0/18', 22)
     const inside = fc
       .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 17, max: 26 }))
       .map(([index, length]) => prefix(4, pool.prefix.first + (BigInt(index) << 6n), length))
@@ -75,7 +81,7 @@ describe('the free subnet', () => {
           const subnet = subnetAt(pool, index)
           if (!taken.some((other) => overlaps(other, subnet))) free.push(subnet)
         }
-        assert.deepEqual(findFreeSubnet(pool, rank, occupiedBy(taken)), free[rank])
+        assert.deepEqual(findNthFreeSubnet(pool, rank, occupiedBy(taken)), free[rank])
       }),
       { numRuns: 300 },
     )
@@ -85,7 +91,7 @@ describe('the free subnet', () => {
     const losers = nodesInIdOrder(40).map(({ id }) => id)
     const taken = occupied('172.16.0.0/22', '172.16.12.0/22')
     const chosen = losers.map((self) =>
-      findFreeSubnet(defaultPool, positionAmongLosers(losers, self), taken),
+      findNthFreeSubnet(defaultPool, positionAmongLosers(losers, self), taken),
     )
     assert.equal(new Set(chosen.map((subnet) => subnet?.text)).size, losers.length)
   })
@@ -104,9 +110,11 @@ describe('the rank of a node', () => {
 
 describe('the list of networks that a host excludes', () => {
   const textsOf = (locals: readonly string[], pool: Pool = defaultPool, held: string[] = []) =>
-    subnetsOverlappingHostNetworks(pool, locals.map(prefixOf), held.map(prefixOf)).map(
-      ({ text }) => text,
-    )
+    subnetsOverlappingHostNetworks(
+      pool,
+      locals.map(parsePrefixOrThrow),
+      held.map(parsePrefixOrThrow),
+    ).map(({ text }) => text)
 
   it('is exactly 172.17.0.0/16 on a host with docker0', () => {
     assert.deepEqual(textsOf(['172.17.0.0/16', '172.17.0.1/32']), ['172.17.0.0/16'])
@@ -131,7 +139,7 @@ describe('the list of networks that a host excludes', () => {
   })
 
   it('is disjoint, ascending, of whole subnets, inside the pool, and covers every local network', () => {
-    const pool = poolOf('172.16.0.0/18', 22)
+    const pool = makePool('172.16.0.0/18', 22)
     const local = fc
       .tuple(fc.integer({ min: -64, max: 320 }), fc.integer({ min: 10, max: 32 }))
       .map(([index, length]) => prefix(4, pool.prefix.first + BigInt(index) * 64n, length))
@@ -173,7 +181,9 @@ describe('the list of networks that a host excludes', () => {
 
 describe('the exclusions of another host', () => {
   const texts = (...exclusions: string[]) =>
-    exclusionsThatApplyToPool(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
+    exclusionsThatApplyToPool(exclusions.map(parsePrefixOrThrow), defaultPool).map(
+      ({ text }) => text,
+    )
 
   it('count only inside the pool', () => {
     assert.deepEqual(texts('172.17.0.0/16', '10.0.0.0/8'), ['172.17.0.0/16'])
@@ -188,20 +198,20 @@ describe('the exclusions of another host', () => {
   })
 
   it('are compared to the exact address', () => {
-    const pool = poolOf('10.0.0.0/30', 32)
-    const addresses = ['10.0.0.0/32', '10.0.0.1/32', '10.0.0.2/32'].map(prefixOf)
+    const pool = makePool('10.0.0.0/30', 32)
+    const addresses = ['10.0.0.0/32', '10.0.0.1/32', '10.0.0.2/32'].map(parsePrefixOrThrow)
     assert.equal(excludedFractionOfPool(addresses.slice(0, 2), pool), 0.5)
     assert.equal(excludedFractionOfPool(addresses, pool), 0.75)
   })
 })
 
 describe('the use of a pool', () => {
-  const pool = poolOf('172.16.0.0/20', 22)
+  const pool = makePool('172.16.0.0/20', 22)
   const usage = (claims: string[], ...exclusions: string[][]) =>
     poolUsage(
       pool,
-      claims.map(prefixOf),
-      exclusions.map((each) => each.map(prefixOf)),
+      claims.map(parsePrefixOrThrow),
+      exclusions.map((each) => each.map(parsePrefixOrThrow)),
     )
 
   it('counts each subnet once: as claimed, as excluded by any host, or as free', () => {

@@ -11,10 +11,10 @@ import {
 } from '../../../src/core/records/record.ts'
 import {
   makeClaim,
+  makePool,
   makeRecord,
   makeTombstone,
-  poolOf,
-  prefixOf,
+  parsePrefixOrThrow,
   testClusterName,
   testNode,
 } from '../fixtures.ts'
@@ -50,7 +50,7 @@ describe('a record', () => {
   })
 
   it('may claim from its own pool', () => {
-    const pools = [poolOf('10.0.0.0/8', 20)]
+    const pools = [makePool('10.0.0.0/8', 20)]
     assert.equal(withClaims({ pools, claims: [makeClaim('10.16.0.0/20')] }), 'admitted')
   })
 
@@ -69,7 +69,7 @@ describe('a record', () => {
   it('has at most one claim of each family', () => {
     const claims = [makeClaim('172.16.0.0/22'), makeClaim('172.16.4.0/22')]
     assert.equal(withClaims({ claims }), 'reject: two-claims-of-a-pool')
-    const pools = [poolOf('172.16.0.0/12', 22), poolOf('fd00::/40', 64)]
+    const pools = [makePool('172.16.0.0/12', 22), makePool('fd00::/40', 64)]
     const both = [makeClaim('172.16.0.0/22'), makeClaim('fd00::/64')]
     assert.equal(withClaims({ pools, claims: both }), 'admitted')
   })
@@ -118,7 +118,7 @@ describe('an eviction', () => {
       makeClaim('fd00::/64', { state: 'tentative' }),
     ]
     const { fences, version } = makeTombstone(makeRecord(node, { claims }), author.id)
-    assert.deepEqual(fences, [{ prefix: prefixOf('172.16.4.0/22'), fence: 8 }])
+    assert.deepEqual(fences, [{ prefix: parsePrefixOrThrow('172.16.4.0/22'), fence: 8 }])
     assert.deepEqual(version, record.version)
   })
 

@@ -16,7 +16,7 @@ import {
   type SyncMessage,
   syncLimits,
 } from '../../../src/core/sync-message.ts'
-import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
+import { decodeSyncMessage, encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anySignedEntry } from '../arbitraries.ts'
 import { makeClaim, makeRecord, makeTombstone, testNode } from '../fixtures.ts'
@@ -50,8 +50,8 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
   }
   send(a, b, [buildDigestMessage(a)])
   for (let item = pending.shift(); item; item = pending.shift()) {
-    const packed = encodeMessage(item.message)
-    const decoded = decodeMessage(packed)
+    const packed = encodeSyncMessage(item.message)
+    const decoded = decodeSyncMessage(packed)
     assert.ok(decoded.ok, decoded.ok ? '' : `a message that does not decode: ${decoded.reason}`)
     exchange.messages.push(decoded.value)
     exchange.bytes.push(packed.length)

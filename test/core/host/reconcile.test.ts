@@ -18,20 +18,22 @@ import type {
   RouteTarget,
 } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, prefixOf } from '../fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../fixtures.ts'
 
 /** Few keys and few targets, so that wanted and existing routes often collide. */
 const key: fc.Arbitrary<RouteKey> = fc.record({
   prefix: fc
     .integer({ min: 0, max: 9 })
-    .map((index) => prefix(4, prefixOf('172.16.0.0/12').first + (BigInt(index) << 10n), 22)),
+    .map((index) =>
+      prefix(4, parsePrefixOrThrow('172.16.0.0/12').first + (BigInt(index) << 10n), 22),
+    ),
   metric: fc.constantFrom(0, 0, 100),
 })
 
 const ourTarget: fc.Arbitrary<RouteTarget> = fc.oneof(
   fc.record({
     type: fc.constant('via' as const),
-    nextHop: fc.constantFrom('10.0.1.1', '10.0.1.2').map(addressOf),
+    nextHop: fc.constantFrom('10.0.1.1', '10.0.1.2').map(parseAddressOrThrow),
     ifindex: fc.constantFrom(2, 3),
   }),
   fc.constant({ type: 'unreachable' as const }),
@@ -184,13 +186,16 @@ describe('the view of the kernel', () => {
         assert.deepEqual(linesOf(view.aliensOverlapping(asked)), linesOf(aliens))
         for (const route of routes) view.drop(route)
         assert.deepEqual([...view.allOwned()], [])
-        assert.deepEqual([...view.aliensOverlapping(prefixOf('0.0.0.0/0'))], [])
+        assert.deepEqual([...view.aliensOverlapping(parsePrefixOrThrow('0.0.0.0/0'))], [])
       }),
     )
   })
 
   it('distinguishes an owned and an alien route to one prefix', () => {
-    const at = { prefix: prefixOf('172.16.0.0/22'), target: { type: 'unreachable' as const } }
+    const at = {
+      prefix: parsePrefixOrThrow('172.16.0.0/22'),
+      target: { type: 'unreachable' as const },
+    }
     const view = FibView.fromRoutes([
       { ...at, metric: 0, owned: true },
       { ...at, metric: 5, owned: false },

@@ -5,14 +5,14 @@ import { describe, it } from 'node:test'
 import { type RoutePolicy, selectRoute } from '../../../src/core/host/rib.ts'
 import type { NodeRecord } from '../../../src/core/records/record.ts'
 import {
-  addressOf,
   defaultPool,
   makeClaim,
+  makePool,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  poolOf,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
 } from '../fixtures.ts'
 
 const [self, low, high] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
@@ -20,7 +20,7 @@ const [self, low, high] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFi
 const openPolicy: RoutePolicy = {
   self: self.id,
   pools: [defaultPool],
-  accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
+  accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(parsePrefixOrThrow),
   wouldDivertOwnTraffic: () => false,
   isInsideAlienRoute: () => false,
   isInConnectedNetwork: () => false,
@@ -44,13 +44,15 @@ interface Situation {
 
 function selected(text: string, situation: Situation) {
   const { claim, announcers, keeper, policy, record, held, within } = situation
-  const prefix = prefixOf(text)
+  const prefix = parsePrefixOrThrow(text)
   const holder = held && {
     origin: held.by.id,
     claim: makeClaim(held.prefix, { state: 'confirmed' as const }),
     standing: 'winner' as const,
   }
-  const broader = within ? [{ prefix: prefixOf(within.prefix), nodes: [within.by.id] }] : []
+  const broader = within
+    ? [{ prefix: parsePrefixOrThrow(within.prefix), nodes: [within.by.id] }]
+    : []
   return selectRoute(
     {
       prefix,
@@ -107,7 +109,7 @@ describe('the route to a subnet', () => {
   it('needs no entry in the accept list, but a pool of this node', () => {
     const claim = { of: low }
     assert.equal(outcome(subnet, { claim, policy: { accept: [] } }), `claim ${viaLow}`)
-    const pools = [poolOf('172.16.0.0/12', 20)]
+    const pools = [makePool('172.16.0.0/12', 20)]
     assert.equal(outcome(subnet, { claim, policy: { accept: [], pools } }), 'claim: other-pool')
     assert.equal(outcome(subnet, { claim, policy: { pools } }), `claim ${viaLow}`)
   })
@@ -136,7 +138,7 @@ describe('the route to a subnet', () => {
   it('is refused without a next hop of its family', () => {
     const claim = { of: low }
     assert.equal(outcome(subnet, { claim, record: { nextHops: [] } }), 'claim: no-next-hop')
-    const nextHops = [addressOf('fd00::1')]
+    const nextHops = [parseAddressOrThrow('fd00::1')]
     assert.equal(outcome(subnet, { claim, record: { nextHops } }), 'claim: no-next-hop')
   })
 })
@@ -160,7 +162,7 @@ describe('the route to an announced prefix', () => {
   })
 
   it('is refused if it is so broad that it covers the world, whatever the list says', () => {
-    const accept = ['0.0.0.0/0', '::/0'].map(prefixOf)
+    const accept = ['0.0.0.0/0', '::/0'].map(parsePrefixOrThrow)
     for (const text of ['0.0.0.0/0', '0.0.0.0/1', '10.0.0.0/7', '::/0', 'fc00::/7', 'fd00::/15']) {
       assert.equal(outcome(text, { announcers, policy: { accept } }), 'extra: accept-list', text)
     }
@@ -187,7 +189,7 @@ describe('the route to an announced prefix', () => {
   it('is accepted nowhere else in a pool, but may be broader than it', () => {
     assert.equal(outcome('172.20.0.0/16', { announcers }), 'extra: inside-pool')
     assert.equal(outcome('172.16.0.0/12', { announcers }), 'extra: inside-pool')
-    const accept = [prefixOf('172.0.0.0/8')]
+    const accept = [parsePrefixOrThrow('172.0.0.0/8')]
     assert.equal(outcome('172.0.0.0/8', { announcers, policy: { accept } }), `extra ${viaLow}`)
   })
 

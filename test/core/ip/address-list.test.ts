@@ -11,7 +11,7 @@ import {
 } from '../../../src/core/ip/address-list.ts'
 import { fc } from '../../seed.ts'
 import { anyPrefix } from '../arbitraries.ts'
-import { addressOf, prefixOf } from '../fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../fixtures.ts'
 
 const textsIn = (list: PackedAddressList): string[] =>
   [...addressesIn(list)].map(({ text }) => text)
@@ -40,7 +40,7 @@ describe('a list of addresses', () => {
   })
 
   it('has one encoding: other well-formed bytes stand for other addresses', () => {
-    const prefix = prefixOf('172.16.0.0/22')
+    const prefix = parsePrefixOrThrow('172.16.0.0/22')
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 12 }), (packed) => {
         const list = { prefix, packed }
@@ -52,14 +52,14 @@ describe('a list of addresses', () => {
   })
 
   it('costs one byte per address of a full subnet', () => {
-    const prefix = prefixOf('172.16.0.0/22')
+    const prefix = parsePrefixOrThrow('172.16.0.0/22')
     const all = Array.from({ length: 1_022 }, (_, at) => address(4, prefix.first + 1n + BigInt(at)))
     assert.equal(packAddresses(prefix, all).packed.length, 1_022)
   })
 
   it('ends before it is too long', () => {
-    const prefix = prefixOf('172.16.0.0/22')
-    const some = ['172.16.0.5', '172.16.2.0', '172.16.2.1'].map(addressOf)
+    const prefix = parsePrefixOrThrow('172.16.0.0/22')
+    const some = ['172.16.0.5', '172.16.2.0', '172.16.2.1'].map(parseAddressOrThrow)
     assert.deepEqual(textsIn(packAddresses(prefix, some, 3)), ['172.16.0.5', '172.16.2.0'])
   })
 
@@ -71,7 +71,7 @@ describe('a list of addresses', () => {
     ['a number without end', new Array(40).fill(0xff)],
   ] as const) {
     it(`is not well-formed with ${what}`, () => {
-      const list = { prefix: prefixOf('172.16.0.0/22'), packed: Uint8Array.from(bytes) }
+      const list = { prefix: parsePrefixOrThrow('172.16.0.0/22'), packed: Uint8Array.from(bytes) }
       assert.equal(isAddressListWellFormed(list), false)
     })
   }

@@ -6,7 +6,7 @@ import { describe, it } from 'node:test'
 import { IPv4, IPv6 } from 'ip-num'
 import {
   address,
-  addressBits,
+  addressBitLength,
   compareAddresses,
   type Family,
   isLinkLocal,
@@ -16,7 +16,7 @@ import {
 import { parseAddressFast } from '../../../src/core/ip/fast-parser.ts'
 import { fc } from '../../seed.ts'
 import { anyAddress, anyAddressOfFamily, anyFamily } from '../arbitraries.ts'
-import { addressOf } from '../fixtures.ts'
+import { parseAddressOrThrow } from '../fixtures.ts'
 
 const canonical: readonly [string, string][] = [
   // From RFC 5952, sections 4.1 to 4.3: examples of wrong spellings, with the right ones.
@@ -68,8 +68,8 @@ const refused: readonly string[] = [
 describe('an address', () => {
   for (const [written, printed] of canonical) {
     it(`is printed as ${printed} if ${written} was written`, () => {
-      assert.equal(addressOf(written).text, printed)
-      assert.deepEqual(addressOf(printed), addressOf(written))
+      assert.equal(parseAddressOrThrow(written).text, printed)
+      assert.deepEqual(parseAddressOrThrow(printed), parseAddressOrThrow(written))
     })
   }
 
@@ -148,7 +148,7 @@ describe('an address', () => {
       fc.property(
         anyFamily.chain((family: Family) => anyAddressOfFamily(family)),
         ({ family, value }) => {
-          assert.ok(value >> BigInt(addressBits(family)) === 0n)
+          assert.ok(value >> BigInt(addressBitLength(family)) === 0n)
           assert.equal(address(family, value).value, value)
         },
       ),
@@ -159,18 +159,18 @@ describe('an address', () => {
 describe('the kinds of addresses', () => {
   it('include link-local ones', () => {
     for (const text of ['fe80::1', 'febf::1', '169.254.0.1', '169.254.255.255']) {
-      assert.ok(isLinkLocal(addressOf(text)), text)
+      assert.ok(isLinkLocal(parseAddressOrThrow(text)), text)
     }
     for (const text of ['fec0::1', 'fe7f::1', '169.253.0.1', '170.254.0.1', '::a9fe:1']) {
-      assert.ok(!isLinkLocal(addressOf(text)), text)
+      assert.ok(!isLinkLocal(parseAddressOrThrow(text)), text)
     }
   })
 
   it('include those that lead nowhere', () => {
     for (const text of ['0.0.0.0', '127.0.0.1', '224.0.0.1', '255.255.255.255', '::', '::1']) {
-      assert.ok(isUnroutable(addressOf(text)), text)
+      assert.ok(isUnroutable(parseAddressOrThrow(text)), text)
     }
-    assert.ok(isUnroutable(addressOf('ff02::1')))
+    assert.ok(isUnroutable(parseAddressOrThrow('ff02::1')))
     for (const text of [
       '10.0.0.1',
       '126.0.0.1',
@@ -179,7 +179,7 @@ describe('the kinds of addresses', () => {
       '::2',
       'fe80::1',
     ]) {
-      assert.ok(!isUnroutable(addressOf(text)), text)
+      assert.ok(!isUnroutable(parseAddressOrThrow(text)), text)
     }
   })
 })

@@ -12,10 +12,10 @@ import {
   subnetIndex,
 } from '../../../src/core/ip/pool.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
-import { poolOf, prefixOf } from '../fixtures.ts'
+import { makePool, parsePrefixOrThrow } from '../fixtures.ts'
 
 describe('the pool 172.16.0.0/12 divided into /22', () => {
-  const pool = poolOf('172.16.0.0/12', 22)
+  const pool = makePool('172.16.0.0/12', 22)
 
   it('has 1024 correct subnets, each with its gateway', () => {
     assert.equal(subnetCount(pool), 1024n)
@@ -43,7 +43,7 @@ describe('the pool 172.16.0.0/12 divided into /22', () => {
 })
 
 describe('the pool 10.0.0.0/8 divided into /20', () => {
-  const pool = poolOf('10.0.0.0/8', 20)
+  const pool = makePool('10.0.0.0/8', 20)
 
   it('has 4096 correct subnets, each with its gateway', () => {
     assert.equal(subnetCount(pool), 4096n)
@@ -72,7 +72,10 @@ describe('a pool', () => {
   it('of any length from /8 to /30 is divided without gap or overlap', () => {
     for (let length = 8; length <= 30; length += 1) {
       for (let subnetLength = length; subnetLength <= 30; subnetLength += 1) {
-        const pool = { prefix: prefix(4, prefixOf('172.16.0.0/12').first, length), subnetLength }
+        const pool = {
+          prefix: prefix(4, parsePrefixOrThrow('172.16.0.0/12').first, length),
+          subnetLength,
+        }
         const count = subnetCount(pool)
         assert.equal(count, 2n ** BigInt(subnetLength - length))
         assert.equal(subnetAt(pool, 0n).first, pool.prefix.first)
@@ -89,7 +92,7 @@ describe('a pool', () => {
   })
 
   it('of IPv6 may have more subnets than a number can count', () => {
-    const pool = poolOf('fd00::/8', 64)
+    const pool = makePool('fd00::/8', 64)
     assert.equal(subnetCount(pool), 2n ** 56n)
     const last = subnetAt(pool, 2n ** 56n - 1n)
     assert.equal(last.text, 'fdff:ffff:ffff:ffff::/64')
@@ -100,7 +103,7 @@ describe('a pool', () => {
   })
 
   it('of IPv6 has the same subnets in ip-num', () => {
-    const pool = poolOf('fd00:10::/56', 64)
+    const pool = makePool('fd00:10::/56', 64)
     const divided = IPv6CidrRange.fromCidr('fd00:10::/56').splitInto(
       IPv6CidrRange.fromCidr('::/64').cidrPrefix,
     )
@@ -113,10 +116,10 @@ describe('a pool', () => {
   })
 
   it('distinguishes its subnets from other prefixes', () => {
-    const pool = poolOf('172.16.0.0/12', 22)
-    assert.ok(isSubnetOfPool(pool, prefixOf('172.31.252.0/22')))
+    const pool = makePool('172.16.0.0/12', 22)
+    assert.ok(isSubnetOfPool(pool, parsePrefixOrThrow('172.31.252.0/22')))
     for (const other of ['172.32.0.0/22', '172.16.0.0/23', '172.16.0.0/12', 'fd00::/22']) {
-      assert.ok(!isSubnetOfPool(pool, prefixOf(other)), other)
+      assert.ok(!isSubnetOfPool(pool, parsePrefixOrThrow(other)), other)
     }
   })
 })

@@ -6,7 +6,7 @@ import { comparePrefixes, contains, overlaps, type Prefix } from '../../../src/c
 import { PrefixTrie } from '../../../src/core/ip/prefix-trie.ts'
 import { fc } from '../../seed.ts'
 import { anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
-import { prefixOf } from '../fixtures.ts'
+import { parsePrefixOrThrow } from '../fixtures.ts'
 
 const key = fc.oneof(
   { weight: 4, arbitrary: anyOverlappingPrefix },
@@ -84,16 +84,16 @@ describe('a prefix trie', () => {
         for (const at of keys) trie.set(at, 1)
         for (const at of keys) trie.delete(at)
         assert.deepEqual([...trie.values()], [])
-        assert.ok(!trie.overlaps(prefixOf('0.0.0.0/0')))
-        assert.ok(!trie.overlaps(prefixOf('::/0')))
+        assert.ok(!trie.overlaps(parsePrefixOrThrow('0.0.0.0/0')))
+        assert.ok(!trie.overlaps(parsePrefixOrThrow('::/0')))
       }),
     )
   })
 
   it('lists IPv4 before IPv6, whichever came first', () => {
     const trie = new PrefixTrie<string>()
-    trie.set(prefixOf('fd00::/64'), 'six')
-    trie.set(prefixOf('10.0.0.0/8'), 'four')
+    trie.set(parsePrefixOrThrow('fd00::/64'), 'six')
+    trie.set(parsePrefixOrThrow('10.0.0.0/8'), 'four')
     assert.deepEqual([...trie.values()], ['four', 'six'])
   })
 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { IPv4CidrRange, IPv6CidrRange } from 'ip-num'
-import { address, addressBits } from '../../../src/core/ip/address.ts'
+import { address, addressBitLength } from '../../../src/core/ip/address.ts'
 import {
   comparePrefixes,
   contains,
@@ -16,7 +16,7 @@ import {
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
 import { anyAddress, anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
-import { prefixOf } from '../fixtures.ts'
+import { parsePrefixOrThrow } from '../fixtures.ts'
 
 const refused: readonly string[] = [
   '10.1.2.3/24',
@@ -41,9 +41,9 @@ describe('a prefix', () => {
   }
 
   it('has only one spelling', () => {
-    assert.equal(prefixOf('FD00:0:0:0::/64').text, 'fd00::/64')
-    assert.equal(prefixOf('0.0.0.0/0').text, '0.0.0.0/0')
-    assert.equal(prefixOf('::/0').text, '::/0')
+    assert.equal(parsePrefixOrThrow('FD00:0:0:0::/64').text, 'fd00::/64')
+    assert.equal(parsePrefixOrThrow('0.0.0.0/0').text, '0.0.0.0/0')
+    assert.equal(parsePrefixOrThrow('::/0').text, '::/0')
   })
 
   it('of an interface keeps the address beside it', () => {
@@ -66,7 +66,7 @@ describe('a prefix', () => {
         const oracle = family === 4 ? IPv4CidrRange.fromCidr(text) : IPv6CidrRange.fromCidr(text)
         assert.equal(oracle.getFirst().getValue(), first)
         assert.equal(oracle.getLast().getValue(), last)
-        assert.equal(oracle.getSize(), 1n << BigInt(addressBits(family) - length))
+        assert.equal(oracle.getSize(), 1n << BigInt(addressBitLength(family) - length))
       }),
       { numRuns: 300 },
     )
@@ -75,7 +75,7 @@ describe('a prefix', () => {
   it('clears the host bits of any address', () => {
     fc.assert(
       fc.property(anyAddress, fc.nat(), (inside, seed) => {
-        const length = seed % (addressBits(inside.family) + 1)
+        const length = seed % (addressBitLength(inside.family) + 1)
         const made = prefix(inside.family, inside.value, length)
         assert.ok(containsAddress(made, inside))
         assert.deepEqual(prefix(inside.family, made.last, length), made)
@@ -113,7 +113,7 @@ describe('a prefix', () => {
         const host = singleAddressPrefix(only)
         assert.equal(host.first, only.value)
         assert.equal(host.last, only.value)
-        assert.equal(host.text, `${only.text}/${addressBits(only.family)}`)
+        assert.equal(host.text, `${only.text}/${addressBitLength(only.family)}`)
       }),
     )
   })

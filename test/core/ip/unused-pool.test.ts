@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { widenPoolByOneBit } from '../../../src/core/ip/unused-pool.ts'
-import { prefixOf } from '../fixtures.ts'
+import { parsePrefixOrThrow } from '../fixtures.ts'
 
 test('a wider pool has twice the size, and no public addresses', () => {
   for (const [pool, wider] of [
@@ -14,5 +14,5 @@ test('a wider pool has twice the size, and no public addresses', () => {
     ['10.0.0.0/8', undefined],
     ['fd00::/16', undefined],
   ] as const)
-    assert.equal(widenPoolByOneBit(prefixOf(pool))?.text, wider, pool)
+    assert.equal(widenPoolByOneBit(parsePrefixOrThrow(pool))?.text, wider, pool)
 })

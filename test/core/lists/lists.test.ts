@@ -7,7 +7,7 @@ import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordUnlessTombstone } from '../../../src/core/records/record.ts'
-import { encodeMessage } from '../../../src/wire/codec.ts'
+import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'
 import { readStoredListLines } from './stored-lines.ts'
@@ -98,7 +98,7 @@ function bytesOfOneMore(count: number): number {
   return a.effects.slice(from).reduce((sum, effect) => {
     if (effect.type === 'publish') return sum + effect.entry.envelope.length
     const isOfPages = effect.type === 'send' && effect.message.type === 'pages'
-    return isOfPages ? sum + encodeMessage(effect.message).length : sum
+    return isOfPages ? sum + encodeSyncMessage(effect.message).length : sum
   }, 0)
 }
 
@@ -237,7 +237,7 @@ describe('a list', () => {
     for (let round = 0; round < 100; round += 1)
       set(cluster, a, linesFrom(round * 4_000, 4_000), 200)
     const pages = a.effectsOfType('send').filter(({ message }) => message.type === 'pages')
-    const bytes = pages.reduce((sum, { message }) => sum + encodeMessage(message).length, 0)
+    const bytes = pages.reduce((sum, { message }) => sum + encodeSyncMessage(message).length, 0)
     assert.ok(bytes < 12 * 2 ** 20, `${bytes} of 28 MB`)
     cluster.advance(5_000)
     assert.deepEqual(known(b, a), linesFrom(99 * 4_000, 4_000).sort())

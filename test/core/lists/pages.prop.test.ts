@@ -9,14 +9,14 @@ import {
   applyLineDiff,
   containerListLimits,
   diffPagedLists,
-  emptyList,
+  emptyPagedList,
   keyOfLine,
   replaceAllLinesOfList,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
 import { InvertedIndex } from '../../../src/core/lists/word-index.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { hashText } from '../../../src/wire/lists.ts'
+import { truncatedSha256 } from '../../../src/wire/lists.ts'
 import { fc } from '../../seed.ts'
 
 const words = ['db', 'web', 'größe', 'cache']
@@ -24,10 +24,11 @@ const line = fc
   .tuple(fc.nat(200), fc.subarray(words))
   .map(([key, some]) => [`k${key}`, ...some].join(' '))
 const lines = fc.uniqueArray(line, { selector: keyOfLine, maxLength: 150, size: 'max' })
-const listOf = (all: readonly string[]) => replaceAllLinesOfList(emptyList, all, hashText)
+const listOf = (all: readonly string[]) =>
+  replaceAllLinesOfList(emptyPagedList, all, truncatedSha256)
 const ownList = () =>
-  new PublishedContainerList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
-    hash: hashText,
+  new PublishedContainerList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyPagedList, {
+    hash: truncatedSha256,
     changed: () => undefined,
   })
 
@@ -37,7 +38,7 @@ it('a list has the same root however it came about, and other lines give another
       const before = listOf(first)
       const after = listOf(second.toReversed())
       assert.deepEqual(allLinesOfList(after).sort(), second.toSorted())
-      assert.deepEqual(applyLineDiff(before, diffPagedLists(before, after), hashText), after)
+      assert.deepEqual(applyLineDiff(before, diffPagedLists(before, after), truncatedSha256), after)
       assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
     }),
   )
@@ -47,7 +48,7 @@ it('the change in a record turns the previous list into the present one', () => 
   fc.assert(
     fc.property(fc.array(fc.tuple(lines, fc.nat(1_500))), (versions) => {
       const own = ownList()
-      let replica = emptyList
+      let replica = emptyPagedList
       let now = 0
       for (const [all, pauseMs] of versions) {
         now += pauseMs
@@ -56,7 +57,7 @@ it('the change in a record turns the previous list into the present one', () => 
         replica = applyLineDiff(
           replica,
           { added: splitPageIntoLines(added), removed: splitPageIntoLines(removed) },
-          hashText,
+          truncatedSha256,
         )
         assert.deepEqual(replica, listOf(all))
         assert.equal(root, replica.root)

@@ -8,10 +8,10 @@ import {
 } from '../../../src/core/paths/candidates.ts'
 import type { UnderlayInfo } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, testNode } from '../fixtures.ts'
+import { parseAddressOrThrow, testNode } from '../fixtures.ts'
 
 const tunnel = { port: 4790, isUsedOnLan: false, hasGateway: true }
-const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))
+const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(parseAddressOrThrow))
 
 const host = (n: number): fc.Arbitrary<UnderlayInfo> =>
   fc.record({
@@ -60,8 +60,8 @@ const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
     )
     .map(([last, site, relays]) => ({
       origin: testNode(n).id,
-      nextHops: [addressOf(`192.168.1.${last}`)],
-      nat: { outside: addressOf(`203.0.113.${site}`), site },
+      nextHops: [parseAddressOrThrow(`192.168.1.${last}`)],
+      nat: { outside: parseAddressOrThrow(`203.0.113.${site}`), site },
       wireguard: {
         port: 7873,
         publicKey: '',

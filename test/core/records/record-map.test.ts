@@ -14,7 +14,7 @@ import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
 import { countExecutedBasicBlocks } from '../../steps.ts'
 import { anyOverlappingSubnet, anySignedEntry } from '../arbitraries.ts'
-import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
+import { makeClaim, makeRecord, makeTombstone, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
@@ -207,7 +207,7 @@ describe('a tombstone', () => {
     set.removeExpiredTombstones(1_500)
     assert.deepEqual([set.size, set.tombstoneCount, set.fenceCount], [0, 0, 1])
     assert.equal(set.nextExpiry(), never)
-    assert.equal(set.fenceOf(prefixOf('172.16.4.0/22')), 1)
+    assert.equal(set.fenceOf(parsePrefixOrThrow('172.16.4.0/22')), 1)
   })
 
   it('is kept no longer than this node keeps its own', () => {
@@ -316,7 +316,7 @@ describe('a set of the maximum size', () => {
     }
     assert.deepEqual([set.tombstoneCount, set.fenceCount], [2, 1])
     assert.equal(set.get(testNode(1).id), undefined)
-    assert.equal(set.fenceOf(prefixOf('172.16.0.0/22')), 3)
+    assert.equal(set.fenceOf(parsePrefixOrThrow('172.16.0.0/22')), 3)
     assert.deepEqual(
       set.root,
       setOf([ended(2, '172.16.0.0/22', 1), ended(3, '172.16.0.0/22', 2)]).root,
@@ -332,12 +332,12 @@ describe('a set of the maximum size', () => {
     ] as const) {
       set.merge(carried(ended(number, prefix), 0), 0)
     }
-    assert.deepEqual([set.fenceCount, set.fenceOf(prefixOf('11.0.0.0/8'))], [2, 0])
+    assert.deepEqual([set.fenceCount, set.fenceOf(parsePrefixOrThrow('11.0.0.0/8'))], [2, 0])
     set.merge(carried(ended(4, '172.16.4.0/22'), 0), 0)
     assert.equal(set.fenceCount, 2)
-    assert.equal(set.fenceOf(prefixOf('172.16.0.0/22')), 1)
-    assert.equal(set.fenceOf(prefixOf('172.16.4.0/22')), 1)
-    assert.equal(set.fenceOf(prefixOf('10.0.0.0/8')), 0)
+    assert.equal(set.fenceOf(parsePrefixOrThrow('172.16.0.0/22')), 1)
+    assert.equal(set.fenceOf(parsePrefixOrThrow('172.16.4.0/22')), 1)
+    assert.equal(set.fenceOf(parsePrefixOrThrow('10.0.0.0/8')), 0)
     set.merge(carried(ended(5, '172.16.8.0/22'), 0), 0)
     assert.equal(set.fenceCount, 2)
   })

@@ -1,6 +1,6 @@
 /** Fuzzes the decoder of the plugin's calls. */
 
-import { parseCall } from '../../../src/features/cni/wire/call.ts'
+import { parseRawCniCall } from '../../../src/features/cni/wire/call.ts'
 import { parseRequest } from '../../../src/features/cni/wire/request.ts'
 import { fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
@@ -24,7 +24,7 @@ fuzz({
       random.next() < 0.5
         ? encodeCniCall(command, config)
         : mutateBytes(encodeCniCall(command, netconf), random)
-    const call = parseCall(body)
+    const call = parseRawCniCall(body)
     if (call) parseRequest(call)
   },
 })

@@ -24,7 +24,7 @@ import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
-import { makeCoreConfig, prefixOf, testNode } from '../../core/fixtures.ts'
+import { makeCoreConfig, parsePrefixOrThrow, testNode } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { type EnvOverrides, encodeCniCall } from './wire/calls.ts'
 
@@ -183,7 +183,7 @@ export class CniListenerFixture {
   #createIpam(): Ipam {
     const ipam = new Ipam(this.#context, this.leaseLoadError ?? this.leaseTable.snapshot())
     ipam.start()
-    ipam.allocator.setActiveSubnets(subnets.map(prefixOf))
+    ipam.allocator.setActiveSubnets(subnets.map(parsePrefixOrThrow))
     return ipam
   }
 
@@ -214,12 +214,12 @@ export const encodeTimestampedCniCall = (
   env: EnvOverrides = {},
 ): Buffer =>
   encodeCniCall(command, config, {
-    STARLING_UPTIME_MS: uptimeMs(),
+    STARLING_UPTIME_MS: uptimeMsAsString(),
     STARLING_BOOT_ID: hostBootId,
     ...env,
   })
 
-export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
+export const uptimeMsAsString = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
 
 export interface CniListenerResponse {
   readonly exitCode: number

@@ -10,7 +10,7 @@ import {
   encodeTimestampedCniCall,
   FakePluginClient,
   until,
-  uptimeMs,
+  uptimeMsAsString,
 } from './listener-fixture.ts'
 import { makeNetworkConfig } from './wire/calls.ts'
 
@@ -230,7 +230,9 @@ describe('a DEL', () => {
     await fixture.callAndAcknowledge('ADD')
     const late = new FakePluginClient(connect(fixture.socket))
     await late.send(
-      encodeTimestampedCniCall('DEL', makeNetworkConfig(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
+      encodeTimestampedCniCall('DEL', makeNetworkConfig(), {
+        STARLING_UPTIME_MS: uptimeMsAsString(5_000),
+      }),
     )
     await late.dropConnection()
     await fixture.callAndAcknowledge('STATUS')
@@ -249,7 +251,7 @@ describe('a DEL', () => {
 describe('a DEL that no agent answered', () => {
   const kept = (ago: number, reported: Record<string, string> = {}) =>
     encodeTimestampedCniCall('DEL', makeNetworkConfig(), {
-      STARLING_UPTIME_MS: uptimeMs(ago),
+      STARLING_UPTIME_MS: uptimeMsAsString(ago),
       ...reported,
     })
 
@@ -427,7 +429,7 @@ describe('CHECK, STATUS and GC', () => {
       CNI_CONTAINERID: 'd',
     })
     const ids = () => fixture.leases.map(({ attachment }) => attachment.id).sort()
-    const later = { STARLING_UPTIME_MS: uptimeMs(-1_000) }
+    const later = { STARLING_UPTIME_MS: uptimeMsAsString(-1_000) }
     await fixture.callAndAcknowledge('GC', makeNetworkConfig(), later)
     assert.deepEqual(ids(), ['a', 'b', 'c', 'd'], 'nothing is said')
     const valid = [{ containerID: 'a', ifname: 'eth0' }]
@@ -467,7 +469,7 @@ describe('CHECK, STATUS and GC', () => {
       CNI_CONTAINERID: 'making',
     })
     await making.waitForResponse()
-    const later = { STARLING_UPTIME_MS: uptimeMs(-1_000) }
+    const later = { STARLING_UPTIME_MS: uptimeMsAsString(-1_000) }
     await fixture.callAndAcknowledge(
       'GC',
       makeNetworkConfig({ 'cni.dev/valid-attachments': [] }),

@@ -13,7 +13,7 @@ import {
 } from '../../../src/features/discovery/packet.ts'
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { addressOf } from '../../core/fixtures.ts'
+import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { FakeMulticastLan, stubFindMulticastLink } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }
@@ -276,15 +276,21 @@ describe('an uplink', () => {
       eth2: [held('IPv6', 'fe80::1', 64), held('IPv6', 'fd00::1', 64), held('IPv6', 'fd00::2', 64)],
       br0: [],
     }
-    const v4 = findMulticastLink('eth0', [addressOf('10.0.1.1')], interfaces)
+    const v4 = findMulticastLink('eth0', [parseAddressOrThrow('10.0.1.1')], interfaces)
     assert.equal(v4?.interface, '10.0.1.1')
     assert.ok(v4 && isOnLink(v4, '192.168.1.9') && isOnLink(v4, '10.0.1.9'))
     assert.ok(!isOnLink(v4, '10.0.2.9') && !isOnLink(v4, 'fe80::9%eth1'))
     const v6 = findMulticastLink('eth1', [], interfaces)
     assert.equal(v6?.interface, '::%eth1')
     assert.equal(v6?.source, undefined)
-    assert.equal(findMulticastLink('eth1', [addressOf('fe80::1')], interfaces)?.source, undefined)
-    assert.equal(findMulticastLink('eth2', [addressOf('fd00::2')], interfaces)?.source, 'fd00::2')
+    assert.equal(
+      findMulticastLink('eth1', [parseAddressOrThrow('fe80::1')], interfaces)?.source,
+      undefined,
+    )
+    assert.equal(
+      findMulticastLink('eth2', [parseAddressOrThrow('fd00::2')], interfaces)?.source,
+      'fd00::2',
+    )
     assert.equal(findMulticastLink('eth2', [], interfaces)?.source, 'fd00::1')
     assert.ok(v6 && isOnLink(v6, 'fe80::9%eth1') && !isOnLink(v6, 'fe80::9%br0'))
     assert.equal(findMulticastLink('br0', [], interfaces), undefined)

@@ -1,10 +1,10 @@
 /** Simulates multicast on a LAN: each socket receives what any other socket sends to the multicast group. */
 
 import type { MulticastLink } from '../../../src/features/discovery/link.ts'
-import type { openSocket } from '../../../src/features/discovery/socket.ts'
-import { prefixOf } from '../../core/fixtures.ts'
+import type { openMulticastSocket } from '../../../src/features/discovery/socket.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 
-type Listener = Parameters<typeof openSocket>[1]
+type Listener = Parameters<typeof openMulticastSocket>[1]
 
 export class FakeMulticastLan {
   readonly #sockets = new Map<Listener, string>()
@@ -13,8 +13,8 @@ export class FakeMulticastLan {
   /** If set, opening a socket fails with this reason. */
   socketError: string | undefined
 
-  /** Returns an `openSocket` function for the host with this address. */
-  socketOpenerFor = (address: string): typeof openSocket => {
+  /** Returns an `openMulticastSocket` function for the host with this address. */
+  socketOpenerFor = (address: string): typeof openMulticastSocket => {
     return (_place, listener) => {
       const error = this.socketError
       if (error !== undefined) queueMicrotask(() => listener.onError(error))
@@ -46,5 +46,5 @@ export const stubFindMulticastLink =
     link,
     family: 4,
     interface: address,
-    networks: [prefixOf('10.0.1.0/24')],
+    networks: [parsePrefixOrThrow('10.0.1.0/24')],
   })

@@ -10,7 +10,7 @@ import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
-import { prefixOf } from '../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
 type Answer = readonly [status: number, body: object]
@@ -33,7 +33,7 @@ async function workloadFrom(
   answers: { container?: Answer[]; image: Answer[] },
 ): Promise<Workload | undefined> {
   const engine = await startFakeDockerEngine()
-  const agentControl = new FakeAgentControl(prefixOf('172.16.8.0/22'))
+  const agentControl = new FakeAgentControl(parsePrefixOrThrow('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await agentControl.command({
     type: 'allocate',

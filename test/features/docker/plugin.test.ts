@@ -14,7 +14,7 @@ import { address } from '../../../src/core/ip/address.ts'
 import { serveDockerIpamPlugin } from '../../../src/features/docker/listener.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
-import { prefixOf, realClock } from '../../cli/fake-agent.ts'
+import { parsePrefixOrThrow, realClock } from '../../cli/fake-agent.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docker-'))
@@ -37,7 +37,7 @@ const silent = new Set<string>()
 beforeEach(() => {
   sockets += 1
   socket = join(directory, `${sockets}`, 'plugins', 'starling.sock')
-  agentControl = new FakeAgentControl(prefixOf(pool), prefixOf(pool6))
+  agentControl = new FakeAgentControl(parsePrefixOrThrow(pool), parsePrefixOrThrow(pool6))
   reports.length = 0
   silent.clear()
 })
@@ -217,11 +217,11 @@ describe('the driver', () => {
 
   test('never releases an address from another door', async () => {
     const attachment = { door: 'cni', network: 'pods', id: 'c1', ifname: 'eth0' } as const
-    const held = address(4, prefixOf(pool).first + 5n)
+    const held = address(4, parsePrefixOrThrow(pool).first + 5n)
     agentControl.leases.set(held.text, {
       attachment,
       address: held,
-      subnet: prefixOf(pool),
+      subnet: parsePrefixOrThrow(pool),
       name: '',
       sinceMs: 0,
       witness: { bootId: '', path: '', inode: '' },
@@ -242,7 +242,7 @@ describe('the driver', () => {
   })
 
   test('keeps no address from a subnet that was lost during the request', async () => {
-    const lost = prefixOf('172.16.12.0/22')
+    const lost = parsePrefixOrThrow('172.16.12.0/22')
     const { subnets } = agentControl
     agentControl.subnets = [...subnets, lost]
     const asked = { PoolID: lost.text, Options: macOption(mac) }
@@ -393,7 +393,7 @@ describe('the door', () => {
     agentControl.subnets = []
     await open()
     const asked = done('RequestPool', { Pool: pool })
-    agentControl.subnets = [prefixOf(pool)]
+    agentControl.subnets = [parsePrefixOrThrow(pool)]
     assert.equal((await asked).Pool, pool)
   })
 

@@ -5,13 +5,13 @@ import { test } from 'node:test'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
 import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
 import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
-import { prefixOf } from '../../cli/fake-agent.ts'
+import { parsePrefixOrThrow } from '../../cli/fake-agent.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
-  const agentControl = new FakeAgentControl(prefixOf(subnet))
+  const agentControl = new FakeAgentControl(parsePrefixOrThrow(subnet))
   const grant = async (id: string, source: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
     const attachment = { door: source, network: subnet, id, ifname: '' }
     await agentControl.command({

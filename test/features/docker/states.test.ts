@@ -10,7 +10,7 @@ import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
-import { prefixOf } from '../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../core/fixtures.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
 const sighup = 1
@@ -21,7 +21,7 @@ const sigterm = 15
 async function running(t: TestContext, config: object = {}, State: object = {}) {
   const fake = await startFakeDockerEngine()
   t.after(fake.stop)
-  const agentControl = new FakeAgentControl(prefixOf('172.16.8.0/22'))
+  const agentControl = new FakeAgentControl(parsePrefixOrThrow('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await agentControl.command({
     type: 'allocate',

@@ -11,7 +11,7 @@ import type { TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { Status } from 'kubernetes-types/meta/v1.d.ts'
-import { loopbackCertificate } from '../../../simulations/lab/certificate.ts'
+import { createLoopbackTlsCertificate } from '../../../simulations/lab/certificate.ts'
 import { KubernetesClient } from '../../../src/features/kubernetes/api-server.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'
@@ -22,7 +22,7 @@ interface ResourceSnapshot {
   readonly items: readonly Node[]
 }
 
-const certificate = loopbackCertificate()
+const certificate = createLoopbackTlsCertificate()
 
 export const expiredStatus: Status = { code: 410, message: 'too old resource version' }
 const versionTooLargeStatus: Status = {
@@ -31,7 +31,7 @@ const versionTooLargeStatus: Status = {
   details: { causes: [{ reason: 'ResourceVersionTooLarge' }], retryAfterSeconds: 1 },
 }
 
-export const errorResponse =
+export const answerWithHttpError =
   (status: Status, headers = {}): Responder =>
   (response) =>
     response.writeHead(status.code ?? 500, headers).end(JSON.stringify(status))
@@ -142,7 +142,7 @@ export class FakeKubernetesApi {
     const answer =
       headers.authorization === 'Bearer secret'
         ? this.responseOverrides[verb]
-        : errorResponse({ code: 401 })
+        : answerWithHttpError({ code: 401 })
     if (answer) answer(response)
     else if (verb === 'patch') response.end('{}')
     else if (verb === 'watch') this.#serveWatch(Number(version), response)
@@ -167,7 +167,7 @@ export class FakeKubernetesApi {
     const wanted = query.get('resourceVersion')
     const { version, items } = wanted === null ? this.etcd : (this.staleCache ?? this.etcd)
     if (Number(wanted) > version) {
-      errorResponse(versionTooLargeStatus)(response)
+      answerWithHttpError(versionTooLargeStatus)(response)
       return
     }
     const from = Number(query.get('continue'))

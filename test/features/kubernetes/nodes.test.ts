@@ -5,12 +5,12 @@ import { describe, it, type TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Pod } from 'kubernetes-types/core/v1.d.ts'
 import { until } from '../../../simulations/lab/poll.ts'
-import { KubernetesNodes } from '../../../src/features/kubernetes/nodes.ts'
+import { KubernetesNodeTracker } from '../../../src/features/kubernetes/nodes.ts'
 import { Reflector } from '../../../src/features/kubernetes/reflector.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import {
   answerWithErrorEvent,
-  errorResponse,
+  answerWithHttpError,
   expiredStatus,
   FakeKubernetesApi,
 } from './fake-api.ts'
@@ -28,7 +28,7 @@ async function setUp(t: TestContext, rng = () => 0) {
   for (const name of ['a', 'b']) api.put(name, { status })
   const clock = new ManualClock()
   const seen = { problem: '', changes: 0 }
-  const nodes = new KubernetesNodes(api.client, {
+  const nodes = new KubernetesNodeTracker(api.client, {
     clock,
     rng,
     reportProblem: ({ reason }) => {
@@ -122,7 +122,7 @@ describe('following Nodes', () => {
   it('follows any kind, by namespace and name', async (t) => {
     const api = await FakeKubernetesApi.start(t)
     for (const namespace of ['x', 'y']) api.put('web', { metadata: { namespace } })
-    api.responseOverrides.watch = errorResponse({ code: 403 })
+    api.responseOverrides.watch = answerWithHttpError({ code: 403 })
     const kind = { plural: 'Pods', path: '/api/v1/pods', extractFields: (pod: Pod) => pod.status }
     const options = { clock: new ManualClock(), rng: () => 0, reportProblem() {}, onChange() {} }
     const pods = new Reflector(api.client, kind, options)
@@ -135,7 +135,7 @@ describe('a server that fails', () => {
   const failures = [
     ['sends ERROR 410 after each list', answerWithErrorEvent(expiredStatus), /too old/],
     ['sends ERROR 500', answerWithErrorEvent({ code: 500, message: 'no leader' }), /no leader/],
-    ['forbids the watch', errorResponse({ code: 403, message: 'forbidden' }), /forbidden/],
+    ['forbids the watch', answerWithHttpError({ code: 403, message: 'forbidden' }), /forbidden/],
     ['ends each watch at once', (response) => response.end(), /at once/],
     ['sends no JSON', (response) => response.end('<html>\n'), /JSON/],
   ] satisfies [string, FakeKubernetesApi['responseOverrides']['watch'], RegExp][]
@@ -168,9 +168,9 @@ describe('a server that fails', () => {
 
   it('gets the pause that it asks for, with jitter and within a limit', async (t) => {
     const { api, rounds } = await setUp(t, () => 0.5)
-    api.responseOverrides.list = errorResponse({ code: 429 }, { 'retry-after': '20' })
+    api.responseOverrides.list = answerWithHttpError({ code: 429 }, { 'retry-after': '20' })
     assert.deepEqual(await rounds(1), [25_000])
-    api.responseOverrides.list = errorResponse({ code: 503 }, { 'retry-after': '86400' })
+    api.responseOverrides.list = answerWithHttpError({ code: 503 }, { 'retry-after': '86400' })
     assert.deepEqual(await rounds(1), [375_000])
     api.responseOverrides.list = undefined
     api.responseOverrides.watch = answerWithErrorEvent({
@@ -263,7 +263,7 @@ describe('a server that is behind', () => {
     for (let count = 0; count < 600; count += 1) api.put(`n${count}`)
     api.responseOverrides.list = (response) => {
       api.responseOverrides.list = undefined
-      errorResponse(expiredStatus)(response)
+      answerWithHttpError(expiredStatus)(response)
     }
     await open()
     assert.deepEqual(api.takeRequests(), ['list 0', 'list etcd', 'list etcd', 'watch 612'])
@@ -295,7 +295,7 @@ describe('the mark on the own Node', () => {
     await end(120_000)
     await nodes.markNetworkReady('a', () => false)
     assert.deepEqual(patches(api), [])
-    api.responseOverrides.patch = errorResponse({ code: 500 })
+    api.responseOverrides.patch = answerWithHttpError({ code: 500 })
     await assert.rejects(nodes.markNetworkReady('a', () => true))
     api.responseOverrides.patch = undefined
     await nodes.markNetworkReady('a', () => true)

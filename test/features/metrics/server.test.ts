@@ -15,7 +15,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { addToMessageCounts, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
 import { makeClusterView } from '../../cli/cluster-view.ts'
-import { healthyView, prefixOf, viewWithProblems } from '../../cli/fake-agent.ts'
+import { healthyView, parsePrefixOrThrow, viewWithProblems } from '../../cli/fake-agent.ts'
 import { messageCatalogue } from '../../product.ts'
 import { allMetrics, featureMetrics } from './all.ts'
 
@@ -187,7 +187,7 @@ describe('/metrics', () => {
       ...viewWithProblems(),
       nodes: healthyView().nodes.map((node) => ({
         ...node,
-        record: { ...node.record, exclusions: [prefixOf('172.17.0.0/16')] },
+        record: { ...node.record, exclusions: [parsePrefixOrThrow('172.17.0.0/16')] },
       })),
     }
     const found = await numbers()

@@ -2,17 +2,21 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { lanPrefixLength } from '../../../simulations/sim/host.ts'
-import { encodeMessage } from '../../../src/wire/codec.ts'
+import { lanPrefixLengthFor } from '../../../simulations/sim/host.ts'
+import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
-import { addressOf, nodesInIdOrder, poolOf } from '../../core/fixtures.ts'
-import { featureFactories, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
+import { makePool, nodesInIdOrder, parseAddressOrThrow } from '../../core/fixtures.ts'
+import {
+  factoriesOfFeaturesUnderTest,
+  nftTablesOfFeatures,
+  serviceBackendFixture,
+} from './parts.ts'
 
 const options = {
-  parts: featureFactories,
+  parts: factoriesOfFeaturesUnderTest,
   featureTables: nftTablesOfFeatures,
-  pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
+  pools: [makePool('172.16.0.0/12', 20), makePool('fd00:10::/40', 64)],
 }
 const full = 4_093
 
@@ -27,7 +31,7 @@ function start(host: TestHost, number: number): void {
 function bytesSent(host: TestHost, from: number): number {
   return host.effects.slice(from).reduce((sum, effect) => {
     if (effect.type === 'publish') return sum + effect.entry.envelope.length
-    return effect.type === 'send' ? sum + encodeMessage(effect.message).length : sum
+    return effect.type === 'send' ? sum + encodeSyncMessage(effect.message).length : sum
   }, 0)
 }
 
@@ -52,9 +56,9 @@ test('all 4,093 containers are known on every host, and the last costs no more b
   const join = (at: number): TestHost => {
     const node = nodesInIdOrder(3)[at] ?? assert.fail()
     const host = cluster.startHost(node, { ...options, hasSeeds: at > 0 })
-    const places = [node.nextHop, addressOf(`fd00:a::${at + 1}`)]
+    const places = [node.nextHop, parseAddressOrThrow(`fd00:a::${at + 1}`)]
     host.kernel.setUplinkAddresses(
-      places.map((address) => ({ address, length: lanPrefixLength(address) })),
+      places.map((address) => ({ address, length: lanPrefixLengthFor(address) })),
     )
     host.deliveryFaults = { batch: true }
     cluster.connectAll()

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import { prefixOf } from '../../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../../simulations/literal.ts'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
 import { SimulatedCluster } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
@@ -14,7 +14,7 @@ import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { AgentCommand } from '../../../src/core/event.ts'
 import { randomSeed as firstSeed } from '../../seed.ts'
-import { featureFactories, serviceBackendFixture } from './parts.ts'
+import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -41,7 +41,7 @@ const startContainer = (job: string): AgentCommand => ({
 
 /** Each makes other hosts update some tables, whose next update then has to wait. */
 const recentChanges: Readonly<Record<string, AgentCommand>> = {
-  'announced a prefix': { type: 'announce', prefix: prefixOf('10.99.0.0/24') },
+  'announced a prefix': { type: 'announce', prefix: parsePrefixOrThrow('10.99.0.0/24') },
   'added a service': startContainer('blog'),
 }
 
@@ -54,7 +54,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts: featureFactories,
+    parts: factoriesOfFeaturesUnderTest,
   })
   distributeClusterKey(cluster)
   arrange(cluster)

@@ -11,16 +11,16 @@ import { features } from '../../../src/features/features.ts'
 import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { createStateMachine as createProjects } from '../../../src/features/policy/core/projects.ts'
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
-import { fakeBridgeLinksEvent } from '../policy/links.ts'
+import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
 
 /** Creates the policy feature, and gives it fake bridge ports. Simulated hosts have no adapter to read real ones. */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
   const part = createProjects(context, base)
-  context.createTimer('links', () => part.handle(fakeBridgeLinksEvent())).dueIn(1)
+  context.createTimer('links', () => part.handle(fakeBridgeAndPortsEvent())).dueIn(1)
   return part
 }
 
-export const featureFactories = [
+export const factoriesOfFeaturesUnderTest = [
   createPolicyWithFakeLinks,
   servicesFeatureFactory({ mac: '', absent: [], isolates: true }),
   createNames,

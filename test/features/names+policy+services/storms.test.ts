@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addressOf } from '../../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../../simulations/literal.ts'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/cluster.ts'
 import { startStoppedHosts } from '../../../simulations/sim/faults.ts'
@@ -18,7 +18,7 @@ import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { randomSeed as first } from '../../seed.ts'
-import { featureFactories, serviceBackendFixture } from './parts.ts'
+import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */
@@ -96,7 +96,7 @@ function differences({ running }: SimulatedCluster): string[] {
   const leases = views.flatMap((view) => view.ipam.leases().filter((lease) => !lost(view, lease)))
   // Nobody can tell what a node without a running agent has.
   const isCheckable = (view: AgentView, text: string) => {
-    const owner = view.names?.ownerOf(addressOf(text))
+    const owner = view.names?.ownerOf(parseAddressOrThrow(text))
     return owner === undefined || views.some(({ self }) => self === owner)
   }
   return jobs.flatMap((job) => {
@@ -149,7 +149,7 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1)
       timing: scenario.timing ?? {},
       isSigned: scenario.requiresCertificates ?? false,
       faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-      parts: featureFactories,
+      parts: factoriesOfFeaturesUnderTest,
     }
     const swarm = new ListSwarm(options, seed)
     swarm.network.pageLossRate = 0.3

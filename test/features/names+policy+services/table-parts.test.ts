@@ -11,8 +11,12 @@ import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
-import { fakeBridgeLinksEvent } from '../policy/links.ts'
-import { featureFactories, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
+import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
+import {
+  factoriesOfFeaturesUnderTest,
+  nftTablesOfFeatures,
+  serviceBackendFixture,
+} from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -40,7 +44,7 @@ test('while containers come and go, the changed parts give all changes, and most
   const cluster = new TestCluster()
   const random = new Random(1)
   const host = cluster.startHost(testNode(1), {
-    parts: featureFactories,
+    parts: factoriesOfFeaturesUnderTest,
     featureTables: nftTablesOfFeatures,
   })
   cluster.advance(5_000)
@@ -66,7 +70,7 @@ test('while containers come and go, the changed parts give all changes, and most
       isVeth: true,
       siblings: [],
     }))
-    host.push(fakeBridgeLinksEvent({ ports }))
+    host.push(fakeBridgeAndPortsEvent({ ports }))
     cluster.advance(50)
   }
   for (const kept of [policyTable, servicesTable]) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addressOf } from '../../core/fixtures.ts'
+import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { createDnsResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
 import {
   createStateMachine,
@@ -17,7 +17,7 @@ const full = (name: string): string => `${name}.starling.internal`
 test("a service's name gives its address, in its project even before the asker's other networks", async () => {
   const onOwnNetwork = {
     leased: undefined,
-    resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
+    resolve: (name: string) => (name === 'api' ? [parseAddressOrThrow('192.0.2.3')] : []),
   }
   const docker = { ...emptyDockerContainersView, containerAt: () => onOwnNetwork }
   const { ask, containerOf, cluster, host } = createDnsResponderFixture(

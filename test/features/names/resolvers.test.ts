@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { addressOf } from '../../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../../simulations/literal.ts'
 import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
 import { HostResolvers } from '../../../src/features/names/resolvers.ts'
 
@@ -48,7 +48,7 @@ it("applies the file's options only to the file's resolvers", async () => {
     updateResolvers: (...given: unknown[]) => followed.push(given),
   }
   const read = async () => parseResolvConf('nameserver 10.0.0.1\noptions use-vc')
-  for (const setting of [undefined, [addressOf('10.0.0.2')]])
+  for (const setting of [undefined, [parseAddressOrThrow('10.0.0.2')]])
     await new HostResolvers(forwarder, setting, () => {}, read).refresh(() => false)
   assert.deepEqual(followed, [
     [['10.0.0.1'], { isTcpOnly: true }],

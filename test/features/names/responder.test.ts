@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
-import { addressOf } from '../../core/fixtures.ts'
+import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { createDnsResponderFixture, fakeUpstreamResponse, sampleDnsNameList } from './serve.ts'
 
@@ -103,7 +103,7 @@ it('follows the rules of EDNS', async () => {
 it("refuses other hosts' containers and strangers, and answers its own host", async () => {
   const { ask, host, cluster } = createDnsResponderFixture(sampleDnsNameList)
   const ifindex = host.kernel.addLink('lo')
-  host.kernel.addAddress({ ifindex, address: addressOf('127.0.0.1'), length: 8 })
+  host.kernel.addAddress({ ifindex, address: parseAddressOrThrow('127.0.0.1'), length: 8 })
   cluster.settle()
   assert.deepEqual(await ask('db', 'A', { from: '127.0.0.1' }), ['172.20.0.2'])
   for (const from of ['172.20.0.2', '198.51.100.7', 'fe80::1%eth0'])
@@ -115,7 +115,7 @@ it("answers on a runtime's bridge while it is up, and on no other network of the
   const { ask, host, cluster } = createDnsResponderFixture(sampleDnsNameList)
   for (const [name, text] of Object.entries({ docker0: '192.168.1.1', office0: '192.168.2.1' })) {
     const ifindex = host.kernel.addLink(name)
-    host.kernel.addAddress({ ifindex, address: addressOf(text), length: 24 })
+    host.kernel.addAddress({ ifindex, address: parseAddressOrThrow(text), length: 24 })
     host.kernel.setLink(name, 'up')
     host.kernel.setCarrier(name, 'on')
   }

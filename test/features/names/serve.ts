@@ -12,7 +12,7 @@ import type { DockerContainersView } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { defaultPool, makeClaim, makeRecord, poolOf, testNode } from '../../core/fixtures.ts'
+import { defaultPool, makeClaim, makePool, makeRecord, testNode } from '../../core/fixtures.ts'
 
 export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
@@ -34,7 +34,7 @@ export function createDnsResponderFixture(
   extraParts: readonly FeatureStateMachineFactory[] = [],
 ) {
   const cluster = new TestCluster()
-  const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
+  const pools = [defaultPool, makePool('fd00:10::/40', 64)]
   const host = cluster.startHost(testNode(1), {
     parts: [createStateMachine, ...extraParts],
     featureTables,

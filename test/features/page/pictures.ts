@@ -16,7 +16,7 @@ import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { defaultPool, fakeNodeId, makeClusterView } from '../../cli/cluster-view.ts'
-import { addressOf, fakeContainerNamesView, realClock } from '../../cli/fake-agent.ts'
+import { fakeContainerNamesView, parseAddressOrThrow, realClock } from '../../cli/fake-agent.ts'
 import { messageCatalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
 
@@ -37,7 +37,7 @@ const commonViewOptions = {
 }
 const containers = ['db', 'web', 'cache'].map((service, at) => ({
   names: [`shop-${service}-1`, `${service}.shop`],
-  addresses: [addressOf(`172.16.${4 * at}.9`)],
+  addresses: [parseAddressOrThrow(`172.16.${4 * at}.9`)],
   node: fakeNodeId(at),
 }))
 const viewWith64Nodes = withSampleProblems(makeClusterView({ nodes: 64, ...commonViewOptions }))

@@ -18,13 +18,18 @@ import {
   diffSnapshots,
   formatFullSnapshot,
   serializeSnapshot,
-  toSafeJson,
+  toPrintableJson,
 } from '../../../src/features/page/changes.ts'
 import { layOutPoolMap, poolMapCellsForPrefix } from '../../../src/features/page/pool-map.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
-import { addressOf, fakeContainerNamesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
+import {
+  fakeContainerNamesView,
+  nodeB,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+} from '../../cli/fake-agent.ts'
 import { messageCatalogue } from '../../product.ts'
 
 type View = ReturnType<typeof makeClusterView>
@@ -61,7 +66,9 @@ describe('names', () => {
     let read = 0
     function* all() {
       for (; read < 100_000; read += 1) {
-        const addresses = [addressOf(`172.${16 + (read >> 16)}.${(read >> 8) & 255}.${read & 255}`)]
+        const addresses = [
+          parseAddressOrThrow(`172.${16 + (read >> 16)}.${(read >> 8) & 255}.${read & 255}`),
+        ]
         yield { names: [`web-${read}`], addresses, node: nodeB }
       }
     }
@@ -120,7 +127,7 @@ test('contain no names with characters that move the cursor, reverse the text or
   const shown = 'a?b?c?d?e?f\\u0041\\ng?"h'
   assert.equal(node?.name, shown)
   assert.equal(snapshot.head?.name, shown)
-  assert.deepEqual(JSON.parse(toSafeJson({ name: hostile })), { name: shown })
+  assert.deepEqual(JSON.parse(toPrintableJson({ name: hostile })), { name: shown })
 })
 
 describe('the map', () => {
@@ -194,40 +201,40 @@ describe('the map', () => {
   })
 
   test('of a huge pool has at most 4096 cells', () => {
-    const pool = { prefix: prefixOf('fd00::/40'), subnetLength: 64 }
-    const near = layOutPoolMap(pool, [prefixOf('fd00:0:0:7::/64')])
+    const pool = { prefix: parsePrefixOrThrow('fd00::/40'), subnetLength: 64 }
+    const near = layOutPoolMap(pool, [parsePrefixOrThrow('fd00:0:0:7::/64')])
     assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [5, 64, '16777216'])
     assert.equal(prefixOfPoolMapCell(near, 7), 'fd00:0:0:7::/64')
-    const far = layOutPoolMap(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
+    const far = layOutPoolMap(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(parsePrefixOrThrow))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
-    const last = poolMapCellsForPrefix([far], prefixOf('fd00:0:0:ffff::/64'))
+    const last = poolMapCellsForPrefix([far], parsePrefixOrThrow('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
     assert.equal(prefixOfPoolMapCell(far, 4_095), 'fd00:0:0:fff0::/60')
   })
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {
     const pools = [layOutPoolMap(defaultPool, [])]
-    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('172.0.0.0/8')), {
+    assert.deepEqual(poolMapCellsForPrefix(pools, parsePrefixOrThrow('172.0.0.0/8')), {
       pool: 0,
       at: 0,
       span: 32,
     })
-    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('10.0.0.0/8')).pool, -1)
-    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('172.32.0.0/22')).pool, -1)
+    assert.deepEqual(poolMapCellsForPrefix(pools, parsePrefixOrThrow('10.0.0.0/8')).pool, -1)
+    assert.deepEqual(poolMapCellsForPrefix(pools, parsePrefixOrThrow('172.32.0.0/22')).pool, -1)
   })
 })
 
 test('explains a prefix by what overlaps it', () => {
   const view = makeClusterView({ nodes: 9, excluded: ['172.17.0.0/16'] })
   const links = new Map([[1, 'eth0']])
-  const inside = explainPrefix(view, prefixOf('172.16.5.0/24'), links)
+  const inside = explainPrefix(view, parsePrefixOrThrow('172.16.5.0/24'), links)
   assert.deepEqual(
     [inside.claims, inside.routes].map((rows) =>
       rows.map(({ name, prefix }) => `${name} ${prefix}`),
     ),
     [['node-1 172.16.4.0/22'], ['node-1 172.16.4.0/22']],
   )
-  assert.deepEqual(explainPrefix(view, prefixOf('172.17.4.0/22'), links).excludedBy, [
+  assert.deepEqual(explainPrefix(view, parsePrefixOrThrow('172.17.4.0/22'), links).excludedBy, [
     { prefix: '172.17.0.0/16', name: 'node-0', node: view.self },
   ])
 })

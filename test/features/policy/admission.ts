@@ -7,7 +7,7 @@ import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
 import { createStateMachine } from '../../../src/features/policy/core/projects.ts'
-import { fakeBridgeLinksEvent } from './links.ts'
+import { fakeBridgeAndPortsEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
@@ -17,7 +17,7 @@ const nodes = Number(process.argv[2] ?? 64)
  */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
   const part = createStateMachine(context, base)
-  part.handle(fakeBridgeLinksEvent())
+  part.handle(fakeBridgeAndPortsEvent())
   return part
 }
 const delaysMs = measurePropagation({

@@ -3,7 +3,7 @@
 import type { FeatureEvent } from '../../../src/core/event.ts'
 import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/ports.ts'
 
-export const fakeBridgeLinks = (
+export const fakeBridgeAndPorts = (
   overrides: Partial<ObservedBridgeAndPorts> = {},
 ): ObservedBridgeAndPorts => ({
   bridge: 'filtered',
@@ -14,9 +14,9 @@ export const fakeBridgeLinks = (
   ...overrides,
 })
 
-export const fakeBridgeLinksEvent = (
+export const fakeBridgeAndPortsEvent = (
   overrides: Partial<ObservedBridgeAndPorts> = {},
 ): FeatureEvent => ({
   type: 'links-read',
-  links: fakeBridgeLinks(overrides),
+  links: fakeBridgeAndPorts(overrides),
 })

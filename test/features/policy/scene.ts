@@ -3,9 +3,9 @@
 import type * as core from 'kubernetes-types/core/v1.d.ts'
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import type { BridgePort, ContainerLeases } from '../../../src/core/addresses/lease.ts'
-import { isEqual } from '../../../src/core/step/equal.ts'
+import { isDeepEqual } from '../../../src/core/step/equal.ts'
 import {
-  type ContainerIsolation,
+  type ContainerNetworkPolicy,
   type Protocol,
   rulesThatAllowConnection,
 } from '../../../src/features/policy/core/isolation.ts'
@@ -20,7 +20,7 @@ import {
   createPodFieldExtractor,
   extractNamespaceLabels,
 } from '../../../src/features/policy/kubernetes-facts.ts'
-import { addressOf, prefixOf } from '../../core/fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../core/fixtures.ts'
 
 export type Labels = Readonly<Record<string, string>>
 
@@ -46,7 +46,7 @@ export interface ConnectionAttempt {
   readonly port: number
 }
 
-const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
+const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(parsePrefixOrThrow)
 
 /**
  * Runs the policy compiler for one node. The compiler is given only the differences between successive cluster states,
@@ -54,7 +54,7 @@ const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
  */
 export class PolicyCompilerFixture {
   readonly source = new PodPolicySource()
-  containers: readonly (ContainerIsolation & { readonly pod: TestPod })[] = []
+  containers: readonly (ContainerNetworkPolicy & { readonly pod: TestPod })[] = []
   readonly #nodeIndex: 0 | 1
   readonly #readPod: (pod: core.Pod) => Pod
   readonly #knownObjects = new Map<KubernetesObjectChange['kind'], ReadonlyMap<string, unknown>>()
@@ -86,7 +86,7 @@ export class PolicyCompilerFixture {
     ]
     const localPods = pods.filter(({ node }) => node === this.#nodeIndex)
     const isAffected = this.source.handle({ type: 'objects-changed', changes })
-    if (!isAffected && isEqual(localPods, this.#localPods)) return
+    if (!isAffected && isDeepEqual(localPods, this.#localPods)) return
     this.#localPods = localPods
     this.containers = this.source
       .computePolicies(localPods.map(leasesOf))
@@ -96,7 +96,7 @@ export class PolicyCompilerFixture {
   ruleInputs(portOf: (pod: TestPod) => BridgePort | undefined): PolicyRuleInputs {
     const containers = this.containers.map(({ pod, ...isolation }) => ({
       ...isolation,
-      addresses: pod.addresses.map(addressOf),
+      addresses: pod.addresses.map(parseAddressOrThrow),
       port: portOf(pod),
       isBlockedAfterReuse: false,
       otherNetworks: { addresses: [], ports: [] },
@@ -118,13 +118,14 @@ export class PolicyCompilerFixture {
   }
 
   allowsConnection({ from, to, protocol, port: number }: ConnectionAttempt): boolean {
-    const connection = { server: addressOf(to), port: { protocol, number } }
+    const connection = { server: parseAddressOrThrow(to), port: { protocol, number } }
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
       const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]
         .rules
       return (
         !rules ||
-        rulesThatAllowConnection(rules, { ...connection, peer: addressOf(peer) }).length > 0
+        rulesThatAllowConnection(rules, { ...connection, peer: parseAddressOrThrow(peer) }).length >
+          0
       )
     }
     return allows(from, 'egress', to) && allows(to, 'ingress', from)
@@ -138,7 +139,7 @@ export class PolicyCompilerFixture {
     const current = new Map(
       objects.map(([key, facts]) => [
         key,
-        isEqual(previous.get(key), facts) ? previous.get(key) : facts,
+        isDeepEqual(previous.get(key), facts) ? previous.get(key) : facts,
       ]),
     )
     this.#knownObjects.set(kind, current)
@@ -160,8 +161,8 @@ function toKubernetesPod({ name: key, labels, addresses, ports, node }: TestPod)
 const leasesOf = ({ name, addresses }: TestPod): ContainerLeases =>
   addresses.map((text) => ({
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
-    address: addressOf(text),
-    subnet: prefixOf(text.includes(':') ? '::/0' : '0.0.0.0/0'),
+    address: parseAddressOrThrow(text),
+    subnet: parsePrefixOrThrow(text.includes(':') ? '::/0' : '0.0.0.0/0'),
     name,
     sinceMs: 0,
     seenBy: '',

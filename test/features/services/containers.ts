@@ -121,7 +121,11 @@ export async function pollUntilResultIs(
   )
 }
 
-export async function assertProblem(host: LabHost, code: string, text: RegExp): Promise<void> {
+export async function assertProblemGetsReported(
+  host: LabHost,
+  code: string,
+  text: RegExp,
+): Promise<void> {
   assert.match(
     await until(`${host.name} reports ${code}`, async () => (await fetchProblems(host)).get(code)),
     text,

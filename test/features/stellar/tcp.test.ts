@@ -16,11 +16,11 @@ import { createGrpcService } from '../../../src/features/stellar/agent.ts'
 import { defaultNoteFormatter } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
-  addressOf,
   failingPeerRpc,
   fakeHostInspector,
   fakeMissingPrivileges,
   healthyView,
+  parseAddressOrThrow,
   realClock,
 } from '../../cli/fake-agent.ts'
 
@@ -92,7 +92,7 @@ function serve(
   tls: Record<'certificate' | 'key' | 'clientCa', string> | undefined,
 ): Promise<AgentApiServer> {
   const config = {
-    grpcListen: { host: addressOf('127.0.0.1'), port, text: `127.0.0.1:${port}` },
+    grpcListen: { host: parseAddressOrThrow('127.0.0.1'), port, text: `127.0.0.1:${port}` },
     grpcCertFile: tls?.certificate,
     grpcKeyFile: tls?.key,
     grpcClientCaFile: tls?.clientCa,

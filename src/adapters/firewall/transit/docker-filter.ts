@@ -2,9 +2,9 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import {
+  dumpIptablesVariants,
   type IptablesTable,
   parseIptablesTable,
-  readIptablesVariants,
 } from '../iptables-variants.ts'
 import {
   type FirewallCommandRunner,
@@ -48,7 +48,7 @@ export async function readFilterTables(families: readonly Family[]): Promise<Fil
  */
 async function findDockersFilter(): Promise<FilterTable | undefined> {
   // Ignore errors, because the agent's service may lack permission to read legacy iptables.
-  const variants = await readIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
+  const variants = await dumpIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
   return variants?.found
     .map(({ family, program, saveOutput }) => ({
       family,

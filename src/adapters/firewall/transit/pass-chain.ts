@@ -6,15 +6,15 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ForwardedClusterTraffic } from '../../../core/kernel/resources.ts'
-import { isOwnBridge } from '../../../core/text/device-names.ts'
+import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
 import type { IptablesTable } from '../iptables-variants.ts'
 
-export const exemptionChainName = (name: string): string => `${name.toUpperCase()}-PASS`
+export const starlingPassChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 
-export const isExemptionChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
+export const isStarlingPassChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
 
-export const hasExemptionChain = (filter: IptablesTable): boolean =>
-  filter.chains.keys().some(isExemptionChain)
+export const hasStarlingPassChain = (filter: IptablesTable): boolean =>
+  filter.chains.keys().some(isStarlingPassChain)
 
 export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
 
@@ -34,19 +34,19 @@ interface PassChainContext {
  * The rules that exempt cluster traffic from FORWARD's DROP policy, in the format of `iptables-save`. `pass` is the
  * main chain, and `from` and `to` are its helper chains.
  */
-export interface ForwardingExemptionRules {
+export interface PassChainRules {
   readonly pass: readonly string[]
   /** The rules that accept packets from the cluster to the networks that this host announces. */
   readonly from: readonly string[]
   readonly to: readonly string[]
 }
 
-export const emptyExemptionRules: ForwardingExemptionRules = { pass: [], from: [], to: [] }
+export const emptyPassChainRules: PassChainRules = { pass: [], from: [], to: [] }
 
 export function rulesAcceptingClusterTraffic(
   traffic: ForwardedClusterTraffic,
   context: PassChainContext,
-): ForwardingExemptionRules {
+): PassChainRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = context
   const inFamily = (prefixes: readonly Prefix[]) =>
@@ -66,7 +66,7 @@ export function rulesAcceptingClusterTraffic(
     ...rulesFor('-s', unbridged),
     ...(bridge === ''
       ? []
-      : rulesAcceptingBridgeTraffic(bridge, isOwnBridge(bridge) ? undefined : pools)),
+      : rulesAcceptingBridgeTraffic(bridge, isStarlingBridgeName(bridge) ? undefined : pools)),
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
     // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
@@ -94,10 +94,10 @@ export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Pre
  * Returns the lines for `iptables-restore --noflush` that set `chain` and its two helper chains to the `wanted` rules.
  * A chain that would be empty is removed.
  */
-export function commandsToUpdateExemptions(
+export function commandsToUpdatePassChain(
   filter: IptablesTable,
   chain: string,
-  wanted: ForwardingExemptionRules,
+  wanted: PassChainRules,
 ): string[] {
   const chains = [
     { name: chain, rules: wanted.pass },

@@ -26,15 +26,15 @@ import {
   switchForwardingOff,
 } from './mark.ts'
 import {
-  commandsToUpdateExemptions,
+  commandsToUpdatePassChain,
   dockerBridgesIn,
-  emptyExemptionRules,
-  exemptionChainName,
+  emptyPassChainRules,
   hasDockerChains,
-  hasExemptionChain,
-  isExemptionChain,
+  hasStarlingPassChain,
+  isStarlingPassChain,
   rulesAcceptingBridgeTraffic,
   rulesAcceptingClusterTraffic,
+  starlingPassChainName,
 } from './pass-chain.ts'
 
 const families = [4, 6] as const
@@ -96,7 +96,7 @@ export class ForwardPolicyInstaller {
   ): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = forwardPolicy
-    const chain = exemptionChainName(name)
+    const chain = starlingPassChainName(name)
     const usesIpv6 = readForwardingMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
@@ -111,14 +111,15 @@ export class ForwardPolicyInstaller {
         readForwardingMarker(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
-      const wasReset = isLimited && !isDue && hasAcceptPolicy(filter) && !hasExemptionChain(filter)
+      const wasReset =
+        isLimited && !isDue && hasAcceptPolicy(filter) && !hasStarlingPassChain(filter)
       // After a firewall reload, wait for Docker to restore its rules before setting the FORWARD policy back to DROP.
       // Without Docker's rules, DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
       const own = passes
         ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
-        : emptyExemptionRules
+        : emptyPassChainRules
       const pass = [
         ...(isLimited ? rulesForUnrelatedTraffic(filter, dockerBridges) : []),
         ...own.pass,
@@ -126,7 +127,7 @@ export class ForwardPolicyInstaller {
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
-          : commandsToUpdateExemptions(filter, chain, { ...own, pass })
+          : commandsToUpdatePassChain(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await applyFilterTableChanges(
         filter,
@@ -187,7 +188,7 @@ export const didAgentSetIpv6DropPolicy = (): boolean => readForwardingMarker(6) 
  * failure.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
-  const chain = exemptionChainName(name)
+  const chain = starlingPassChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
     // the error, so that `starling down` does not fail needlessly.
@@ -197,10 +198,10 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
   for (const filter of filters) {
     const hasOtherAgent = filter.chains
       .keys()
-      .some((each) => each !== chain && isExemptionChain(each))
+      .some((each) => each !== chain && isStarlingPassChain(each))
     await applyFilterTableChanges(
       filter,
-      commandsToUpdateExemptions(filter, chain, emptyExemptionRules),
+      commandsToUpdatePassChain(filter, chain, emptyPassChainRules),
       runProgram,
     )
     if (filter.family === 6 && didAgentSetIpv6DropPolicy() && !hasOtherAgent)
@@ -261,7 +262,7 @@ const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
 const shouldSetDropPolicy = (filter: FilterTable): boolean =>
   hasAcceptPolicy(filter)
     ? wouldDockerSetDropPolicy() && !isConfiguredAsRouter(filter.family)
-    : hasExemptionChain(filter)
+    : hasStarlingPassChain(filter)
 
 const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'

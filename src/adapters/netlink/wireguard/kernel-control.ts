@@ -15,13 +15,13 @@ import {
   walkAttributes,
 } from '../message.ts'
 import {
-  familyNumber,
-  familyOf,
+  addressFamilyNumbers,
+  ipVersionFromAddressFamily,
   messageFlag,
   messageType,
   netlinkHeaderLength,
 } from '../rtnetlink.ts'
-import { chunksOf, errorName, NetlinkError, NetlinkRequestSocket } from '../socket.ts'
+import { chunksOf, errnoToName, NetlinkError, NetlinkRequestSocket } from '../socket.ts'
 import type { WireguardControl, WireguardDeviceSettings, WireguardDeviceState } from './control.ts'
 
 const genericNetlinkProtocol = 16
@@ -123,7 +123,7 @@ export class KernelWireguardControl implements WireguardControl {
           ),
         )
       else if (errnoOf(message) > 0)
-        throw new NetlinkError(errorName(errnoOf(message)), `cannot read ${this.#name}`)
+        throw new NetlinkError(errnoToName(errnoOf(message)), `cannot read ${this.#name}`)
     })
     return parts
   }
@@ -138,7 +138,7 @@ function writePeer(
   if (endpoint) writer.attributeBytes(peerAttribute.endpoint, encodeSockaddr(endpoint))
   if (keepaliveSeconds !== undefined) writer.attributeU16(peerAttribute.keepalive, keepaliveSeconds)
   writeList(writer, peerAttribute.allowed, added, (_, { family, first, length }) => {
-    writer.attributeU16(allowedIpAttribute.family, familyNumber[family])
+    writer.attributeU16(allowedIpAttribute.family, addressFamilyNumbers[family])
     writer.attributeAddress(allowedIpAttribute.address, family, first)
     writer.attributeBytes(allowedIpAttribute.length, Uint8Array.of(length))
   })
@@ -164,14 +164,14 @@ const sockaddrLayout = {
 function encodeSockaddr({ address: { family, value }, port }: PeerEndpoint): Buffer {
   const { at, end, bytes } = sockaddrLayout[family]
   const written = Buffer.alloc(bytes)
-  written.writeUInt16LE(familyNumber[family])
+  written.writeUInt16LE(addressFamilyNumbers[family])
   written.writeUInt16BE(port, 2)
   written.write(value.toString(16).padStart(2 * (end - at), '0'), at, 'hex')
   return written
 }
 
 function decodeSockaddr(bytes: Buffer | undefined): PeerEndpoint | undefined {
-  const family = bytes && familyOf(bytes.readUInt16LE())
+  const family = bytes && ipVersionFromAddressFamily(bytes.readUInt16LE())
   return (
     family && {
       address: address(family, readAddressValue(bytes, family, sockaddrLayout[family].at)),

@@ -12,7 +12,7 @@ import type {
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import { errorName } from '../socket.ts'
+import { errnoToName } from '../socket.ts'
 import {
   formatEndpoint,
   type WireguardControl,
@@ -98,7 +98,7 @@ export class WireguardGoControl implements WireguardControl {
     const errno = fieldOf(answer, 'errno')
     if (errno === '0') return answer
     throw new Error(
-      `${errorPrefix}: ${errno ? errorName(Math.abs(Number(errno))) : 'wireguard-go has ended'}`,
+      `${errorPrefix}: ${errno ? errnoToName(Math.abs(Number(errno))) : 'wireguard-go has ended'}`,
     )
   }
 }

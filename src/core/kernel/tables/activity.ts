@@ -1,12 +1,12 @@
 /** The nftables table that records which prefixes packets are sent to and received from. It modifies no packet. */
 
-import { type Address, addressBits } from '../../ip/address.ts'
+import { type Address, addressBitLength } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
 import {
   families,
   type NftTableContents,
   type NftTableDefinition,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from './table.ts'
 
 export interface TrafficTrackingConfig {
@@ -63,10 +63,10 @@ function buildActivityTable({
         `udp ${port} ${probePort} return`,
         ...groups.map(({ within, length }) => {
           const family = within[0]?.family ?? 4
-          const field = `${nftFamilyKeyword[family]} ${address}`
+          const field = `${nftKeywordByFamily[family]} ${address}`
           const [mask] = prefix(
             family,
-            (1n << BigInt(addressBits(family))) - 1n,
+            (1n << BigInt(addressBitLength(family))) - 1n,
             length,
           ).text.split('/')
           const texts = within.map(({ text }) => text).join(', ')

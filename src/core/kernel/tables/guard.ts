@@ -3,7 +3,7 @@
  * another member's addresses.
  */
 
-import { type Address, addressBits } from '../../ip/address.ts'
+import { type Address, addressBitLength } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
@@ -11,7 +11,7 @@ import {
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from './table.ts'
 import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
@@ -88,7 +88,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
         // to match than `@sources`.
         ...families.map(
           (v) =>
-            `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,
+            `${nftKeywordByFamily[v]} daddr @hosts${v} ${nftKeywordByFamily[v]} saddr @sources${v} drop`,
         ),
         ...(isTracked ? [] : ['fib daddr type local notrack']),
       ]),
@@ -102,7 +102,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       name: 'input',
       base: 'type filter hook input priority -10',
       rules: rulesForTunnelPort([
-        ...families.map((v) => `${nftFamilyKeyword[v]} saddr vmap @senders${v}`),
+        ...families.map((v) => `${nftKeywordByFamily[v]} saddr vmap @senders${v}`),
         'drop',
       ]),
     },
@@ -120,6 +120,7 @@ const innerSourceMatches = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,
  * range, because nft does not accept prefixes in raw payload matches.
  */
 function acceptInnerSourceRule({ first, last, family }: Prefix): string {
-  const hex = (value: bigint) => `0x${value.toString(16).padStart(addressBits(family) / 4, '0')}`
+  const hex = (value: bigint) =>
+    `0x${value.toString(16).padStart(addressBitLength(family) / 4, '0')}`
   return `${innerSourceMatches[family]} ${hex(first)}${first === last ? '' : `-${hex(last)}`} accept`
 }

@@ -6,7 +6,7 @@ import {
   families,
   type NftTableContents,
   type NftTableDefinition,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from './table.ts'
 import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
@@ -55,7 +55,7 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
   const dropRulesFor = (field: 'saddr' | 'daddr') =>
     families.map(
       (v) =>
-        `${nftFamilyKeyword[v]} ${field} @covered${v} ${nftFamilyKeyword[v]} ${field} != @spared${v} counter drop`,
+        `${nftKeywordByFamily[v]} ${field} @covered${v} ${nftKeywordByFamily[v]} ${field} != @spared${v} counter drop`,
     )
   return {
     sets: [
@@ -74,7 +74,7 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
           ...dropRulesFor('saddr'),
           ...families.map(
             (v) =>
-              `${nftFamilyKeyword[v]} saddr @hosts${v} ${nftFamilyKeyword[v]} daddr @sources${v} counter drop`,
+              `${nftKeywordByFamily[v]} saddr @hosts${v} ${nftKeywordByFamily[v]} daddr @sources${v} counter drop`,
           ),
         ],
       },
@@ -122,7 +122,7 @@ function wrongInterfaceDropRule({
   links,
 }: DesiredKillSwitchState['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
-  return `${nftFamilyKeyword[prefix.family]} daddr ${prefix.text} ${others}counter drop`
+  return `${nftKeywordByFamily[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
 
 /**
@@ -132,7 +132,7 @@ function wrongInterfaceDropRule({
 const unownedPrefixDropRules = (device: string): string[] => [
   'ct status snat,dnat return',
   ...families.map(
-    (v) => `iifname "${device}" ${nftFamilyKeyword[v]} daddr != @own${v} counter drop`,
+    (v) => `iifname "${device}" ${nftKeywordByFamily[v]} daddr != @own${v} counter drop`,
   ),
 ]
 
@@ -145,11 +145,11 @@ const unownedPrefixDropRules = (device: string): string[] => [
 const unclaimedAddressDropRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',
   ...families.flatMap((v) => {
-    const to = `${nftFamilyKeyword[v]} daddr @pools${v} ${nftFamilyKeyword[v]} daddr != @aliens${v} ${nftFamilyKeyword[v]} daddr != @hosts${v}`
+    const to = `${nftKeywordByFamily[v]} daddr @pools${v} ${nftKeywordByFamily[v]} daddr != @aliens${v} ${nftKeywordByFamily[v]} daddr != @hosts${v}`
     // Also match packets that arrive from the container bridge. This covers containers in a new subnet, which is added
     // to the nftables set `sources` only after a delay.
     const senders = [
-      `${nftFamilyKeyword[v]} saddr @sources${v}`,
+      `${nftKeywordByFamily[v]} saddr @sources${v}`,
       ...(bridge === '' ? [] : [`iifname "${bridge}"`]),
     ]
     return senders.map((from) => `${from} ${to} counter drop`)

@@ -4,7 +4,7 @@
  */
 
 import { diffByIdentity } from '../../step/difference.ts'
-import { isEqual } from '../../step/equal.ts'
+import { isDeepEqual } from '../../step/equal.ts'
 import { fastFlatMap, memoized } from '../../step/memoized.ts'
 import { fnv1aWithFinalizer } from '../../text/fnv1a.ts'
 import type { NftTableObjects } from './table.ts'
@@ -63,7 +63,7 @@ export function memoizePerHashBucket<Item extends object, Inputs, Result>(
       const old = cacheByFirstItem.get(first)
       const isSame =
         old?.items.length === items.length && items.every((item, at) => item === old.items[at])
-      if (old && isSame && isEqual(old.inputs, inputs)) return old.result
+      if (old && isSame && isDeepEqual(old.inputs, inputs)) return old.result
       const result = derive(items, inputs, block)
       cacheByFirstItem.set(first, { items, inputs, result })
       return result

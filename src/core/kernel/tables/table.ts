@@ -68,7 +68,7 @@ export interface NftTableChain {
 }
 
 export const families = [4, 6] as const
-export const nftFamilyKeyword = { 4: 'ip', 6: 'ip6' } as const
+export const nftKeywordByFamily = { 4: 'ip', 6: 'ip6' } as const
 
 /**
  * True if the interface name can be used in a rule. Neither nft nor iptables can express every name that the kernel

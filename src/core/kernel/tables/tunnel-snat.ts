@@ -10,7 +10,7 @@ import {
   families,
   type NftTableChain,
   type NftTableContents,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from './table.ts'
 
 /** The inputs of the SNAT rules for a tunnel or WireGuard device. */
@@ -60,18 +60,18 @@ const probeExemptionChain = ({ probePort }: TunnelSnatConfig): NftTableChain => 
   base: 'type nat hook postrouting priority 90',
   rules: families.map(
     (v) =>
-      `meta nfproto ipv${v} iif 0 udp sport ${probePort} snat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} saddr`,
+      `meta nfproto ipv${v} iif 0 udp sport ${probePort} snat ${nftKeywordByFamily[v]} to ${nftKeywordByFamily[v]} saddr`,
   ),
 })
 
 function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): NftTableChain {
   const toHosts = families.map(
     (v) =>
-      `oifname != "${device}" ${nftFamilyKeyword[v]} saddr @sources${v} ${nftFamilyKeyword[v]} daddr @hosts${v} masquerade`,
+      `oifname != "${device}" ${nftKeywordByFamily[v]} saddr @sources${v} ${nftKeywordByFamily[v]} daddr @hosts${v} masquerade`,
   )
   const externalSourceRules = gateways.flatMap(({ family, text }) => {
-    const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${nftFamilyKeyword[family]} saddr != @inside${family}`
-    const snat = `snat ${nftFamilyKeyword[family]} to`
+    const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${nftKeywordByFamily[family]} saddr != @inside${family}`
+    const snat = `snat ${nftKeywordByFamily[family]} to`
     return [
       // If the packet happens to come from the path probes' UDP port, rewrite its source port too. Otherwise it would
       // look like one of our probes.

@@ -1,6 +1,6 @@
 /** Decides when a host may go from offering encryption to requiring it. */
 
-import { isNodeDown } from '../../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { SettingsRollout } from '../../records/staged-settings.ts'
@@ -29,7 +29,8 @@ export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): voi
     isReadyHere: hasDevice,
     isCompatibleWith: ({ origin, wireguard }) =>
       wireguard !== undefined &&
-      (isNodeDown(liveness.stateOf(origin)) || !finder.paths.toNode(origin).some(isDoubtful)),
+      (isAgentOrHostDown(liveness.stateOf(origin)) ||
+        !finder.paths.toNode(origin).some(isDoubtful)),
     takeEffect() {
       own.wireguard = { ...own.wireguard, isRequired: true }
       finder.handleOwnUnderlayChange()

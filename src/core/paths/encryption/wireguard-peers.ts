@@ -4,7 +4,7 @@
 
 import type { Prefix } from '../../ip/prefix.ts'
 import type { WireguardPeer, WireguardPeerRxBytes } from '../../kernel/resources.ts'
-import { isEqual } from '../../step/equal.ts'
+import { isDeepEqual } from '../../step/equal.ts'
 
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
 
@@ -102,7 +102,7 @@ function planPeerUpdate(
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
   // If the peer has a new endpoint, try it at the next reconnection, which uses `history.renewals` as its index into
   // `endpoints`.
-  const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
+  const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isDeepEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
     if (!isEvidenceOfTwoWayTraffic(actual.receivedBytes - history.receivedBytes))
@@ -112,7 +112,7 @@ function planPeerUpdate(
   }
   const held = new Set(actual.allowed.map(({ text }) => text))
   const added = allowed.filter(({ text }) => !held.has(text))
-  const isActual = (endpoint: PeerEndpoint) => isEqual(endpoint, actual.endpoint)
+  const isActual = (endpoint: PeerEndpoint) => isDeepEqual(endpoint, actual.endpoint)
   const isWithdrawn = before.endpoints.some(isActual) && !endpoints.some(isActual)
   const endpoint = !actual.endpoint || isWithdrawn ? endpoints[0] : undefined
   const isSame = added.length === 0 && !endpoint && keepaliveSeconds === actual.keepaliveSeconds

@@ -8,7 +8,7 @@ import { type NodeId, recordUnlessTombstone } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
 import { inferExternalAddress } from '../../records/sites.ts'
 import type { AgentContext } from '../../step/context.ts'
-import { isEqual } from '../../step/equal.ts'
+import { isDeepEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
@@ -93,7 +93,7 @@ export class NatDetector {
     if (!at || dialled !== own.addresses[0] || (outside && isOnConnectedNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews =
-      !this.#dialBackReports.has(peer) || !isEqual(this.#dialBackReports.get(peer), outside)
+      !this.#dialBackReports.has(peer) || !isDeepEqual(this.#dialBackReports.get(peer), outside)
     this.#dialBackReports.set(peer, outside)
     if (isNews) this.#updateNatStatus()
   }

@@ -10,13 +10,13 @@
  * Each host publishes its list, so both ends of a path can pick the same relay.
  */
 
-import { isNodeDown } from '../../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import { type NodeId, recordLimits } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
 import type { AgentContext } from '../../step/context.ts'
-import { isEqual } from '../../step/equal.ts'
+import { isDeepEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { ipFamiliesOf } from '../candidates.ts'
 import type { PathToPeer } from '../path.ts'
@@ -60,7 +60,7 @@ export class RelaySelector {
     const { own, records, onRelaysChanged } = this.#deps
     if (!this.#context.config.encryption || !this.#context.isReady) return
     const relays = this.#isNeeded ? this.#choose(own.wireguard.relays) : []
-    if (isEqual(relays, own.wireguard.relays)) return
+    if (isDeepEqual(relays, own.wireguard.relays)) return
     own.wireguard = { ...own.wireguard, relays }
     this.#context.note({
       code: 'relays-changed',
@@ -87,7 +87,7 @@ export class RelaySelector {
     const working = offered.filter((node) => {
       if (paths.toNode(node).every(({ isSilent }) => isSilent)) return false
       return (
-        !isNodeDown(liveness.stateOf(node)) ||
+        !isAgentOrHostDown(liveness.stateOf(node)) ||
         (before.includes(node) && this.#forwardsWithoutAgent(node))
       )
     })

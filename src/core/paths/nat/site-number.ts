@@ -4,7 +4,7 @@
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
-import { isNodeDown } from '../../liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import {
   type LocationBehindNat,
@@ -15,7 +15,7 @@ import {
 import { areSeparatedByNat } from '../../records/sites.ts'
 import { TokenBucket } from '../../step/bucket.ts'
 import type { AgentContext } from '../../step/context.ts'
-import { isEqual } from '../../step/equal.ts'
+import { isDeepEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { tunnelEndpointsOf } from '../candidates.ts'
 import type { DialBackProberDeps } from './dial-backs.ts'
@@ -118,7 +118,7 @@ export class NatSiteIdAllocator {
 
   #setNatLocation(nat: LocationBehindNat | undefined): void {
     const { own, onNatLocationChanged } = this.#deps
-    if (isEqual(nat, own.nat)) return
+    if (isDeepEqual(nat, own.nat)) return
     const isRenumbered = own.nat?.outside.text === nat?.outside.text && own.nat?.site !== nat?.site
     if (own.nat && isRenumbered && this.#abandonedNumbers.length < abandonedNumbersMax) {
       this.#abandonedNumbers.unshift(own.nat.site)
@@ -140,7 +140,7 @@ export class NatSiteIdAllocator {
     if (!own.nat) return
     const { former = [], ...nat } = own.nat
     const holders = Map.groupBy(records.records(), (record) => record.nat?.site)
-    const isDead = ({ origin }: NodeRecord) => isNodeDown(liveness.stateOf(origin))
+    const isDead = ({ origin }: NodeRecord) => isAgentOrHostDown(liveness.stateOf(origin))
     const kept = [...new Set([...this.#abandonedNumbers.splice(0), ...former])]
       .filter((site) => (holders.get(site) ?? []).every(isDead))
       .sort((a, b) => Number(holders.has(b)) - Number(holders.has(a)))

@@ -159,7 +159,7 @@ export type AttachmentsStillInUse = ReadonlySet<string> | undefined
 const validAttachmentJsonKeys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
-export function parseValidAttachments(json: JsonObject): AttachmentsStillInUse | CniFailure {
+export function parseAttachmentsStillInUse(json: JsonObject): AttachmentsStillInUse | CniFailure {
   const present = validAttachmentJsonKeys.filter((key) => key in json)
   if (present.length === 0) return undefined
   const valid = new Set<string>()

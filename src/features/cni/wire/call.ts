@@ -17,7 +17,7 @@ export const cniCallBytesMax = 1_310_720
  * Parses a call: `KEY=VALUE\0` for each environment variable, one more `\0`, and then the plugin's stdin. Returns
  * undefined if the format is wrong.
  */
-export function parseCall(body: Uint8Array): RawCniCall | undefined {
+export function parseRawCniCall(body: Uint8Array): RawCniCall | undefined {
   const environment = new Map<string, string>()
   const decoder = new TextDecoder()
   for (let from = 0; ; ) {

@@ -6,8 +6,8 @@ import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files
 import {
   type AddressesInPrevResult,
   type AttachmentsStillInUse,
+  parseAttachmentsStillInUse,
   parsePrevResultAddresses,
-  parseValidAttachments,
 } from './answers.ts'
 import type { RawCniCall } from './call.ts'
 import type { UptimeTimestamp } from './call-time.ts'
@@ -229,6 +229,6 @@ function parseCheckRequest(
 }
 
 function parseGcRequest(conf: CniNetworkConfig): CniGcRequest | CniFailure {
-  const valid = parseValidAttachments(conf.json)
+  const valid = parseAttachmentsStillInUse(conf.json)
   return valid instanceof CniFailure ? valid : { type: 'gc', network: conf.network, valid }
 }

@@ -3,7 +3,7 @@
  * them.
  */
 
-import { type Address, addressBits, parseAddress } from '../../../core/ip/address.ts'
+import { type Address, addressBitLength, parseAddress } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import {
   asObject,
@@ -73,7 +73,7 @@ export function checkPrefixLengths(
 ): CniFailure | undefined {
   for (const { address, length } of requested) {
     const subnet = subnets.find((each) => containsAddress(each, address))
-    if (length === undefined || length === addressBits(address.family)) continue
+    if (length === undefined || length === addressBitLength(address.family)) continue
     // Skip an address that is outside all subnets. A later check rejects it with a more fitting error.
     if (!subnet || subnet.length === length) continue
     return new CniFailure(

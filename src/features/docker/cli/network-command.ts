@@ -11,7 +11,7 @@ import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
 import { rootlessDockerMessage } from '../dockerd.ts'
 import {
   createDockerClient,
-  type DockerEngine,
+  type DockerClient,
   DockerEngineError,
   type DockerNetwork,
 } from '../engine.ts'
@@ -57,7 +57,7 @@ async function createOrPrintNetwork(
  * Returns Docker's version, or 28 if dockerd is unreachable. The network options for Docker 28 work with every version
  * except 27, so we print a warning for users of 27.
  */
-async function dockerVersionOrDefault(engine: DockerEngine): Promise<string> {
+async function dockerVersionOrDefault(engine: DockerClient): Promise<string> {
   try {
     return await engine.version()
   } catch (thrown) {
@@ -70,7 +70,7 @@ async function dockerVersionOrDefault(engine: DockerEngine): Promise<string> {
 }
 
 async function createNetworkIfMissing(
-  engine: DockerEngine,
+  engine: DockerClient,
   wanted: DockerNetwork,
   parameters: ContainerNetworkParameters,
   options: DockerOptions,

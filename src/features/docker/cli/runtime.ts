@@ -18,10 +18,10 @@ import {
   daemonJsonPath,
   findDaemonWideDnsSettings,
   findRootlessDockerSocket,
-  networkNameFile,
+  networkNameFilePath,
   rootlessDockerMessage,
 } from '../dockerd.ts'
-import { createDockerClient, type DockerEngine, DockerEngineError } from '../engine.ts'
+import { createDockerClient, type DockerClient, DockerEngineError } from '../engine.ts'
 import type { DockerSettings } from '../feature.ts'
 import { ipamDriverName } from './network-command.ts'
 
@@ -116,13 +116,13 @@ async function findLeftovers({
         if (names)
           steps.print('warning', `stopped containers cannot start without that network: ${names}`)
       }
-      if (!steps.isDryRun) await rm(networkNameFile(config.stateDir), { force: true })
+      if (!steps.isDryRun) await rm(networkNameFilePath(config.stateDir), { force: true })
     },
   }
 }
 
 async function listStarlingNetworks(
-  engine: DockerEngine,
+  engine: DockerClient,
   { dockerPlugin, stateDir }: Config,
 ): Promise<string[]> {
   const driver = basename(dockerPlugin ?? 'starling', '.sock')
@@ -132,7 +132,7 @@ async function listStarlingNetworks(
   } catch (thrown) {
     // Ignore a Docker error only if we never created a network, and so never wrote its name file. A network that we
     // left behind would make Docker recreate the bridge.
-    if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
+    if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFilePath(stateDir)))
       throw thrown
     return []
   }

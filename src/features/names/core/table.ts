@@ -5,14 +5,14 @@
  * containers can still resolve outside names while the agent is down.
  */
 
-import { clusterNameserver } from '../../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
 
 /** The port of the agent's DNS server. Queries are redirected to it, so port 53 stays free for other programs. */
@@ -74,7 +74,7 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
     sets: [
       ...addressSets('gateways', gateways),
       ...addressSets('nameservers', [
-        ...servedFamilies.map((v) => clusterNameserver[v]),
+        ...servedFamilies.map((v) => clusterNameserverByFamily[v]),
         ...gateways,
       ]),
       {
@@ -99,7 +99,7 @@ const failoverChains: readonly NftTableChain[] = [
     name: 'switch',
     rules: families.map(
       (v) =>
-        `meta nfproto != @alive ${nftFamilyKeyword[v]} daddr @nameservers${v} ct original zone set ${fallbackZone}`,
+        `meta nfproto != @alive ${nftKeywordByFamily[v]} daddr @nameservers${v} ct original zone set ${fallbackZone}`,
     ),
   },
   {
@@ -118,12 +118,12 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
       all.find(({ family }) => family === v),
     )
-    const to = `${nftFamilyKeyword[v]} daddr`
-    const dnat = `dnat ${nftFamilyKeyword[v]} to`
+    const to = `${nftKeywordByFamily[v]} daddr`
+    const dnat = `dnat ${nftKeywordByFamily[v]} to`
     return [
       fallback &&
         `ct original zone ${fallbackZone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
-      gateway && `${to} ${clusterNameserver[v].text} ${dnat} ${gateway.text}`,
+      gateway && `${to} ${clusterNameserverByFamily[v].text} ${dnat} ${gateway.text}`,
       `${to} @gateways${v} ${dnat} ${to}`,
     ].filter((rule) => rule !== undefined)
   })
@@ -145,7 +145,7 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
       // Masquerade, because the fallback resolver may have no route to the containers.
       rules: families.map(
         (v) =>
-          `ct original zone ${fallbackZone} oif != "lo" ct original ${nftFamilyKeyword[v]} daddr @nameservers${v} masquerade`,
+          `ct original zone ${fallbackZone} oif != "lo" ct original ${nftKeywordByFamily[v]} daddr @nameservers${v} masquerade`,
       ),
     },
   ]
@@ -163,7 +163,7 @@ const portRewriteChains: readonly NftTableChain[] = [
       'th dport != 53 return',
       ...rulesPerProtocolAndFamily(
         (protocol, v) =>
-          `${protocol} dport 53 ${nftFamilyKeyword[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
+          `${protocol} dport 53 ${nftKeywordByFamily[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
       ),
     ],
   },
@@ -174,7 +174,7 @@ const portRewriteChains: readonly NftTableChain[] = [
       // which tells the other rules that the agent is running.
       ...families.map(
         (v) =>
-          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftFamilyKeyword[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
+          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftKeywordByFamily[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
       ),
       // Drop "connection refused" resets, so that clients retry while the agent restarts. The rule matches sequence
       // number 0, because a reset has that number only when it answers a SYN.
@@ -183,7 +183,7 @@ const portRewriteChains: readonly NftTableChain[] = [
       ),
       ...rulesPerProtocolAndFamily(
         (protocol, v) =>
-          `${protocol} sport ${dnsListenPort} ${nftFamilyKeyword[v]} saddr @gateways${v} ${protocol} sport set 53`,
+          `${protocol} sport ${dnsListenPort} ${nftKeywordByFamily[v]} saddr @gateways${v} ${protocol} sport set 53`,
       ),
     ],
   },
@@ -210,7 +210,7 @@ const outputChain: NftTableChain = {
  * replies would make clients fail immediately instead of retrying.
  */
 function dropPortClosedRule(refusal: string, v: 4 | 6): string {
-  return `${refusal} ${nftFamilyKeyword[v]} saddr @gateways${v} drop`
+  return `${refusal} ${nftKeywordByFamily[v]} saddr @gateways${v} drop`
 }
 
 function rulesPerProtocolAndFamily(

@@ -1,6 +1,6 @@
 /** Computes the state of each cell in the pool map, the grid that shows an address pool's subnets. */
 
-import { addressBits } from '../../../core/ip/address.ts'
+import { addressBitLength } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
 import type { ClaimOnPoolMap, ExcludedPrefixInfo, WebPageTables } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
@@ -66,7 +66,7 @@ export function prefixOfPoolMapCell(
   { family, first, cellLength }: PoolMapLayout,
   cellIndex: number,
 ): string {
-  const size = BigInt(addressBits(family) - cellLength)
+  const size = BigInt(addressBitLength(family) - cellLength)
   return prefix(family, BigInt(first) + (BigInt(cellIndex) << size), cellLength).text
 }
 

@@ -2,7 +2,11 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import { describeClaim, formatLiveness, formatMultiaddr } from '../../../messages/status/facts.ts'
+import {
+  describeClaim,
+  formatLiveness,
+  multiaddrToHostAndPort,
+} from '../../../messages/status/facts.ts'
 import {
   formatRouteLookup,
   formatRouteState,
@@ -257,7 +261,7 @@ function NodeFacts({ peer }: { readonly peer: api.PeerInfo }) {
       </Fact>
       {peer.address !== '' && (
         <Fact term="Connected">
-          <span class="mono">{formatMultiaddr(peer.address)}</span>
+          <span class="mono">{multiaddrToHostAndPort(peer.address)}</span>
         </Fact>
       )}
       {own.map((route) => (

@@ -13,7 +13,7 @@ import {
 
 export const shownSnapshot = signal<ClientSnapshot>(emptySnapshot)
 /** Each part of the snapshot has its own signal, so that a change re-renders only the components that use that part. */
-export const snapshotHeader = computed(() => shownSnapshot.value.head)
+export const shownAgentStatus = computed(() => shownSnapshot.value.head)
 export const nodes = computed(() => shownSnapshot.value.lists.nodes)
 export const claims = computed(() => shownSnapshot.value.lists.claims)
 export const excludedPrefixes = computed(() => shownSnapshot.value.lists.excluded)
@@ -22,7 +22,7 @@ export const leases = computed(() => shownSnapshot.value.lists.leases)
 export const names = computed(() => shownSnapshot.value.lists.names)
 export const services = computed(() => shownSnapshot.value.lists.services)
 export const formerSubnetHolders = computed(() => shownSnapshot.value.formerHolders)
-const poolsText = computed(() => JSON.stringify(snapshotHeader.value?.pools ?? []))
+const poolsText = computed(() => JSON.stringify(shownAgentStatus.value?.pools ?? []))
 export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMapLayout[])
 
 export type StreamState =

@@ -21,7 +21,7 @@ import {
   names,
   nodes,
   routes,
-  snapshotHeader,
+  shownAgentStatus,
 } from './follow.ts'
 import {
   formatCount,
@@ -77,7 +77,7 @@ export function NodesSection() {
     ({ name, subnets, node }) =>
       wanted === '' || [name, node, ...subnets].some((text) => text.toLowerCase().includes(wanted)),
   )
-  const { missed, nodes: total = 0, peersConnected = 0 } = snapshotHeader.value ?? {}
+  const { missed, nodes: total = 0, peersConnected = 0 } = shownAgentStatus.value ?? {}
   const down = missed ? unresponsiveNodeCounts(missed) : []
   return (
     <section aria-labelledby="nodes">
@@ -95,7 +95,7 @@ export function NodesSection() {
       <Table
         label="Nodes"
         rows={rows}
-        total={wanted === '' ? (snapshotHeader.value?.totals.nodes ?? 0) : rows.length}
+        total={wanted === '' ? (shownAgentStatus.value?.totals.nodes ?? 0) : rows.length}
         columns={nodeColumns}
         keyOf={({ node }) => node}
         emptyMessage="No node matches."
@@ -198,7 +198,7 @@ export function RoutesSection() {
       <div class="head">
         <h2 id="routes">Routes</h2>
         <p>
-          {`${formatCount(snapshotHeader.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${formatWithThousandsSeparators(snapshotHeader.value?.routes.installed ?? 0)} in the kernel (FIB), `}
+          {`${formatCount(shownAgentStatus.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${formatWithThousandsSeparators(shownAgentStatus.value?.routes.installed ?? 0)} in the kernel (FIB), `}
           {differing === 0
             ? 'none differs'
             : `${formatWithThousandsSeparators(differing)} to look at`}
@@ -207,7 +207,7 @@ export function RoutesSection() {
       <Table
         label="Routes, those that differ first"
         rows={rows}
-        total={snapshotHeader.value?.totals.routes ?? 0}
+        total={shownAgentStatus.value?.totals.routes ?? 0}
         columns={routeColumns}
         keyOf={({ prefix, node, kind, kernel }) => `${prefix} ${node} ${kind} ${kernel?.metric}`}
         emptyMessage="No routes: no other node announces any."
@@ -277,7 +277,7 @@ export function NamesSection({ domain }: { readonly domain: string }) {
         <h2 id="names">Names</h2>
         <p>
           {`${formatCount(all.length, 'container')} in ${domain}`}
-          {snapshotHeader.value?.hasMoreNames &&
+          {shownAgentStatus.value?.hasMoreNames &&
             '; the cluster has more, and starling names lists all'}
         </p>
         <FilterInput label="Filter names" text={filter} />
@@ -318,7 +318,7 @@ export function LeasesSection() {
     <section aria-labelledby="leases">
       <div class="head">
         <h2 id="leases">Leases of this host</h2>
-        {snapshotHeader.value?.subnets.map(({ prefix, used, resting, withheld, free, size }) => (
+        {shownAgentStatus.value?.subnets.map(({ prefix, used, resting, withheld, free, size }) => (
           <p key={prefix}>
             <span class="mono">{prefix}</span>
             {`: ${formatWithThousandsSeparators(used)} used, ${formatWithThousandsSeparators(resting)} resting, `}
@@ -330,7 +330,7 @@ export function LeasesSection() {
       <Table
         label="Leases of this host"
         rows={rows}
-        total={snapshotHeader.value?.totals.leases ?? 0}
+        total={shownAgentStatus.value?.totals.leases ?? 0}
         columns={leaseColumns}
         keyOf={({ address }) => address}
         emptyMessage="Nobody holds an address of this host."
@@ -363,7 +363,7 @@ export function ClaimsTable() {
       <Table
         label="Claims"
         rows={[...claims.value.values()]}
-        total={snapshotHeader.value?.totals.claims ?? 0}
+        total={shownAgentStatus.value?.totals.claims ?? 0}
         columns={claimColumns}
         keyOf={({ prefix, node }) => `${prefix} ${node}`}
         emptyMessage="Nobody claims a subnet."

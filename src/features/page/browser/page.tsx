@@ -12,7 +12,7 @@ import type { WebPageStatus } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { watchUrlFragment } from './explained.ts'
 import { Explanation, SearchForm } from './explanation.tsx'
-import { agentWallClock, snapshotHeader, streamState, subscribeToAgent } from './follow.ts'
+import { agentWallClock, shownAgentStatus, streamState, subscribeToAgent } from './follow.ts'
 import { formatCount, formatLocalTime, formatWithThousandsSeparators } from './format.ts'
 import { HealthSection, pollClusterHealth } from './health.tsx'
 import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
@@ -34,18 +34,18 @@ function Page() {
       </button>
       <header>
         <h1>
-          starling <span>{snapshotHeader.value?.name}</span>
+          starling <span>{shownAgentStatus.value?.name}</span>
         </h1>
         <p class="where">
-          {snapshotHeader.value &&
-            `cluster ${snapshotHeader.value.cluster}, ${snapshotHeader.value.uplink || 'no uplink'} ${snapshotHeader.value.nextHops.join(' ')}`}
+          {shownAgentStatus.value &&
+            `cluster ${shownAgentStatus.value.cluster}, ${shownAgentStatus.value.uplink || 'no uplink'} ${shownAgentStatus.value.nextHops.join(' ')}`}
         </p>
         <SearchForm />
       </header>
       <main>
         <ConnectionNotice />
-        {snapshotHeader.value ? (
-          <PageSections head={snapshotHeader.value} />
+        {shownAgentStatus.value ? (
+          <PageSections head={shownAgentStatus.value} />
         ) : (
           <p class="hint">Waiting for the agent …</p>
         )}
@@ -184,7 +184,7 @@ function Footer({ head: known }: { readonly head: WebPageStatus }) {
 }
 
 effect(() => {
-  const known = snapshotHeader.value
+  const known = shownAgentStatus.value
   if (known) document.title = `${toneSymbols[summarizeStatus(known).tone]} ${known.name} · starling`
 })
 effect(() => {

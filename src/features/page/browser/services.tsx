@@ -2,7 +2,7 @@
 
 import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
-import { services, snapshotHeader } from './follow.ts'
+import { services, shownAgentStatus } from './follow.ts'
 import { formatCount } from './format.ts'
 import { compareNatural, FilterInput, HyperlinkToExplanation } from './lists.tsx'
 import { Table, type WebPageTableColumn } from './table.tsx'
@@ -21,7 +21,7 @@ const sortedServices = computed(() =>
 export function ServicesSection() {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
-  const total = snapshotHeader.value?.totals.services ?? 0
+  const total = shownAgentStatus.value?.totals.services ?? 0
   const rows = sortedServices.value.filter(({ name, addresses }) =>
     [name, ...addresses].some((text) => text.toLowerCase().includes(wanted)),
   )

@@ -18,10 +18,10 @@ import {
   formatCommandToCreatePodmanNetwork,
   listNetworks,
   listStarlingNetworks,
-  networkBackend,
   PodmanError,
   type PodmanNetwork,
-  podmanDriver,
+  podmanDriverName,
+  readPodmanNetworkBackend,
 } from '../networks.ts'
 
 export interface PluginOptions extends CommonOptions {
@@ -60,7 +60,10 @@ export async function uninstall(options: PluginOptions): Promise<number> {
   // Keep the plugin while networks use it. Without it, podman could not release their containers' addresses and ports.
   const names = (await listStarlingNetworks()).join(' ')
   if (names === '')
-    return printRemovedFiles(options, await removePlugin(resolve(options.pluginDir), podmanDriver))
+    return printRemovedFiles(
+      options,
+      await removePlugin(resolve(options.pluginDir), podmanDriverName),
+    )
   const message = `podman still needs the plugin: first run podman network rm ${names}`
   return reportFailure(options, 'podman-refused', message)
 }
@@ -71,7 +74,7 @@ const defaultMtu = 1_500
 const pluginNotFoundPattern = /(unsupported|find) driver|not found in plugin directories/
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
-  installPlugin(resolve(pluginDir), cniSocketPathUnlessDefault(socket), podmanDriver)
+  installPlugin(resolve(pluginDir), cniSocketPathUnlessDefault(socket), podmanDriverName)
 
 /** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
@@ -81,7 +84,7 @@ function wantedNetwork(
   const options = new Map([['bridge', bridge]])
   if (mtu !== defaultMtu) options.set('mtu', `${mtu}`)
   if (binDir !== undefined) options.set('cni_path', resolve(binDir))
-  return { name, driver: podmanDriver, options }
+  return { name, driver: podmanDriverName, options }
 }
 
 async function ensureNetwork(
@@ -90,7 +93,7 @@ async function ensureNetwork(
   options: PodmanNetworkOptions,
 ): Promise<number> {
   const { name } = parameters
-  if ((await networkBackend()) === 'cni')
+  if ((await readPodmanNetworkBackend()) === 'cni')
     return reportFailure(
       options,
       'podman-refused',
@@ -130,7 +133,7 @@ const propertiesToCompare = (
   actual: PodmanNetwork,
   wanted: PodmanNetwork,
 ): ActualAndWantedProperty[] => [
-  ['driver', actual.driver, podmanDriver],
+  ['driver', actual.driver, podmanDriverName],
   // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
   ...(mtuIn(actual) > mtuIn(wanted)
     ? [['MTU', `${mtuIn(actual)}`, `${mtuIn(wanted)}`] as const]

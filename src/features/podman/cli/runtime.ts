@@ -19,7 +19,7 @@ import {
 import {
   listContainersOnNetwork,
   listStarlingNetworks,
-  podmanDriver,
+  podmanDriverName,
   removeNetwork,
 } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
@@ -35,17 +35,17 @@ export const runtime: ContainerRuntime = {
 async function planUpdate(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
   const isOwn = ownsInstalledCniFiles(
     { config, isMainAgent: false },
-    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
+    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriverName),
   )
   const isOld =
-    isOwn && (await compareWithBundledPlugin(join(podmanPluginDir, podmanDriver))) === 'other'
+    isOwn && (await compareWithBundledPlugin(join(podmanPluginDir, podmanDriverName))) === 'other'
   return isOld && { command: ['podman', 'install'] }
 }
 
 async function findLeftovers(agent: InstalledAgent): Promise<RuntimeCleanupPlan> {
   const isOwn = ownsInstalledCniFiles(
     agent,
-    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
+    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriverName),
   )
   const networks = isOwn ? await listStarlingNetworks() : []
   return {
@@ -53,11 +53,11 @@ async function findLeftovers(agent: InstalledAgent): Promise<RuntimeCleanupPlan>
     async removeAfterAgentExit(steps) {
       for (const name of networks)
         await steps.perform('podman', ['remove', `network ${name}`], () => removeNetwork(name))
-      const plugin = join(podmanPluginDir, podmanDriver)
+      const plugin = join(podmanPluginDir, podmanDriverName)
       if (!existsSync(plugin)) return
       if (isOwn)
         await steps.perform('podman', ['remove', plugin], () =>
-          removePlugin(podmanPluginDir, podmanDriver),
+          removePlugin(podmanPluginDir, podmanDriverName),
         )
       else steps.print('podman', `kept ${plugin}${uninstallAdvice('podman')}`)
     },

@@ -6,7 +6,7 @@
 
 import { formatPortRange } from '../../../core/addresses/label-text.ts'
 import { address, type Family } from '../../../core/ip/address.ts'
-import { nftFamilyKeyword } from '../../../core/kernel/tables/table.ts'
+import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import {
   type Interval,
   type IpBlock,
@@ -19,9 +19,9 @@ import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
 import { makeNftSetWithHash, type NftSetWithHash, type SharedNftObjects } from './shared-objects.ts'
 
 export const nftExprForClientAddress = (family: Family): string =>
-  `ct original ${nftFamilyKeyword[family]} saddr`
+  `ct original ${nftKeywordByFamily[family]} saddr`
 export const nftExprForServerAddress = (family: Family): string =>
-  `ct reply ${nftFamilyKeyword[family]} saddr`
+  `ct reply ${nftKeywordByFamily[family]} saddr`
 const serverPort = 'ct reply proto-src'
 
 export interface RuleCompilerContext {
@@ -86,7 +86,7 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   // Match connections to published ports: DNAT connections that were originally addressed to this host, or to an
   // address outside the container pool. The address test excludes services, which also use DNAT but have addresses
   // inside the pool.
-  const dnatDestinationMatch = `ct status dnat ct original ${nftFamilyKeyword[scope.family]} daddr`
+  const dnatDestinationMatch = `ct status dnat ct original ${nftKeywordByFamily[scope.family]} daddr`
   return [
     `${dnatDestinationMatch} != ${scope.pool}`,
     `${dnatDestinationMatch} @${nftSetNameForHostAddresses(scope.family)}`,

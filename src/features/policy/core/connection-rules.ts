@@ -15,7 +15,7 @@ import {
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
 import {
   compileAllowRules,
@@ -197,11 +197,11 @@ function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
         // one network and reply on the other.
         ...pools.map(
           ({ family, text }) =>
-            `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
+            `meta iifkind "bridge"${notUplink} ${nftKeywordByFamily[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
         ),
         ...pools.flatMap(({ family, text }) => {
           const from = addressStringsOfFamily(family, otherAddresses).join(', ')
-          const ends = `${nftFamilyKeyword[family]} saddr { ${from} } ${nftFamilyKeyword[family]} daddr ${text}`
+          const ends = `${nftKeywordByFamily[family]} saddr { ${from} } ${nftKeywordByFamily[family]} daddr ${text}`
           return from === '' ? [] : `${ends} fib saddr . iif oif missing drop`
         }),
       ],
@@ -274,7 +274,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
       `${nftMatchForNeighbourDiscovery} accept`,
       ...served.map(
         (family) =>
-          `${nftFamilyKeyword[family]} ${header} @${isolationSetName(direction, family)} drop`,
+          `${nftKeywordByFamily[family]} ${header} @${isolationSetName(direction, family)} drop`,
       ),
     ],
   }
@@ -297,7 +297,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
 function unleasedAddressDropRules({ bridge, subnets, containers }: PolicyRuleInputs): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
   return subnets.map((subnet) => {
-    const to = `${nftFamilyKeyword[subnet.family]} daddr`
+    const to = `${nftKeywordByFamily[subnet.family]} daddr`
     const parts = routed.filter((each) => each.length > subnet.length && contains(subnet, each))
     const exemptions = [
       `@leased${subnet.family}`,
@@ -322,8 +322,8 @@ function reusedAddressDropRules({ mode, bridge, pools, containers }: PolicyRuleI
   return pools.flatMap(({ family, text: pool }) => {
     const texts = addressStringsOfFamily(family, blockedAddresses)
     const drop = (own: string, link: string, peer: string): string => {
-      const inPool = mode === 'projects' ? ` ${nftFamilyKeyword[family]} ${peer} ${pool}` : ''
-      return `${nftFamilyKeyword[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
+      const inPool = mode === 'projects' ? ` ${nftKeywordByFamily[family]} ${peer} ${pool}` : ''
+      return `${nftKeywordByFamily[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
     }
     return texts.length > 0
       ? [drop('saddr', 'oifname', 'daddr'), drop('daddr', 'iifname', 'saddr')]
@@ -354,7 +354,7 @@ function secondaryAddressSnat({ containers, remoteSubnets }: PolicyRuleInputs): 
     base: 'type nat hook postrouting priority 95',
     rules: families.map(
       (v) =>
-        `${nftFamilyKeyword[v]} daddr @remote${v} snat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} saddr map @sides${v}`,
+        `${nftKeywordByFamily[v]} daddr @remote${v} snat ${nftKeywordByFamily[v]} to ${nftKeywordByFamily[v]} saddr map @sides${v}`,
     ),
   }
   return {

@@ -17,7 +17,7 @@ import {
   families,
   type NftTableChain,
   type NftTableObjects,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
 import {
   addressStringsOfFamily,
@@ -33,7 +33,7 @@ const markVerifiedAndAccept = `meta mark set meta mark | ${verifiedSourceFwmark}
  * the port exists, so it may send before the agent has found that port.
  */
 const newContainerMatches = (end: 'saddr' | 'daddr'): string[] =>
-  families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
+  families.map((v) => `ether ${end} . ${nftKeywordByFamily[v]} ${end} @expected${v}`)
 
 /**
  * Builds the bridge-family nftables rules that are common to all containers. `buildAntiSpoofingRules` builds the
@@ -197,7 +197,7 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
         ...routes.flatMap((route) => {
           const { port, prefix } = route
           return [
-            `iifname "${port}" ${matchRoutedPrefix(route, `${nftFamilyKeyword[prefix.family]} saddr`)} ${markVerifiedAndAccept}`,
+            `iifname "${port}" ${matchRoutedPrefix(route, `${nftKeywordByFamily[prefix.family]} saddr`)} ${markVerifiedAndAccept}`,
             ...(prefix.family === 4
               ? [`iifname "${port}" ${matchRoutedPrefix(route, 'arp saddr ip')} accept`]
               : []),
@@ -219,7 +219,7 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
         ...newContainerMatches('saddr').map((match) => `${match} ${markVerifiedAndAccept}`),
         ...families.map(
           (v) =>
-            `${nftFamilyKeyword[v]} saddr @sides${v} ${nftFamilyKeyword[v]} daddr @remote${v} iifname . ${nftFamilyKeyword[v]} saddr != @side_sources${v} drop`,
+            `${nftKeywordByFamily[v]} saddr @sides${v} ${nftKeywordByFamily[v]} daddr @remote${v} iifname . ${nftKeywordByFamily[v]} saddr != @side_sources${v} drop`,
         ),
       ],
     },
@@ -227,7 +227,9 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
 }
 
 function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
-  const toOwner = families.map((v) => `oifname . ${nftFamilyKeyword[v]} daddr @targets${v} accept`)
+  const toOwner = families.map(
+    (v) => `oifname . ${nftKeywordByFamily[v]} daddr @targets${v} accept`,
+  )
   const toExpected = newContainerMatches('daddr')
   const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
   return [
@@ -258,7 +260,7 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
         `${nftMatchForNdpAndMld} accept`,
         ...routesOf(layout).map(
           (route) =>
-            `oifname "${route.port}" ${matchRoutedPrefix(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
+            `oifname "${route.port}" ${matchRoutedPrefix(route, `${nftKeywordByFamily[route.prefix.family]} daddr`)} accept`,
         ),
         // Drop multicast to or from isolated containers here, because the IP-level rules (connection-rules.ts) cannot
         // see which bridge ports a frame goes to.
@@ -289,7 +291,7 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
         'oifname @trusted accept',
         ...toExpected.map((match) => `${match} accept`),
         `${nftMatchForNdpAndMld} accept`,
-        ...families.map((v) => `${nftFamilyKeyword[v]} daddr @leased${v} drop`),
+        ...families.map((v) => `${nftKeywordByFamily[v]} daddr @leased${v} drop`),
       ],
     },
   ]

@@ -14,7 +14,7 @@ import { formatCountedNoun } from '../../../core/text/listed.ts'
 import { formatIpBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
 import type { AddressGroup } from './groups.ts'
 
-export interface ContainerIsolation {
+export interface ContainerNetworkPolicy {
   readonly name: string
   /**
    * Two containers have the same `identity` if every policy treats them alike as the remote end of a connection.

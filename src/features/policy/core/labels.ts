@@ -39,7 +39,7 @@ export interface LabelError {
  */
 const maxEntriesPerLabel = 256
 
-export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError {
+export function parsePolicyLabels(labels: readonly Label[]): PolicyLabels | LabelError {
   let allowed: AllowedClient[] | undefined
   const routes: Prefix[] = []
   for (const [key, value] of labels) {

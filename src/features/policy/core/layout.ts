@@ -5,7 +5,7 @@ import { type Address, type Family, parseAddress } from '../../../core/ip/addres
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
-import type { ContainerIsolation } from './isolation.ts'
+import type { ContainerNetworkPolicy } from './isolation.ts'
 
 export interface PolicyRuleInputs {
   readonly mode: 'projects' | 'policies'
@@ -34,7 +34,7 @@ export interface PolicyRuleInputs {
   readonly hostAddresses: readonly Address[]
 }
 
-export interface ContainerWithPolicy extends ContainerIsolation {
+export interface ContainerWithPolicy extends ContainerNetworkPolicy {
   readonly addresses: readonly Address[]
   /**
    * The container's bridge port. If neither `port` nor `expectedMac` is set, all of the container's traffic is
@@ -83,7 +83,7 @@ export interface LocalContainer extends ContainerWithPolicy {
 /** Combines a container's leases, policy and bridge port into one object. `siblings` are its ports on other bridges. */
 export function buildLocalContainer(
   leases: ContainerLeases,
-  isolation: ContainerIsolation,
+  isolation: ContainerNetworkPolicy,
   found: Pick<ContainerWithPolicy, 'port' | 'isBlockedAfterReuse'> & {
     readonly siblings: readonly string[]
   },

@@ -16,7 +16,7 @@
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ContainerListDefinition } from '../../../core/lists/list-kind.ts'
-import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
+import { firstLinesWithinByteLimit } from '../../../core/lists/pages.ts'
 import { legacyMembersField } from './fields.ts'
 import { legacyNameMarker } from './member-list.ts'
 
@@ -39,7 +39,7 @@ export const defineMemberList = (
   ...legacyMembersField,
   toLegacyString(lines) {
     const all = formatLegacyLines(lines, subnetOf)
-    const fitting = truncateLinesToLimit(all, legacyMembersField.bytesMax)
+    const fitting = firstLinesWithinByteLimit(all, legacyMembersField.bytesMax)
     return { text: fitting.join('\n'), omittedCount: all.length - fitting.length }
   },
   fromLegacyString(text) {

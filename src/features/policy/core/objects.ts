@@ -28,9 +28,9 @@ export interface Pod {
 }
 
 /** A Kubernetes label selector. It matches if all its requirements hold. */
-export type Selector = readonly SelectorRequirement[]
+export type Selector = readonly LabelSelectorRequirement[]
 
-export interface SelectorRequirement {
+export interface LabelSelectorRequirement {
   readonly key: string
   readonly operator: string
   readonly values: readonly string[]
@@ -75,7 +75,10 @@ export function valuesForKey(pairs: SerializedKeyValuePairs, key: string): strin
 }
 
 /** Whether labels satisfy a selector. An unknown operator matches nothing. */
-export const matchesSelector = (selector: Selector, labels: SerializedKeyValuePairs): boolean =>
+export const matchesLabelSelector = (
+  selector: Selector,
+  labels: SerializedKeyValuePairs,
+): boolean =>
   selector.every(({ key, operator, values }) => {
     const [value] = valuesForKey(labels, key)
     const isListed = value !== undefined && values.includes(value)

@@ -11,10 +11,10 @@ import {
   commonHeadAndTailLengths,
   diffByIdentity,
 } from '../../../core/step/difference.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { AllowRule, ContainerIsolation } from './isolation.ts'
+import type { AllowRule, ContainerNetworkPolicy } from './isolation.ts'
 import { buildLocalContainer, type LocalContainer } from './layout.ts'
 import type { ObservedBridgePort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
@@ -33,7 +33,7 @@ export class BridgePortMatcher {
   otherPorts: readonly ObservedBridgePort[] = []
   readonly #reuseGuard: ReuseGuard
   readonly #recheck: Pick<Timer, 'dueBy'>
-  readonly #containerCache = new WeakMap<ContainerIsolation, LocalContainer>()
+  readonly #containerCache = new WeakMap<ContainerNetworkPolicy, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
   readonly #portsByName = new Map<string, ObservedBridgePort>()
   /** The number of address leases on each bridge port, by the port's interface name. */
@@ -41,7 +41,7 @@ export class BridgePortMatcher {
   /** The containers whose policy rules match on CIDR ranges (IP blocks). */
   readonly #containersWithIpBlocks = new Set<LocalContainer>()
   #containerLeases: readonly ContainerLeases[] = []
-  #isolations: readonly ContainerIsolation[] = []
+  #isolations: readonly ContainerNetworkPolicy[] = []
   #ports: readonly ObservedBridgePort[] = []
   /** True if any container's bridge port has changed since the last call to `update`. */
   #havePortsChanged = false
@@ -88,7 +88,7 @@ export class BridgePortMatcher {
    */
   update(
     containerLeases: readonly ContainerLeases[],
-    isolations: readonly ContainerIsolation[],
+    isolations: readonly ContainerNetworkPolicy[],
   ): void {
     const before = this.containers
     const ofLeases = commonHeadAndTailLengths(this.#containerLeases, containerLeases)
@@ -117,7 +117,7 @@ export class BridgePortMatcher {
     this.#havePortsChanged = false
   }
 
-  #matchToPort(leases: ContainerLeases, isolation: ContainerIsolation): LocalContainer {
+  #matchToPort(leases: ContainerLeases, isolation: ContainerNetworkPolicy): LocalContainer {
     const waitsUntil = this.#reuseGuard.blockedUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
     const isBlockedAfterReuse = waitsUntil !== undefined
@@ -130,7 +130,7 @@ export class BridgePortMatcher {
       known?.leases === leases &&
       known.port === port &&
       known.isBlockedAfterReuse === isBlockedAfterReuse
-    if (isSame && isEqual(known.otherNetworks.ports, siblings)) return known
+    if (isSame && isDeepEqual(known.otherNetworks.ports, siblings)) return known
     const container = buildLocalContainer(leases, isolation, {
       port,
       siblings,

@@ -7,7 +7,7 @@ import { type AddressGroup, AddressGroups } from './groups.ts'
 import { formatNftAddressPortPair } from './isolation.ts'
 import {
   describePodSelection,
-  matchesSelector,
+  matchesLabelSelector,
   type Pod,
   type PodSelection,
   type PortName,
@@ -149,7 +149,7 @@ export class PodAddressGroups {
     if (definition?.kind !== 'pods') return true
     if (typeof definition.namespaces === 'string') return definition.namespaces === namespace
     const labels = this.#namespaceLabels.get(namespace)
-    return labels !== undefined && matchesSelector(definition.namespaces, labels)
+    return labels !== undefined && matchesLabelSelector(definition.namespaces, labels)
   }
 
   #elements(group: AddressGroup, address: string, { ports }: SharedPodAttributes): string[] {
@@ -161,7 +161,7 @@ export class PodAddressGroups {
 const matchesPodLabels = (
   definition: GroupDefinition | undefined,
   { labels }: SharedPodAttributes,
-): boolean => definition?.kind !== 'pods' || matchesSelector(definition.pods, labels)
+): boolean => definition?.kind !== 'pods' || matchesLabelSelector(definition.pods, labels)
 
 const groupKeyOf = (definition: GroupDefinition): string =>
   definition.kind === 'name' ? namedPortKey(definition) : describePodSelection(definition)

@@ -3,7 +3,7 @@
  * that owns the address, and last the Kubernetes API server.
  */
 
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { Pod } from './objects.ts'
 
 /** Identifies a Pod. The node and the creation time distinguish it from a recreated Pod with the same name. */
@@ -63,7 +63,7 @@ export class PodIndex {
 
   setPublishedPod(address: string, reference: PodReference | undefined): void {
     const old = this.#published.get(address)
-    if (isEqual(old, reference)) return
+    if (isDeepEqual(old, reference)) return
     this.#changeAndNotify([address], () => {
       if (reference) this.#published.set(address, reference)
       else this.#published.delete(address)

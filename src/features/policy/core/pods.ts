@@ -14,14 +14,14 @@ import { formatShortList } from '../../../core/text/listed.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
-  type ContainerIsolation,
+  type ContainerNetworkPolicy,
   type IngressOrEgressPolicy,
   type PolicyPeer,
   type PolicyPort,
   unrestrictedPolicy,
 } from './isolation.ts'
 import {
-  matchesSelector,
+  matchesLabelSelector,
   type NetworkPolicy,
   type Pod,
   type PolicyRule,
@@ -127,7 +127,7 @@ export class PodPolicySource implements PolicySource {
     this.#publisher?.markListsStale()
   }
 
-  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[] {
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),
@@ -155,7 +155,7 @@ export class PodPolicySource implements PolicySource {
     )
     this.#changesSinceRecount = 0
     this.#compiledRules = new Map()
-    const isolations = containers.map(([lease], at): ContainerIsolation => {
+    const isolations = containers.map(([lease], at): ContainerNetworkPolicy => {
       const [name, pod] = pods[at] ?? []
       return name && pod
         ? this.#isolationOf(name, pod.profile, selecting[at] ?? [])
@@ -228,7 +228,7 @@ export class PodPolicySource implements PolicySource {
 
   #policiesSelecting({ namespace, labels }: SharedPodAttributes): SelectingPolicies {
     return [...(this.#policies.get(namespace) ?? [])].filter(([, { pods }]) =>
-      matchesSelector(pods, labels),
+      matchesLabelSelector(pods, labels),
     )
   }
 
@@ -236,7 +236,7 @@ export class PodPolicySource implements PolicySource {
     name: string,
     profile: SharedPodAttributes,
     selecting: SelectingPolicies,
-  ): ContainerIsolation {
+  ): ContainerNetworkPolicy {
     const directionOf = (direction: 'ingress' | 'egress'): IngressOrEgressPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0)
@@ -301,7 +301,7 @@ type SelectingPolicies = readonly (readonly [key: string, policy: NetworkPolicy]
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined
 
-function isolationWithoutPod(lease: Lease): ContainerIsolation {
+function isolationWithoutPod(lease: Lease): ContainerNetworkPolicy {
   const key = podKeyOf(lease)
   const name = key ?? lease.naming?.names[0] ?? lease.address.text
   const isUndescribed = !lease.workload && !lease.naming

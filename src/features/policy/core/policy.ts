@@ -21,7 +21,7 @@ import type { Problem } from '../../../core/note.ts'
 import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
@@ -29,7 +29,7 @@ import { ContainerProblemReporter } from './container-problems.ts'
 import { legacyMembersField } from './fields.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
-import { allowedPorts, type ContainerIsolation } from './isolation.ts'
+import { allowedPorts, type ContainerNetworkPolicy } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
 import { BridgePortMatcher } from './placement.ts'
@@ -87,12 +87,12 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
    */
   handleRecordChange(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
-  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[]
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[]
   /**
    * Returns a container's policy identity. Containers with the same identity are treated alike by all policies. The
    * result depends only on the lease, which may come from an earlier run of the agent.
    */
-  identityOf(lease: Lease): ContainerIsolation['identity']
+  identityOf(lease: Lease): ContainerNetworkPolicy['identity']
   /** Brings the addresses in `groups` up to date. */
   updateGroups(): void
   problems(): Problem[]
@@ -222,7 +222,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   get gateways(): readonly GatewayAndNodeAddress[] {
     const { all, isStale } = this.#gateways
     const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all
-    this.#gateways = { all: isEqual(all, fresh) ? all : fresh, isStale: false }
+    this.#gateways = { all: isDeepEqual(all, fresh) ? all : fresh, isStale: false }
     return this.#gateways.all
   }
 
@@ -288,7 +288,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   #handleLinksRead(links: ObservedBridgeAndPorts): void {
     this.#readError = undefined
     this.#needsBridgeNetfilter ||= links.bridge === 'unfiltered' && links.hasNetfilter
-    if (isEqual(links, this.#links)) return
+    if (isDeepEqual(links, this.#links)) return
     this.#scheduleReevaluation()
     this.#links = links
     this.#portMatcher.updatePorts(links.ports)

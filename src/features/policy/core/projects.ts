@@ -19,11 +19,11 @@ import { legacyMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
-  type ContainerIsolation,
+  type ContainerNetworkPolicy,
   type PolicyPeer,
   unrestrictedPolicy,
 } from './isolation.ts'
-import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.ts'
+import { type AllowedClient, parsePolicyLabels, withoutClusterDomain } from './labels.ts'
 import { HostsRunningLegacyAgent } from './legacy-hosts.ts'
 import {
   encodeProjectAndContainerNames,
@@ -40,7 +40,7 @@ export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
   new PolicyEnforcer(context, base, new ProjectPolicySource(context, base))
 
 interface ComputedIsolation {
-  readonly isolation: ContainerIsolation
+  readonly isolation: ContainerNetworkPolicy
   readonly groupReferences: readonly AddressGroupReference[]
 }
 
@@ -119,7 +119,7 @@ class ProjectPolicySource implements PolicySource {
     this.#members.handleOwnershipChange()
   }
 
-  computePolicies(containers: readonly ContainerLeases[]): ContainerIsolation[] {
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
     if (containers !== this.#containers) this.#publishMembers(containers)
     const before = this.#containers ?? []
     const outdated = this.#haveLegacyHostsChanged
@@ -217,7 +217,7 @@ function isolationOf(
   leases: ContainerLeases,
   legacyHosts: HostsRunningLegacyAgent,
   groups: PeerFactory,
-): ContainerIsolation {
+): ContainerNetworkPolicy {
   const [lease] = leases
   const { workload = {} } = lease
   const name = lease.naming?.names[0] ?? lease.address.text
@@ -240,7 +240,7 @@ function isolationOf(
   const restrictingImageLabels = project
     ? []
     : imageLabels.filter(([key]) => key === 'starling.allow')
-  const labels = parseLabels(
+  const labels = parsePolicyLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
   )
   if ('mistake' in labels)

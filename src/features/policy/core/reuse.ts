@@ -16,12 +16,12 @@ import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import type { AddedAndRemovedItems } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { ContainerIsolation } from './isolation.ts'
+import type { ContainerNetworkPolicy } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 
 interface Holder {
   readonly lease: Lease
-  readonly identity: ContainerIsolation['identity']
+  readonly identity: ContainerNetworkPolicy['identity']
 }
 
 /** How long other hosts may need to learn that an address was released. */
@@ -33,7 +33,7 @@ export const unknownContainerIdentity = '?'
 export class AddressReuseGuard {
   readonly #context: AgentContext
   readonly #base: Base
-  readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
+  readonly #identityOf: (lease: Lease) => ContainerNetworkPolicy['identity']
   /** The container that currently has each address. After a restart this is rebuilt from the stored leases. */
   readonly #holders: Map<string, Holder>
   /**
@@ -53,7 +53,7 @@ export class AddressReuseGuard {
   constructor(
     context: AgentContext,
     base: Base,
-    identityOf: (lease: Lease) => ContainerIsolation['identity'],
+    identityOf: (lease: Lease) => ContainerNetworkPolicy['identity'],
   ) {
     this.#context = context
     this.#base = base
@@ -115,7 +115,7 @@ export class AddressReuseGuard {
    * A container is blocked while other hosts might mistake it for the previous holder of its address (`former`). Once
    * the block is over, this method clears `former` from the lease.
    */
-  blockedUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
+  blockedUntil(leases: ContainerLeases, { identity }: ContainerNetworkPolicy): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
     const deadlines = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []

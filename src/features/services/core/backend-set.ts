@@ -10,7 +10,7 @@ import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   type NftTableChain,
   type NftTableObjects,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
 
 /**
@@ -63,7 +63,7 @@ export function buildNftObjectsForBackends(
   const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(family, at, []))
   const lookups = maps.map(
     ({ name }) =>
-      `dnat ${nftFamilyKeyword[family]} to ${nftFamilyKeyword[family]} daddr map @${name}`,
+      `dnat ${nftKeywordByFamily[family]} to ${nftKeywordByFamily[family]} daddr map @${name}`,
   )
   return {
     sets: [serviceMap(family, []), ...maps],
@@ -105,7 +105,7 @@ const backendMap = (family: Family, position: number, elements: readonly string[
 
 export const loadBalancingDnatRules = (targets: readonly Address[]): string[] =>
   randomChoiceRules(
-    targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`),
+    targets.map(({ family, text }) => `dnat ${nftKeywordByFamily[family]} to ${text}`),
   )
 
 /**

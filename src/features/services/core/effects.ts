@@ -4,7 +4,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import type {
   InputForLanAddressElection,
   LanAddressPlanner,
@@ -101,7 +101,7 @@ export class ServiceEffectEmitter {
   }
 
   #emitIfChanged(effect: ServiceEffect): void {
-    if (isEqual(effect, this.#lastEmitted.get(effect.type))) return
+    if (isDeepEqual(effect, this.#lastEmitted.get(effect.type))) return
     this.#lastEmitted.set(effect.type, effect)
     this.#context.emitToFeatures(effect)
   }

@@ -9,7 +9,11 @@
  */
 
 import type { ContainerListDefinition, ListAsSingleString } from '../../../core/lists/list-kind.ts'
-import { keyOfLine, splitPageIntoLines, truncateLinesToLimit } from '../../../core/lists/pages.ts'
+import {
+  firstLinesWithinByteLimit,
+  keyOfLine,
+  splitPageIntoLines,
+} from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
@@ -57,7 +61,7 @@ function encodeLegacyList(lines: readonly string[]): ListAsSingleString {
   const idle = all.filter(({ containers }) => containers.length === 0)
   const ordered = [...serving, ...idle.reverse()]
   const count = maxContainersThatFit(serving)
-  const fitting = truncateLinesToLimit(
+  const fitting = firstLinesWithinByteLimit(
     ordered.map((service) => formatLegacyLine(service, count)),
     bytesMax,
   )

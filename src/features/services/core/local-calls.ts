@@ -9,7 +9,7 @@ import type { PortRange } from '../../../core/addresses/label-text.ts'
 import type { Base } from '../../../core/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { type LocalServiceContainer, readyAddresses } from './own-containers.ts'
@@ -63,7 +63,7 @@ export class LocalLoadBalancingRules {
       const calls = (this.#directory.get(name)?.claims ?? []).flatMap(({ address }) =>
         this.#rulesForAddress(address, readyAddresses(containers, address.family)),
       )
-      if (isEqual(calls, this.#byService.get(name) ?? [])) continue
+      if (isDeepEqual(calls, this.#byService.get(name) ?? [])) continue
       isChanged = true
       if (calls.length > 0) this.#byService.set(name, calls)
       else this.#byService.delete(name)

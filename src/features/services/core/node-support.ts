@@ -4,7 +4,7 @@
 
 import type { Base } from '../../../core/feature-state-machine.ts'
 import { publishesContainerList } from '../../../core/lists/list-kind.ts'
-import { isNodeDown } from '../../../core/liveness/failure-reports.ts'
+import { isAgentOrHostDown } from '../../../core/liveness/failure-reports.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
@@ -36,7 +36,7 @@ export class NodesThatSupportServices {
       (node) =>
         node < this.#context.config.self &&
         !this.#withoutListSince.has(node) &&
-        !isNodeDown(liveness.stateOf(node)),
+        !isAgentOrHostDown(liveness.stateOf(node)),
     )
   }
 
@@ -56,7 +56,7 @@ export class NodesThatSupportServices {
     const nodes: string[] = []
     for (const [node, since] of this.#withoutListSince) {
       if (this.#context.now < since + gracePeriodMs) recheck.dueBy(since + gracePeriodMs)
-      else if (!isNodeDown(liveness.stateOf(node))) nodes.push(cluster.records.nameOf(node))
+      else if (!isAgentOrHostDown(liveness.stateOf(node))) nodes.push(cluster.records.nameOf(node))
     }
     return nodes.length > 0 ? { code: 'services-unsupported', nodes: nodes.sort() } : undefined
   }

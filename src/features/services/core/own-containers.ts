@@ -8,7 +8,7 @@ import {
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import {
@@ -121,7 +121,7 @@ export class LocalServiceContainers {
       address: lease.address,
       unready: whyUnready(lease, { ...this.#settings, labels }, checkResults),
     }))
-    return isEqual(backends, container.backends) ? container : { ...container, backends }
+    return isDeepEqual(backends, container.backends) ? container : { ...container, backends }
   }
 }
 

@@ -11,7 +11,7 @@ import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { ServiceDirectory } from './directory.ts'
@@ -134,7 +134,7 @@ export class LocalServicePublisher {
         (pool) =>
           this.#chooseClaim(listing, { pool, own: containersByService.get(service), chosen }) ?? [],
       )
-      if (!isEqual(claims, listing.claims)) this.#set({ ...listing, claims })
+      if (!isDeepEqual(claims, listing.claims)) this.#set({ ...listing, claims })
     }
     this.#flushToDirectory()
     for (const service of this.#staleServices) {

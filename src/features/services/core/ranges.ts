@@ -2,7 +2,7 @@
 
 import { exclusionsThatApplyToAnyPool } from '../../../core/claims/subnets.ts'
 import type { Base } from '../../../core/feature-state-machine.ts'
-import { type Address, address, addressBits } from '../../../core/ip/address.ts'
+import { type Address, address, addressBitLength } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import {
   contains,
@@ -158,7 +158,7 @@ export const isInRanges = (
  * In the usual pool of 1,024 subnets, it takes 16 and leaves 1,008 for hosts.
  */
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
-  Math.min(subnetLength, Math.max(length + 6, addressBits(family) - Math.log2(blockSizeMax)))
+  Math.min(subnetLength, Math.max(length + 6, addressBitLength(family) - Math.log2(blockSizeMax)))
 
 /**
  * Yields candidate addresses for a service within the prefix, by hashing the service's name. Skips addresses whose

@@ -8,7 +8,7 @@ import {
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
 import {
   type BackendSet,
@@ -99,8 +99,8 @@ function buildFamilyRules(
   const backendSets = inputs.backendSets.filter(isSameFamily)
   const lan = inputs.lan.filter(isSameFamily)
   const type = `ipv${v}_addr`
-  const to = `${nftFamilyKeyword[v]} daddr`
-  const from = `${nftFamilyKeyword[v]} saddr`
+  const to = `${nftKeywordByFamily[v]} daddr`
+  const from = `${nftKeywordByFamily[v]} saddr`
   const backends = inputs.backends.filter(({ family }) => family === v)
   const otherAddresses = new Map(
     inputs.otherAddresses.flatMap(([otherAddress, own]) =>
@@ -141,7 +141,7 @@ function buildFamilyRules(
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
-      ...(hasHostCalls ? [`iif 0 dnat ${nftFamilyKeyword[v]} to ${to} map @host_calls${v}`] : []),
+      ...(hasHostCalls ? [`iif 0 dnat ${nftKeywordByFamily[v]} to ${to} map @host_calls${v}`] : []),
       `${to} vmap @services${v}`,
       ...ifLan(`${to} @lan${v} fib daddr type local goto lan${v}`),
     ],
@@ -155,7 +155,7 @@ function buildFamilyRules(
         // If a container calls a service from its address on a second network, SNAT the source to the container's
         // starling address (`@sides`). Without SNAT, a backend that is also on the second network could reply
         // directly, bypassing this host's NAT.
-        `ct status dnat ct original ${to} ${destinationSet} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
+        `ct status dnat ct original ${to} ${destinationSet} snat ${nftKeywordByFamily[v]} to ${from} map @sides${v}`,
       ]),
     ],
     // Drop ICMP unreachable errors for connections that are not established yet. If a backend's host has died, the
@@ -168,7 +168,7 @@ function buildFamilyRules(
       ...(backends.length > 0 ? [`oifname "${inputs.bridge}" ${icmp} type ${redirect} drop`] : []),
       // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
       // application never sees the connection.
-      `${nftFamilyKeyword[v]} dscp ${dscpOfReadinessChecks} oifname "${inputs.bridge}" tcp flags == ack drop`,
+      `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} oifname "${inputs.bridge}" tcp flags == ack drop`,
     ],
   }
   return {
@@ -230,7 +230,8 @@ function lanChains(lan: readonly LanAddressRuleInputs[], family: Family): NftTab
     .map((forward, at) => ({ ...forward, name: `lan${family}_${at}` }))
   const rules = forwards.flatMap(({ address, ports, name }) =>
     ports.map(
-      (port) => `${nftFamilyKeyword[family]} daddr ${address.text} ${portMatch(port)} goto ${name}`,
+      (port) =>
+        `${nftKeywordByFamily[family]} daddr ${address.text} ${portMatch(port)} goto ${name}`,
     ),
   )
   return [
@@ -243,7 +244,7 @@ function lanChains(lan: readonly LanAddressRuleInputs[], family: Family): NftTab
 }
 
 function localRules({ caller, address, except, targets }: LocalLoadBalancingRule): string[] {
-  const header = nftFamilyKeyword[address.family]
+  const header = nftKeywordByFamily[address.family]
   const from = caller === 'host' ? 'iif 0' : `${header} saddr ${caller.text}`
   return [
     ...except.map((port) => `${portMatch(port)} return`),
@@ -270,7 +271,7 @@ function buildBridgeRules({
       ['daddr', 'saddr'],
     ].map(
       ([own, other]) =>
-        `meta pkttype other ${nftFamilyKeyword[family]} ${own} @backends${family} ${nftFamilyKeyword[family]} ${other} ${text} goto to_host`,
+        `meta pkttype other ${nftKeywordByFamily[family]} ${own} @backends${family} ${nftKeywordByFamily[family]} ${other} ${text} goto to_host`,
     ),
   )
   return {

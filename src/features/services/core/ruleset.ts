@@ -4,7 +4,7 @@ import type { Base } from '../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import { buildServiceRules } from './rules.ts'
@@ -60,7 +60,7 @@ export class ServiceRuleset {
         const before = this.installed
         this.#hasFailed = outcome.error !== undefined
         this.installed = state && !this.#hasFailed ? this.#summaryByTable.get(state) : undefined
-        const hasChanged = !isEqual(before, this.installed)
+        const hasChanged = !isDeepEqual(before, this.installed)
         if (hasChanged) context.note({ code: 'services-written' })
         if (hasChanged || this.#hasFailed) onApplied()
         resource.handleOutcome?.(state, outcome)
@@ -91,12 +91,15 @@ export class ServiceRuleset {
   }
 
   update(inputs: StaleFlowDetectionInputs): void {
-    if (!isEqual(inputs, this.#inputs)) {
+    if (!isDeepEqual(inputs, this.#inputs)) {
       this.#localRevision += 1
       this.#needsRebuild = true
     }
     if (
-      !isEqual(addressesCoveredByNat(inputs), this.#inputs && addressesCoveredByNat(this.#inputs))
+      !isDeepEqual(
+        addressesCoveredByNat(inputs),
+        this.#inputs && addressesCoveredByNat(this.#inputs),
+      )
     )
       this.#coverageRevision += 1
     this.#inputs = inputs

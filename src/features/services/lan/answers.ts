@@ -4,7 +4,7 @@
  */
 
 import type { Address } from '../../../core/ip/address.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
 import type { LanReachabilityCheck } from '../core/lan/lan.ts'
@@ -20,7 +20,7 @@ export function startLanReachabilityChecks(
   let reported: readonly Address[] = []
   const { stop } = runRepeatedly(clock, async () => {
     const dropped = await findUnreachableFromLan(wanted, closeSignal)
-    if (!closeSignal.aborted && !isEqual(dropped, reported))
+    if (!closeSignal.aborted && !isDeepEqual(dropped, reported))
       deliver({ type: 'lan-answers-checked', dropped })
     reported = dropped
     return checkIntervalMs

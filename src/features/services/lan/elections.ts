@@ -1,7 +1,7 @@
 /** Runs the elections that decide which host holds each floating LAN address. */
 
 import type { Address } from '../../../core/ip/address.ts'
-import { isEqual } from '../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
@@ -47,7 +47,8 @@ export function runLanAddressElections(
     const outcomes = [...running].map(
       ([text, { election }]) => [text, election.outcome(now)] as const,
     )
-    if (!isEqual(outcomes, reported)) deliver({ type: 'lan-elected', outcomes: new Map(outcomes) })
+    if (!isDeepEqual(outcomes, reported))
+      deliver({ type: 'lan-elected', outcomes: new Map(outcomes) })
     reported = outcomes
   }
 
@@ -62,7 +63,7 @@ export function runLanAddressElections(
   ): Promise<void> => {
     const { address, election, observedAt } = state
     const now = clock.now()
-    if (now < election.nextStepAt && isEqual(candidacy, state.candidacy)) return
+    if (now < election.nextStepAt && isDeepEqual(candidacy, state.candidacy)) return
     const { tenure } = election.outcome(now)
     const isMuted = tenure !== undefined && !isConfirmedOwnerOfLanAddress(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))

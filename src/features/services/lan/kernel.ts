@@ -24,7 +24,7 @@ import {
   NetlinkError,
   NetlinkRequestSocket,
 } from '../../../adapters/netlink/socket.ts'
-import { type Address, addressBits } from '../../../core/ip/address.ts'
+import { type Address, addressBitLength } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallTableName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
@@ -131,7 +131,7 @@ export class KernelAdapterForLanAddresses {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
       return this.#sendSolicitation({ address: placeholderAddressForProbe(address, move), ifindex })
-    const length = addressBits(address.family)
+    const length = addressBitLength(address.family)
     const own = {
       ...address,
       ifindex,

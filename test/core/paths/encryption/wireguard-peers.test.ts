@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { addressOf, prefixOf } from '../../../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../../simulations/literal.ts'
 import type { WireguardPeer } from '../../../../src/core/kernel/resources.ts'
 import type { WireguardDevicePeer } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 import { WireguardPeerPlanner } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 
-const at = (text: string) => ({ address: addressOf(text), port: 7873 })
+const at = (text: string) => ({ address: parseAddressOrThrow(text), port: 7873 })
 const first = at('10.0.0.1')
 const second = at('10.0.0.2')
 const learned = at('203.0.113.7')
-const subnet = prefixOf('172.16.4.0/22')
-const extra = prefixOf('10.9.0.0/16')
+const subnet = parsePrefixOrThrow('172.16.4.0/22')
+const extra = parsePrefixOrThrow('10.9.0.0/16')
 const common = { publicKey: 'a', allowed: [subnet], keepaliveSeconds: 0 }
 const wanted: WireguardPeer = { ...common, endpoints: [first, second], failures: 0 }
 const found: WireguardDevicePeer = { ...common, endpoint: learned, receivedBytes: 100 }

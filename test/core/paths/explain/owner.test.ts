@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findAddressOwner } from '../../../../src/core/paths/explain/owner.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
-import { addressOf, healthyView } from '../../../cli/fake-agent.ts'
+import { healthyView, parseAddressOrThrow } from '../../../cli/fake-agent.ts'
 
-const address = addressOf('172.16.4.9')
+const address = parseAddressOrThrow('172.16.4.9')
 const attachment = { door: 'grpc', network: '', id: 'web-1', ifname: '' } as const
 const keptIn = (lostTo: string): AgentView => ({
   ...healthyView(),

@@ -12,7 +12,7 @@ import {
   type PacketTraceContext,
   tracePacketOnHost,
 } from '../../../../src/core/paths/explain/trace-host.ts'
-import { addressOf } from '../../../cli/fake-agent.ts'
+import { parseAddressOrThrow } from '../../../cli/fake-agent.ts'
 
 const lookupOf = (given: Partial<RouteLookup>): RouteLookup => ({
   type: 'link',
@@ -31,13 +31,13 @@ const uplink = lookupOf({
   isOwned: true,
   ifindex: 2,
   interface: 'eth0',
-  nextHop: addressOf('10.0.1.72'),
+  nextHop: parseAddressOrThrow('10.0.1.72'),
 })
 
 /** The sender's host. */
 const near: PacketTraceContext = {
-  from: addressOf('172.16.0.9'),
-  to: addressOf('172.16.4.7'),
+  from: parseAddressOrThrow('172.16.0.9'),
+  to: parseAddressOrThrow('172.16.4.7'),
   isOnThisHost: { from: true, to: false },
   subnet: '',
   isRouted: true,

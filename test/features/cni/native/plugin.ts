@@ -51,7 +51,7 @@ export class PluginFixture {
   ): Promise<PluginResult> {
     const child = this.start(env, program)
     child.stdin?.end(stdin)
-    return waitForPlugin(child)
+    return waitForPluginToExit(child)
   }
 
   remove(): void {
@@ -59,7 +59,7 @@ export class PluginFixture {
   }
 }
 
-export async function waitForPlugin(child: ChildProcess): Promise<PluginResult> {
+export async function waitForPluginToExit(child: ChildProcess): Promise<PluginResult> {
   const began = performance.now()
   assert.ok(child.stdin && child.stdout && child.stderr)
   // Ignore write errors, because the plugin may exit before reading all its input.

@@ -18,8 +18,8 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { after, afterEach, before, describe, it } from 'node:test'
 import { platforms } from '../../../../packaging/native.ts'
-import { parseCall } from '../../../../src/features/cni/wire/call.ts'
-import { PluginFixture, waitForPlugin } from './plugin.ts'
+import { parseRawCniCall } from '../../../../src/features/cni/wire/call.ts'
+import { PluginFixture, waitForPluginToExit } from './plugin.ts'
 
 const plugin = new PluginFixture()
 before(() => plugin.compile())
@@ -111,7 +111,7 @@ describe('starling-ipam with an agent', () => {
     assert.equal(exitCode, 0)
     const { body } = await heard
     assert.deepEqual(body.subarray(-stdin.length), stdin)
-    const entries = Object.fromEntries(parseCall(body)?.environment ?? [])
+    const entries = Object.fromEntries(parseRawCniCall(body)?.environment ?? [])
     const { STARLING_UPTIME_MS: uptime, STARLING_NETNS: inode, ...others } = entries
     const { dev, ino } = statSync('/proc/self/ns/net')
     assert.equal(inode, `${dev}:${ino}`)
@@ -131,7 +131,10 @@ describe('starling-ipam with an agent', () => {
     await plugin.run({ ...add, CNI_NETNS: `/proc/${process.pid}/ns/net` }, config)
     const stat = readFileSync(`/proc/${process.pid}/stat`, 'latin1')
     const start = stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
-    assert.equal(parseCall((await heard).body)?.environment.get('STARLING_NETNS_START'), start)
+    assert.equal(
+      parseRawCniCall((await heard).body)?.environment.get('STARLING_NETNS_START'),
+      start,
+    )
   })
 
   it('prints the answer unchanged, exits with its code, and confirms it', async () => {
@@ -181,7 +184,7 @@ describe('starling-ipam with an agent', () => {
     const env = { ...add, STARLING_CNI_SOCKET: plugin.socket }
     const child = spawn('sh', ['-c', `exec ${plugin.program} >&-`], { env, stdio: 'pipe' })
     child.stdin.end(config)
-    assert.equal((await waitForPlugin(child)).exitCode, 1)
+    assert.equal((await waitForPluginToExit(child)).exitCode, 1)
     assert.equal(calls, 0)
   })
 
@@ -211,7 +214,7 @@ describe('starling-ipam without an agent', () => {
 
   it('answers VERSION without reading stdin', async () => {
     const child = plugin.start({ CNI_COMMAND: 'VERSION' })
-    const { exitCode, stdout, ms } = await waitForPlugin(child)
+    const { exitCode, stdout, ms } = await waitForPluginToExit(child)
     assert.equal(exitCode, 0)
     assert.ok(ms < promptly)
     const { supportedVersions } = JSON.parse(stdout) as { supportedVersions: string[] }
@@ -312,7 +315,7 @@ describe('starling-ipam without an agent', () => {
   it('ends within its deadline if stdin has no end, or nobody reads its output', async () => {
     const endless = plugin.start(add)
     endless.stdin?.write('{')
-    const { exitCode, stdout, ms } = await waitForPlugin(endless)
+    const { exitCode, stdout, ms } = await waitForPluginToExit(endless)
     assert.equal(exitCode, 1)
     assert.equal(errorIn(stdout).code, 5)
     assert.ok(ms < deadlineMs, `${ms} ms`)
@@ -364,7 +367,7 @@ describe('a DEL that no agent answers', () => {
     assert.match(name, /^[0-9a-f]{16}$/)
     assert.equal(statSync(plugin.deleteQueueDirectory).mode & 0o777, 0o700)
     assert.equal(statSync(join(plugin.deleteQueueDirectory, name)).mode & 0o777, 0o600)
-    const call = parseCall(readFileSync(join(plugin.deleteQueueDirectory, name)))
+    const call = parseRawCniCall(readFileSync(join(plugin.deleteQueueDirectory, name)))
     assert.equal(call?.config, config)
     assert.equal(call?.environment.get('CNI_CONTAINERID'), 'c1')
     assert.ok(Number(call?.environment.get('STARLING_UPTIME_MS')) > 0)

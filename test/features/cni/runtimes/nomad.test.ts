@@ -9,8 +9,8 @@ import { starlingImage, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertNameResolvesQuickly } from '../../../runtimes/names.ts'
 import {
-  assertConnected,
-  prepareHost,
+  assertContainersConnectWithoutNat,
+  prepareHostAsGuideDescribes,
   runOnBothMachines,
   seedAddressesInGuides,
   withTwoMachines,
@@ -51,7 +51,7 @@ test('Nomad', (t) =>
     await runOnBothMachines(pair, async (each) => {
       await each.write('/etc/resolv.conf', `nameserver ${h1.host.address}\n`)
       await startDockerd(each, images)
-      await prepareHost(each)
+      await prepareHostAsGuideDescribes(each)
       await configureNomad(each, h1.host.address)
       await startNomad(each)
     })
@@ -83,7 +83,7 @@ test('Nomad', (t) =>
         await startNomad(h1)
         await h1.write('/srv/web.hcl', jobOf('web', 'type = "system"'))
         await eventually(h1, 'nomad job run -detach web.hcl')
-        await assertConnected(pair, inWeb)
+        await assertContainersConnectWithoutNat(pair, inWeb)
         assert.deepEqual(await runOnBothMachines(pair, (each) => each.sh(agent)), before)
       },
     )
@@ -116,7 +116,7 @@ test('Nomad', (t) =>
       await runOnBothMachines(pair, (each) =>
         eventually(each, `docker ps; ${status}`, /starling:next.*1 connected/s),
       )
-      await assertConnected(pair, inWeb)
+      await assertContainersConnectWithoutNat(pair, inWeb)
     })
 
     await t.test('removes them', async () => {

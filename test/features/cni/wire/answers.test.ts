@@ -24,14 +24,14 @@ import { formatCniFailure, toCniFailure } from '../../../../src/features/cni/wir
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { checkPrefixLengths } from '../../../../src/features/cni/wire/requested.ts'
 import { healthyView } from '../../../cli/fake-agent.ts'
-import { addressOf, poolOf, prefixOf } from '../../../core/fixtures.ts'
+import { makePool, parseAddressOrThrow, parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import {
-  bootId,
   ipv4Lease,
   ipv6Lease,
   makeLease,
   makeNetworkConfig,
   makeParsedCniRequest,
+  sampleBootId,
   sampleNetworkNamespace,
 } from './calls.ts'
 
@@ -127,8 +127,10 @@ describe('the result of an ADD', () => {
 })
 
 describe('the prefix length of a requested address', () => {
-  const subnets = [prefixOf('172.16.8.0/22'), prefixOf('fd00:10::/64')]
-  const asked = (address: string, length?: number) => [{ address: addressOf(address), length }]
+  const subnets = [parsePrefixOrThrow('172.16.8.0/22'), parsePrefixOrThrow('fd00:10::/64')]
+  const asked = (address: string, length?: number) => [
+    { address: parseAddressOrThrow(address), length },
+  ]
 
   it("may be the subnet's, a host's or missing", () => {
     for (const length of [22, 32, undefined]) {
@@ -148,7 +150,7 @@ describe('the prefix length of a requested address', () => {
 
 describe('CHECK', () => {
   it("accepts what is leased and reported, and other plugins' addresses besides", () => {
-    const previous = [ipv4Lease.address, ipv6Lease.address, addressOf('10.0.0.1')]
+    const previous = [ipv4Lease.address, ipv6Lease.address, parseAddressOrThrow('10.0.0.1')]
     assert.equal(checkAgainstPrevResult([ipv4Lease, ipv6Lease], previous), undefined)
     assert.equal(checkAgainstPrevResult([ipv4Lease], undefined), undefined)
   })
@@ -173,7 +175,7 @@ describe('CHECK', () => {
       checkAgainstPrevResult([ipv4Lease, ipv6Lease], [ipv4Lease.address])?.message ?? '',
       /^fd00:10::5 is leased.*lacks/,
     )
-    const another = addressOf('172.16.8.9')
+    const another = parseAddressOrThrow('172.16.8.9')
     assert.match(
       checkAgainstPrevResult([ipv4Lease], [ipv4Lease.address, another])?.message ?? '',
       /172\.16\.8\.9.*not leased/,
@@ -194,8 +196,8 @@ describe('GC', () => {
     at('d', { door: 'docker' }),
     at('e', { door: 'manual' }),
   ]
-  const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
-  const call = { bootId, uptimeMs: 59_000 }
+  const now = { bootId: sampleBootId, uptimeMs: 60_000, wallMs: 1_000_000 }
+  const call = { bootId: sampleBootId, uptimeMs: 59_000 }
   const found = (valid: ReadonlySet<string> | undefined) =>
     leasesToGarbageCollect({ network: 'net', valid }, leases, call, now).map(
       ({ attachment: { id, ifname } }) => `${id} ${ifname}`,
@@ -218,11 +220,11 @@ describe('GC', () => {
 })
 
 describe('the time of a call', () => {
-  const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
+  const now = { bootId: sampleBootId, uptimeMs: 60_000, wallMs: 1_000_000 }
   const since = (sinceMs: number) => makeLease('172.16.8.5', '172.16.8.0/22', { sinceMs })
 
   it('says whether a lease is newer', () => {
-    const call = { bootId, uptimeMs: 50_000 }
+    const call = { bootId: sampleBootId, uptimeMs: 50_000 }
     assert.equal(isLeaseNewerThanCniCall(since(989_000), call, now), false)
     assert.equal(
       isLeaseNewerThanCniCall(since(990_010), call, now),
@@ -275,7 +277,7 @@ describe('STATUS', () => {
   const ipam = (subnets: AgentView['ipam']['subnets']) =>
     view({ ipam: { ...healthy.ipam, subnets } })
   const ofProblem = (problem: Problem) => view({ problems: [problem] })
-  const dual = { ...healthy.own, pools: [...healthy.own.pools, poolOf('fd00::/48', 64)] }
+  const dual = { ...healthy.own, pools: [...healthy.own.pools, makePool('fd00::/48', 64)] }
   type Word = 'well' | 'passes' | 'lasts'
   const wordOf = (seen: AgentView): Word => {
     const found = findReadinessProblem(seen)

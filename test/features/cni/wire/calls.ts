@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import type { Lease, NamespaceIdentity } from '../../../../src/core/addresses/lease.ts'
-import { parseCall, type RawCniCall } from '../../../../src/features/cni/wire/call.ts'
+import { parseRawCniCall, type RawCniCall } from '../../../../src/features/cni/wire/call.ts'
 import { CniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { type CniRequest, parseRequest } from '../../../../src/features/cni/wire/request.ts'
-import { addressOf, prefixOf } from '../../../core/fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../core/fixtures.ts'
 
-export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'
+export const sampleBootId = 'b2a7f0de-0000-4000-8000-000000000001'
 
 export interface EnvOverrides {
   /** An override for an environment variable. Undefined unsets the variable. */
@@ -36,7 +36,7 @@ export function encodeCniCall(
     CNI_PATH: '/opt/cni/bin',
     STARLING_PROTOCOL: '1',
     STARLING_UPTIME_MS: '1000',
-    STARLING_BOOT_ID: bootId,
+    STARLING_BOOT_ID: sampleBootId,
     STARLING_NETNS: '4:4026532281',
     ...env,
   }
@@ -48,7 +48,7 @@ export function encodeCniCall(
 }
 
 export function makeCniCall(...args: Parameters<typeof encodeCniCall>): RawCniCall {
-  const call = parseCall(encodeCniCall(...args))
+  const call = parseRawCniCall(encodeCniCall(...args))
   assert.ok(call)
   return call
 }
@@ -75,7 +75,7 @@ export function expectCniFailure(
 }
 
 export const sampleNetworkNamespace: NamespaceIdentity = {
-  bootId,
+  bootId: sampleBootId,
   path: '/run/netns/c1',
   inode: '4:4026532281',
 }
@@ -83,8 +83,8 @@ export const sampleNetworkNamespace: NamespaceIdentity = {
 export function makeLease(address: string, subnet: string, overrides: Partial<Lease> = {}): Lease {
   return {
     attachment: { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' },
-    address: addressOf(address),
-    subnet: prefixOf(subnet),
+    address: parseAddressOrThrow(address),
+    subnet: parsePrefixOrThrow(subnet),
     name: '',
     sinceMs: 0,
     witness: sampleNetworkNamespace,

@@ -2,25 +2,25 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseCall } from '../../../../src/features/cni/wire/call.ts'
+import { parseRawCniCall } from '../../../../src/features/cni/wire/call.ts'
 import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { cniVersionForResponse, cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { timestampOfCall } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
-  bootId,
   type EnvOverrides,
   encodeCniCall,
   expectCniFailure,
   makeCniCall,
   makeNetworkConfig,
   makeParsedCniRequest,
+  sampleBootId,
   sampleNetworkNamespace,
 } from './calls.ts'
 
 describe('the body of a call', () => {
   it('has entries, an empty one, and the unchanged configuration', () => {
-    const call = parseCall(Buffer.from('A=1\0B=x=y\0A=2\0C=\0\0{"a":\0}'))
+    const call = parseRawCniCall(Buffer.from('A=1\0B=x=y\0A=2\0C=\0\0{"a":\0}'))
     assert.deepEqual(
       [...(call?.environment ?? [])],
       [
@@ -34,7 +34,7 @@ describe('the body of a call', () => {
 
   for (const text of ['', 'A=1', 'A=1\0', 'A\0\0', '=1\0\0']) {
     it(`is not ${JSON.stringify(text)}`, () =>
-      assert.equal(parseCall(Buffer.from(text)), undefined))
+      assert.equal(parseRawCniCall(Buffer.from(text)), undefined))
   }
 })
 
@@ -42,7 +42,7 @@ describe('the configuration of a call', () => {
   for (const [way, save] of textEncodings) {
     it(`may be saved ${way}`, () => {
       const entries = Buffer.from(encodeCniCall('ADD', ''))
-      const call = parseCall(
+      const call = parseRawCniCall(
         Buffer.concat([entries, save(JSON.stringify(makeNetworkConfig(), null, 2))]),
       )
       assert.deepEqual(JSON.parse(call?.config ?? ''), makeNetworkConfig())
@@ -57,7 +57,7 @@ describe('an ADD', () => {
     assert.deepEqual(seen, sampleNetworkNamespace)
     assert.equal(name, '')
     assert.deepEqual(requested, [])
-    assert.deepEqual(timestampOfCall(makeCniCall('ADD')), { bootId, uptimeMs: 1_000 })
+    assert.deepEqual(timestampOfCall(makeCniCall('ADD')), { bootId: sampleBootId, uptimeMs: 1_000 })
   })
 
   it('is accepted in every version, and without a version counts as the first', () => {

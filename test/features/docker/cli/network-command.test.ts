@@ -9,7 +9,12 @@ import {
   formatCommandToCreateNetwork,
   pairActualAndWantedProperties,
 } from '../../../../src/features/docker/cli/network-command.ts'
-import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from '../../../cli/fake-agent.ts'
+import {
+  type FakeAgent,
+  healthyView,
+  parsePrefixOrThrow,
+  startFakeAgent,
+} from '../../../cli/fake-agent.ts'
 import { type FakeDockerEngine, startFakeDockerEngine } from '../../../cli/fake-engine.ts'
 import { type CliResult, runCliProcess } from '../../../cli/run.ts'
 
@@ -45,7 +50,7 @@ function viewWith(...subnets: readonly string[]): AgentView {
   const view = plainView()
   const [claim] = view.own.claims
   assert.ok(claim)
-  const claims = subnets.map((text) => ({ ...claim, prefix: prefixOf(text) }))
+  const claims = subnets.map((text) => ({ ...claim, prefix: parsePrefixOrThrow(text) }))
   return { ...view, own: { ...view.own, claims } }
 }
 

@@ -7,8 +7,8 @@ import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
-  assertConnected,
-  prepareHost,
+  assertContainersConnectWithoutNat,
+  prepareHostAsGuideDescribes,
   runOnBothMachines,
   seedAddressesInGuides,
   withTwoMachines,
@@ -43,7 +43,7 @@ test('hosts with only the image', (t) =>
       await h1.sh('docker compose down -v')
     })
 
-    await runOnBothMachines(pair, prepareHost)
+    await runOnBothMachines(pair, prepareHostAsGuideDescribes)
 
     await t.test('need no .env under Compose 5 and 1.29, and pass on what one says', async () => {
       for (const compose of ['docker compose', 'docker-compose']) {
@@ -79,7 +79,7 @@ test('hosts with only the image', (t) =>
       await runOnBothMachines(pair, (each) =>
         each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),
       )
-      await assertConnected(pair, inWeb)
+      await assertContainersConnectWithoutNat(pair, inWeb)
       await eventually(h1, `${starling} names`, /^web /m)
       assert.doesNotMatch(await h1.sh(`${starling} status || true`), /dns-failed/)
     })
@@ -90,7 +90,7 @@ test('hosts with only the image', (t) =>
         await startDockerd(each)
         assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
       })
-      await assertConnected(pair, inWeb)
+      await assertContainersConnectWithoutNat(pair, inWeb)
     })
 
     await t.test('keep nothing after the removal', async () => {

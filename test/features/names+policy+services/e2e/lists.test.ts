@@ -13,7 +13,7 @@ import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import {
-  assertProblem,
+  assertProblemGetsReported,
   installCniRuntime,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
@@ -112,7 +112,8 @@ test('the lists of a full host', (t) =>
       await restart(crowded, options.with(-1, 'off'))
       await fill(crowded, `/run/netns/${db.namespace}`, full)
       await restart(crowded)
-      for (const code of leftOut) await assertProblem(crowded, code, /too long for them/)
+      for (const code of leftOut)
+        await assertProblemGetsReported(crowded, code, /too long for them/)
       await until('the host behind it knows at least as much', async () => {
         const [ofLink, ofFar] = await Promise.all([countsOn(link), countsOn(far)])
         return ofLink.services > 50 && ofLink.services < full && ofFar.services >= ofLink.services

@@ -12,13 +12,13 @@ import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
 import { scriptToReplaceTable } from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
-import { prefixOf } from '../../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import { runShellCommand, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
-  assertProblem,
+  assertProblemGetsReported,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
   startServiceContainer,
@@ -82,7 +82,11 @@ test('with the oldest nft', (t) =>
         const d = await startServiceContainer(h2, { name: 'd', ...plain })
         for (const to of await waitForBackends(hosts, plain.service, 2))
           assert.equal(await c.peer.respondingServers(to, many), 'c')
-        await assertProblem(h1, 'service-name-taken', /the name api.shop does not lead to/)
+        await assertProblemGetsReported(
+          h1,
+          'service-name-taken',
+          /the name api.shop does not lead to/,
+        )
         const { answers } = await dig(h1, '169.254.83.53', 'api.shop.starling.internal')
         assert.deepEqual(answers, addresses.slice(0, 1))
         await Promise.all([c.stop(), d.stop()])
@@ -116,7 +120,7 @@ test('with the oldest nft', (t) =>
       tables += await runShellCommand(h1, 'nft list tables')
       // Only a larger cluster has this one.
       const groups = [['172.16.0.0/12', '10.9.0.0/16'], ['fd00:10::/48']].map((texts, at) => ({
-        within: texts.map((text) => prefixOf(text)),
+        within: texts.map((text) => parsePrefixOrThrow(text)),
         length: at ? 64 : 22,
       }))
       const contents = trafficActivityTable.contents({

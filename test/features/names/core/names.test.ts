@@ -22,13 +22,13 @@ import {
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
@@ -101,7 +101,7 @@ describe('a name', () => {
     assert.deepEqual(resolved(host, 'db'), [address], 'at once on its own host')
     cluster.advance(50)
     assert.deepEqual(resolved(other, 'sql'), [address])
-    assert.equal(other.agent.view().names?.nameOf(addressOf(address)), 'db')
+    assert.equal(other.agent.view().names?.nameOf(parseAddressOrThrow(address)), 'db')
     host.restart()
     cluster.connectAll()
     cluster.advance(5_000)
@@ -113,7 +113,7 @@ describe('a name', () => {
 
   it('can come after the lease, and never goes to the next holder of the address', () => {
     const [cluster, host] = started()
-    const address = addressOf(run(cluster, host, 'one'))
+    const address = parseAddressOrThrow(run(cluster, host, 'one'))
     const name = (id: string, names: string[]) => {
       const { attachment } = makeLeaseRequest(id, {})
       host.command({
@@ -224,7 +224,7 @@ describe('publishing', () => {
     cluster.advance(2_000)
     assert.equal(receiveAll(others, 2, named('172.20.0.2 db')), 43)
     assert.equal(receiveAll(others, 3, named('172.20.0.3 db')), 21)
-    assert.equal(receiveAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
+    assert.equal(receiveAll([b], 4, { extras: [parsePrefixOrThrow('10.9.0.0/16')] }), 1)
     cluster.advance(2_000)
     const long = named(`172.20.0.2 ${'n'.repeat(11_800)}`)
     assert.equal(
@@ -277,7 +277,7 @@ describe('a lookup', () => {
     publish(cluster, host, c, named('172.21.0.2 db'))
     assert.deepEqual(resolved(host, 'db')?.sort(), ['172.20.0.22', '172.20.0.3', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
-    assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
+    assert.equal(host.agent.view().names?.nameOf(parseAddressOrThrow('172.20.0.2')), 'db2')
   })
 
   it("prefers the asker's project, and never looks into another", () => {
@@ -316,7 +316,7 @@ describe('a lookup', () => {
     cluster.settle()
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
-    assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
+    assert.equal(host.agent.view().names?.nameOf(parseAddressOrThrow('172.20.0.2')), undefined)
     host.receive(c.signer(makeTombstone(makeRecord(c, { version: { incarnation: 1, seqno: 3 } }))))
     cluster.settle()
     assert.deepEqual(resolved(host, 'db'), [])
@@ -330,7 +330,7 @@ describe('a lookup', () => {
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.2'])
     assert.deepEqual(
       [...(host.agent.view().names?.all() ?? [])],
-      [{ node: b.id, addresses: [addressOf('172.20.0.2')], names: ['db'] }],
+      [{ node: b.id, addresses: [parseAddressOrThrow('172.20.0.2')], names: ['db'] }],
     )
   })
 
@@ -361,7 +361,7 @@ describe('convergence', () => {
     const [cluster, host, isEqual] = agreed()
     publish(cluster, host, b, named('172.20.0.2 db'), 2)
     assert.ok(isEqual())
-    publish(cluster, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
+    publish(cluster, host, b, { extras: [parsePrefixOrThrow('10.9.0.0/16')] }, 3)
     assert.ok(!isEqual())
   })
 
@@ -382,7 +382,7 @@ describe('convergence', () => {
 describe('the redirect', () => {
   it("follows the host's resolver", () => {
     const [cluster, host] = started()
-    const fallbacks = [addressOf('10.0.1.1')]
+    const fallbacks = [parseAddressOrThrow('10.0.1.1')]
     host.push({ type: 'resolvers-changed', fallbacks })
     cluster.advance(1_000)
     assert.deepEqual(host.desiredStates(dnsRedirectTable).at(-1)?.fallbacks, fallbacks)

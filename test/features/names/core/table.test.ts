@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
-import { addressOf } from '../../../core/fixtures.ts'
+import { parseAddressOrThrow } from '../../../core/fixtures.ts'
 import { findExpensiveRules } from '../../../core/kernel/costly-rules.ts'
 
 const contents = dnsRedirectTable.contents({
-  gateways: ['172.16.0.1', 'fd00:10::1'].map(addressOf),
+  gateways: ['172.16.0.1', 'fd00:10::1'].map(parseAddressOrThrow),
   bridge: 'starling0',
-  fallbacks: [addressOf('10.0.1.1')],
+  fallbacks: [parseAddressOrThrow('10.0.1.1')],
 })
 
 test('a packet that is not DNS costs only comparisons', () => {

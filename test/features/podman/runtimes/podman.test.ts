@@ -12,7 +12,7 @@ import { eventually } from '../../../runtimes/machine.ts'
 import {
   containerIpv4Address,
   observedSourceAddress,
-  prepareHost,
+  prepareHostAsGuideDescribes,
   runOnBothMachines,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
@@ -55,7 +55,7 @@ test('podman', (t) =>
     })
 
     await t.test('needs only the image', async () => {
-      await prepareHost(h2)
+      await prepareHostAsGuideDescribes(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
       const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
       await h2.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Start the agent', 3, words))

@@ -14,13 +14,13 @@ import {
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
-  addressOf,
   makeClaim,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
+  parseAddressOrThrow,
 } from '../../../core/fixtures.ts'
-import { fakeBridgeLinksEvent } from '../links.ts'
+import { fakeBridgeAndPortsEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const hostOptionsWithPolicyFeature = {
@@ -32,7 +32,7 @@ export function startHost(options: TestHostOptions = {}): [TestCluster, TestHost
   const cluster = new TestCluster()
   const host = cluster
     .startHost(a, { ...hostOptionsWithPolicyFeature, ...options })
-    .push(fakeBridgeLinksEvent())
+    .push(fakeBridgeAndPortsEvent())
   cluster.advance(5_000)
   return [cluster, host]
 }
@@ -41,7 +41,7 @@ export function startHostPair(options: TestHostOptions = {}): [TestCluster, Test
   const [cluster, host] = startHost(options)
   const other = cluster
     .startHost(b, { ...hostOptionsWithPolicyFeature, ...options, hasSeeds: true })
-    .push(fakeBridgeLinksEvent())
+    .push(fakeBridgeAndPortsEvent())
   cluster.connectAll()
   cluster.advance(5_000)
   return [cluster, host, other]
@@ -102,7 +102,10 @@ export const findContainerInAppliedPolicy = (
 export function isConnectionAllowed(host: TestHost, name: string, from: string): boolean {
   const { ingress, addresses } =
     findContainerInAppliedPolicy(host, name) ?? assert.fail(`no rules for ${name}`)
-  const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
+  const connection = {
+    peer: parseAddressOrThrow(from),
+    server: addresses[0] ?? parseAddressOrThrow(from),
+  }
   return !ingress.rules || rulesThatAllowConnection(ingress.rules, connection).length > 0
 }
 

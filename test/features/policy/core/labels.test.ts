@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { pickStarlingLabels } from '../../../../src/core/addresses/workload.ts'
 import { formatPorts } from '../../../../src/features/policy/core/isolation.ts'
-import { parseLabels } from '../../../../src/features/policy/core/labels.ts'
+import { parsePolicyLabels } from '../../../../src/features/policy/core/labels.ts'
 import { fc } from '../../../seed.ts'
 
 function read(value: string, key = 'starling.allow'): string {
-  const labels = parseLabels(pickStarlingLabels([[key, value]]))
+  const labels = parsePolicyLabels(pickStarlingLabels([[key, value]]))
   if ('mistake' in labels) return labels.mistake
   const entries = labels.allowed?.map(({ client, ports }) =>
     `${typeof client === 'string' ? client : client.text} ${formatPorts(ports)}`.trim(),

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerLeases, Lease } from '../../../../src/core/addresses/lease.ts'
 import {
-  type ContainerIsolation,
+  type ContainerNetworkPolicy,
   unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
 import { BridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
 import type { ObservedBridgePort } from '../../../../src/features/policy/core/ports.ts'
-import { addressOf, prefixOf } from '../../../core/fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
 const slots = [1, 2, 3, 4, 5]
@@ -35,8 +35,8 @@ const change = fc.oneof(
 
 const leaseOf = (last: number, port: number | null, isReused: boolean): Lease => ({
   attachment: { door: 'cni', network: '', id: `${last}`, ifname: '' },
-  address: addressOf(`10.0.0.${last}`),
-  subnet: prefixOf('10.0.0.0/24'),
+  address: parseAddressOrThrow(`10.0.0.${last}`),
+  subnet: parsePrefixOrThrow('10.0.0.0/24'),
   name: '',
   sinceMs: 0,
   seenBy: '',
@@ -46,7 +46,7 @@ const leaseOf = (last: number, port: number | null, isReused: boolean): Lease =>
   ...(isReused && { former: { identity: 'other', releasedAtMs: 0 } }),
 })
 
-const isolationOf = (kind: string): ContainerIsolation => ({
+const isolationOf = (kind: string): ContainerNetworkPolicy => ({
   name: kind,
   identity: kind,
   ingress: {
@@ -68,7 +68,7 @@ const resultOf = (portMatcher: BridgePortMatcher) => ({
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
-      const containers = new Map<number, readonly [ContainerLeases, ContainerIsolation]>()
+      const containers = new Map<number, readonly [ContainerLeases, ContainerNetworkPolicy]>()
       const ports = new Map<number, ObservedBridgePort>()
       let hasSpread = false
       const create = () =>

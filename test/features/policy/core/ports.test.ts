@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease, LeaseSource } from '../../../../src/core/addresses/lease.ts'
 import { matchLeasesToNewBridgePorts } from '../../../../src/features/policy/core/ports.ts'
-import { addressOf, prefixOf } from '../../../core/fixtures.ts'
-import { fakeBridgeLinks } from '../links.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../core/fixtures.ts'
+import { fakeBridgeAndPorts } from '../links.ts'
 
 const leaseOf = (last: number, source: LeaseSource, more: Partial<Lease> = {}): Lease => ({
   attachment: { door: source, network: '', id: `${last}`, ifname: '' },
-  address: addressOf(`10.0.0.${last}`),
-  subnet: prefixOf('10.0.0.0/24'),
+  address: parseAddressOrThrow(`10.0.0.${last}`),
+  subnet: parsePrefixOrThrow('10.0.0.0/24'),
   name: '',
   sinceMs: 0,
   seenBy: '',
@@ -25,7 +25,7 @@ function found(
   ports: Record<string, string>,
   answers: Record<number, string> = {},
 ): string {
-  const links = fakeBridgeLinks({
+  const links = fakeBridgeAndPorts({
     ports: Object.entries(ports).map(([name, mac]) => ({ name, mac, isVeth: true, siblings: [] })),
     answers: Object.entries(answers).map(([last, mac]) => ({ address: `10.0.0.${last}`, mac })),
   })

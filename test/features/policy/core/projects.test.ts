@@ -16,14 +16,14 @@ import {
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../../core/agent/harness.ts'
 import {
-  addressOf,
   defaultPool,
   makeClaim,
+  makePool,
   makeRecord,
   makeTombstone,
-  poolOf,
+  parseAddressOrThrow,
 } from '../../../core/fixtures.ts'
-import { fakeBridgeLinksEvent } from '../links.ts'
+import { fakeBridgeAndPortsEvent } from '../links.ts'
 import {
   a,
   b,
@@ -49,7 +49,7 @@ test('another host admits a container from its lease to its release, also after 
     [isConnectionAllowed(other, 'db.shop', web), isConnectionAllowed(other, 'db.shop', namesake)],
     [true, false],
   )
-  other.restart().push(fakeBridgeLinksEvent())
+  other.restart().push(fakeBridgeAndPortsEvent())
   cluster.connectAll()
   cluster.advance(5_000)
   assert.ok(isConnectionAllowed(other, 'db.shop', web))
@@ -110,7 +110,7 @@ test("Docker's container is closed until Docker has described it", () => {
   const asked = host.command({ type: 'allocate', request })
   cluster.advance(100)
   assert.ok(!isConnectionAllowed(host, 'plain', '10.0.0.1'))
-  const address = addressOf(formatAllocationResult(host.replies.get(asked)))
+  const address = parseAddressOrThrow(formatAllocationResult(host.replies.get(asked)))
   host.command({ type: 'describe', attachment, address, details: { workload: {} } })
   cluster.advance(100)
   assert.ok(isConnectionAllowed(host, 'plain', '10.0.0.1'))
@@ -123,7 +123,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const before = host.desiredStates(policyTable).length
   cluster.advance(5_000)
   assert.equal(host.desiredStates(policyTable).length, before)
-  host.push(fakeBridgeLinksEvent())
+  host.push(fakeBridgeAndPortsEvent())
   cluster.advance(100)
   assert.ok(findContainerInAppliedPolicy(host, 'db.shop'))
   host.command({ type: 'purge' })
@@ -133,8 +133,8 @@ test('the rules of the last run stay until the agent has read the links, and a p
 
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
-  const address = addressOf(runContainer([cluster, host], 'db.shop'))
-  host.restart().push(fakeBridgeLinksEvent())
+  const address = parseAddressOrThrow(runContainer([cluster, host], 'db.shop'))
+  host.restart().push(fakeBridgeAndPortsEvent())
   const before = host.desiredStates(policyTable).length
   const { attachment } = makeLeaseRequest('db.shop', {})
   host.command({
@@ -151,11 +151,17 @@ test('the rules of the last run stay until the agent has joined, even if a runti
 })
 
 test('a host counts by its own address, unless that is link-local', () => {
-  const [cluster, host] = startHost({ pools: [defaultPool, poolOf('fd00::/48', 64)] })
+  const [cluster, host] = startHost({ pools: [defaultPool, makePool('fd00::/48', 64)] })
   const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => makeClaim(text))
   const { pools } = host.agent.view().own
   host.receive(
-    b.signer(makeRecord(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
+    b.signer(
+      makeRecord(b, {
+        claims,
+        pools,
+        nextHops: ['10.0.1.72', 'fe80::72'].map(parseAddressOrThrow),
+      }),
+    ),
   )
   cluster.advance(100)
   const gateways = host.agent
@@ -168,7 +174,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
-  host.restart().push(fakeBridgeLinksEvent())
+  host.restart().push(fakeBridgeAndPortsEvent())
   const before = host.desiredStates(policyTable).length
   cluster.advance(60_000)
   assert.equal(host.desiredStates(policyTable).length, before)
@@ -179,7 +185,7 @@ test('the agent has not converged until its first rules are written', () => {
   const host = cluster.startHost(a, hostOptionsWithPolicyFeature)
   cluster.advance(5_000)
   host.isKernelStalled = true
-  host.push(fakeBridgeLinksEvent())
+  host.push(fakeBridgeAndPortsEvent())
   cluster.advance(100)
   assert.equal(host.agent.view().convergence.converged, false)
   host.isKernelStalled = false
@@ -196,7 +202,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       isVeth: name !== 'tap',
       siblings: [],
     }))
-    host.push(fakeBridgeLinksEvent({ ports }))
+    host.push(fakeBridgeAndPortsEvent({ ports }))
     cluster.advance(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
-import { addressOf } from '../../../core/fixtures.ts'
-import { fakeBridgeLinksEvent } from '../links.ts'
+import { parseAddressOrThrow } from '../../../core/fixtures.ts'
+import { fakeBridgeAndPortsEvent } from '../links.ts'
 import {
   findContainerInAppliedPolicy,
   runContainer,
@@ -20,9 +20,9 @@ function reusing(options: TestHostOptions = {}) {
   const subnet = host.agent.view().ipam.subnets[0]?.prefix.text ?? ''
   const address = subnet.replace(/0\/\d+$/, '9')
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
-    runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
+    runContainer([cluster, host], name, { addresses: [parseAddressOrThrow(address)], ...request })
     host.push(
-      fakeBridgeLinksEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
+      fakeBridgeAndPortsEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
     )
   }
   start('web.shop')
@@ -37,7 +37,7 @@ function reusing(options: TestHostOptions = {}) {
     restart(downMs = 0) {
       host.kill()
       cluster.advance(downMs)
-      host.restart().push(fakeBridgeLinksEvent())
+      host.restart().push(fakeBridgeAndPortsEvent())
       cluster.connectAll()
       cluster.advance(600)
     },

@@ -6,14 +6,14 @@ import type { SimulatedCluster } from '../../../../simulations/sim/cluster.ts'
 import { startStoppedHosts } from '../../../../simulations/sim/faults.ts'
 import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
-import { leasesOf } from '../../../../simulations/sim/stored.ts'
+import { loadStoredLeases } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
 import type { FeatureStateMachineFactory } from '../../../../src/core/feature-state-machine.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
 import { randomSeed as first } from '../../../seed.ts'
-import { fakeBridgeLinksEvent } from '../links.ts'
+import { fakeBridgeAndPortsEvent } from '../links.ts'
 import { makeNomadWorkload } from './hosts.ts'
 
 const rolloutMs = 60_000
@@ -21,7 +21,7 @@ const rolloutMs = 60_000
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeatureStateMachineFactory = (context, base) => {
   const part = createStateMachine(context, base)
-  context.createTimer('links', () => part.handle(fakeBridgeLinksEvent())).dueIn(1)
+  context.createTimer('links', () => part.handle(fakeBridgeAndPortsEvent())).dueIn(1)
   return part
 }
 
@@ -133,7 +133,7 @@ class IsolationRollout implements FaultStormHooks {
 /** A restored state may have lost the description, and the storm ends containers too. */
 const isLeased = ({ hosts }: SimulatedCluster, address: Address): boolean =>
   hosts.some((host) =>
-    leasesOf(host).some((each) => each.address.text === address.text && each.workload),
+    loadStoredLeases(host).some((each) => each.address.text === address.text && each.workload),
   )
 
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1) {

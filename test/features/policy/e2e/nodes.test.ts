@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import {
-  type ApiObject,
   FakeKubernetes,
+  type KubernetesApiObject,
   type KubernetesResourcePlural,
 } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
@@ -28,8 +28,10 @@ test('Pods of two nodes', (t) =>
     const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
     await using first = await FakeKubernetes.start(h1, settings)
     await using second = await FakeKubernetes.start(h2, settings)
-    const put = <T extends ApiObject>(plural: KubernetesResourcePlural, objects: readonly T[]) =>
-      Promise.all([first, second].map((api) => api.put(plural, objects)))
+    const put = <T extends KubernetesApiObject>(
+      plural: KubernetesResourcePlural,
+      objects: readonly T[],
+    ) => Promise.all([first, second].map((api) => api.put(plural, objects)))
     await put(
       'nodes',
       addresses.map((address, at) => ({

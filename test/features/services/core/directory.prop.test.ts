@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import {
   allLinesOfList,
   diffPagedLists,
-  emptyList,
+  emptyPagedList,
   type PagedList,
   replaceAllLinesOfList,
 } from '../../../../src/core/lists/pages.ts'
@@ -17,7 +17,7 @@ import {
   parseServiceLine,
   serializeServiceListing,
 } from '../../../../src/features/services/core/listing.ts'
-import { hashText } from '../../../../src/wire/lists.ts'
+import { truncatedSha256 } from '../../../../src/wire/lists.ts'
 import { fc } from '../../../seed.ts'
 
 const small = fc.integer({ min: 1, max: 3 })
@@ -63,11 +63,11 @@ test('the directory equals one that is built afresh, and gives each address once
       const latest = new Map<NodeId, PagedList>()
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId
-        const before = latest.get(node) ?? emptyList
+        const before = latest.get(node) ?? emptyPagedList
         const after = replaceAllLinesOfList(
           before,
           servicesListDefinition.fromLegacyString(lines.join('\n')),
-          hashText,
+          truncatedSha256,
         )
         latest.set(node, after)
         directory.update(node, diffPagedLists(before, after))

@@ -9,7 +9,7 @@ import {
   lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
 import { isConfirmedOwnerOfLanAddress } from '../../../../src/features/services/core/listing.ts'
-import { addressOf } from '../../../core/fixtures.ts'
+import { parseAddressOrThrow } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
 const stepMs = 25
@@ -37,7 +37,7 @@ class Member {
   >()
 
   constructor(number: number) {
-    this.host = addressOf(`10.0.0.${number}`)
+    this.host = parseAddressOrThrow(`10.0.0.${number}`)
     this.mac = `02:00:00:00:00:0${number}`
   }
 }

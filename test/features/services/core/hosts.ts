@@ -13,7 +13,7 @@ import {
   makeLeaseRequest,
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
-import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
+import { nodesInIdOrder, parseAddressOrThrow } from '../../../core/fixtures.ts'
 
 export const createStateMachine = servicesFeatureFactory({
   mac: '02:00:00:00:00:01',
@@ -97,7 +97,7 @@ export function runWorkload(
       host.command({
         type: 'describe',
         attachment,
-        address: addressOf(address),
+        address: parseAddressOrThrow(address),
         details: { workload: { ...workload, ...more } },
       })
       cluster.advance(100)

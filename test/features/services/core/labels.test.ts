@@ -16,9 +16,9 @@ import {
   serviceIdOf,
 } from '../../../../src/features/services/core/labels.ts'
 import { parseServiceLine } from '../../../../src/features/services/core/listing.ts'
-import { prefixOf } from '../../../core/fixtures.ts'
+import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 
-const pools = ['10.48.0.0/12', 'fd00:10::/48'].map(prefixOf)
+const pools = ['10.48.0.0/12', 'fd00:10::/48'].map(parsePrefixOrThrow)
 
 function read(given: Record<string, string>): string | undefined {
   const labels = parseServiceLabels(

@@ -7,11 +7,11 @@ import { createStateMachine as createDormant } from '../../../../src/features/se
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import {
-  addressOf,
   makeClaim,
+  makePool,
   makeRecord,
-  poolOf,
-  prefixOf,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
   testNode,
 } from '../../../core/fixtures.ts'
 import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
@@ -236,7 +236,7 @@ describe('the address of a service', () => {
   it('moves out of a subnet that a host has taken, whose containers are then not refused', () => {
     const [cluster, a] = startCluster(1)
     const own = runContainer(cluster, a, 'api.shop')
-    const before = addressOf(serviceAddressSeenBy(a, 'api.shop') ?? '')
+    const before = parseAddressOrThrow(serviceAddressSeenBy(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
     receive(cluster, a, '', { claims: [makeClaim(subnet)] })
     assert.equal(dnatTargetsForAddress(a, before.text), undefined)
@@ -246,16 +246,16 @@ describe('the address of a service', () => {
 
   it("avoids other hosts' networks", () => {
     const [cluster, a] = startCluster(1)
-    receive(cluster, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
+    receive(cluster, a, '', { exclusions: [parsePrefixOrThrow('172.31.0.0/16')] })
     runContainer(cluster, a, 'api.shop')
     assert.match(serviceAddressSeenBy(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
   })
 
   it('stays when the pool is widened', () => {
-    const [cluster, a] = startCluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
+    const [cluster, a] = startCluster(1, { pools: [makePool('10.48.0.0/13', 22)] })
     const own = runContainer(cluster, a, 'api.shop')
     const address = serviceAddressSeenBy(a, 'api.shop')
-    a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
+    a.restart({ pools: [makePool('10.48.0.0/12', 22)] })
     cluster.advance(5_000)
     assert.deepEqual(
       [serviceAddressSeenBy(a, 'api.shop'), dnatTargetsForAddress(a, address)],
@@ -264,7 +264,7 @@ describe('the address of a service', () => {
   })
 
   it('is reported as missing if hosts hold the whole pool', () => {
-    const [cluster, a] = startCluster(2, { pools: [poolOf('10.48.0.0/23', 24)] })
+    const [cluster, a] = startCluster(2, { pools: [makePool('10.48.0.0/23', 24)] })
     runContainer(cluster, a, 'api.shop')
     assert.match(JSON.stringify(serviceProblemsOf(a)), /has no subnet left/)
   })
@@ -312,7 +312,7 @@ describe('the containers of a service', () => {
   it('count while only their agent is down, and keep their connections for a while after their host', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, b, 'api.shop')
-    const address = addressOf(serviceAddressSeenBy(a, 'api.shop') ?? '')
+    const address = parseAddressOrThrow(serviceAddressSeenBy(a, 'api.shop') ?? '')
     const isStale = (more: object) =>
       a
         .featureEffects('remove-stale-flows')
@@ -322,7 +322,7 @@ describe('the containers of a service', () => {
           hasSeenReply: true,
           ...more,
           original: { from: 1n, to: address.value },
-          reply: { from: addressOf(own.address).value, to: 1n },
+          reply: { from: parseAddressOrThrow(own.address).value, to: 1n },
         })
     const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
     b.kill()

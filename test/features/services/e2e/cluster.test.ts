@@ -8,7 +8,7 @@ import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, runShellCommand, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
-  assertProblem,
+  assertProblemGetsReported,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
   setBridgeNetfilter,
@@ -196,7 +196,7 @@ test('a service', (t) =>
         await inBoth(async (to) => assert.equal(await caller.call(to, many), 'ECONNREFUSED'))
       assert.equal(await web.peer.call('172.31.192.0'), 'ECONNREFUSED')
       await own.stop()
-      await assertProblem(
+      await assertProblemGetsReported(
         h2,
         'service-unready',
         /api.shop refuses connections, because it has no container/,
@@ -246,13 +246,13 @@ test('a service', (t) =>
         ],
       ] as const) {
         const other = await startServiceContainer(h3, { name: 'db', service, labels })
-        await assertProblem(h3, code, text)
+        await assertProblemGetsReported(h3, code, text)
         assert.equal(await web.peer.respondingServers('172.20.0.10', many), 'db')
         await other.stop()
         await until('it ends', async () => !(await fetchProblems(h3)).has(code))
       }
       await h2.ip('address add 172.20.0.1/24 dev eth0')
-      await assertProblem(h2, 'services-shadowed', /172.20.0.0\/22/)
+      await assertProblemGetsReported(h2, 'services-shadowed', /172.20.0.0\/22/)
       await h2.ip('address del 172.20.0.1/24 dev eth0')
       await db.stop()
     })

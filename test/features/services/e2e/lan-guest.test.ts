@@ -6,7 +6,11 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { assertProblem, pollUntilResultIs, startServiceContainer } from '../containers.ts'
+import {
+  assertProblemGetsReported,
+  pollUntilResultIs,
+  startServiceContainer,
+} from '../containers.ts'
 import { PeerForServiceTests } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--masquerade']
@@ -125,7 +129,11 @@ test('a LAN address', (t) =>
         const inside = (script: string) => runInNamespace(b.namespace, 'sh', '-ec', script)
         await inside(`ip address add 192.168.5.2/24 dev eth1; ip link set eth1 up
         ip route replace default via 192.168.5.1; sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1`)
-        await assertProblem(h2, 'lan-answers-dropped', /api.shop cannot answer .* strict rp_filter/)
+        await assertProblemGetsReported(
+          h2,
+          'lan-answers-dropped',
+          /api.shop cannot answer .* strict rp_filter/,
+        )
         assert.equal(await client.respondingServers('10.1.0.200', { withinMs: 300 }), 'silent')
         const loose = 'sysctl -w net.ipv4.conf.all.rp_filter=2'
         await Promise.all([inside(loose), runShellCommand(h2, loose)])

@@ -8,7 +8,7 @@ import { fetchProblems, runShellCommand, until, withLab } from '../../../e2e/lab
 import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
-  assertProblem,
+  assertProblemGetsReported,
   pollUntilResultIs,
   startServiceContainer,
   waitForBackends,
@@ -161,7 +161,7 @@ test('a LAN address', (t) =>
       async () => {
         await h2.disconnect()
         await answers('a')
-        await assertProblem(h2, 'node-down', /h[13]/)
+        await assertProblemGetsReported(h2, 'node-down', /h[13]/)
         // As a client on the other side of the split would have learned.
         const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
         for (const to of addresses)
@@ -195,7 +195,7 @@ test('a LAN address', (t) =>
         service: 'far.shop',
         labels: 'starling.lan=192.168.9.9:80',
       })
-      await assertProblem(
+      await assertProblemGetsReported(
         h3,
         'lan-address-refused',
         /no host with a ready container is on that LAN/,
@@ -205,7 +205,11 @@ test('a LAN address', (t) =>
 
     await t.test('stays while the kernel refuses the agent, which is reported', async () => {
       const recover = await injectNetlinkFailures(h2)
-      await assertProblem(h2, 'services-failed', /cannot (hold a LAN address|read or set).*ENOMEM/)
+      await assertProblemGetsReported(
+        h2,
+        'services-failed',
+        /cannot (hold a LAN address|read or set).*ENOMEM/,
+      )
       await recover()
       await until('it ends', async () => !(await fetchProblems(h2)).has('services-failed'))
       await answers('b')

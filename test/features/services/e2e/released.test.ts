@@ -8,7 +8,7 @@ import {
   lastReleaseWithoutServices,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { subnetOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertProblem, startServiceContainer, waitForBackends } from '../containers.ts'
+import { assertProblemGetsReported, startServiceContainer, waitForBackends } from '../containers.ts'
 
 test('a release without services is named, and takes no subnet of theirs', (t) =>
   withLab('old-services', async (lab) => {
@@ -39,5 +39,9 @@ test('a release without services is named, and takes no subnet of theirs', (t) =
     const web = await startServiceContainer(last, { name: 'web', service: 'web.shop' })
     await waitForBackends([last], 'db.shop', 1)
     assert.equal(await web.peer.respondingServers('172.16.4.10'), 'db')
-    await assertProblem(first, 'services-unsupported', /^h2 cannot call service addresses/)
+    await assertProblemGetsReported(
+      first,
+      'services-unsupported',
+      /^h2 cannot call service addresses/,
+    )
   }))

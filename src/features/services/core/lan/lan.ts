@@ -5,11 +5,11 @@
 
 import type { Base } from '../../../../core/feature-state-machine.ts'
 import { nftTableResource } from '../../../../core/host/firewall.ts'
-import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
+import { type Address, addressBitLength, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
 import type { AgentContext } from '../../../../core/step/context.ts'
-import { isEqual } from '../../../../core/step/equal.ts'
+import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isConfirmedOwnerOfLanAddress, type ServiceListing } from '../listing.ts'
@@ -231,7 +231,7 @@ export class LanAddressPlanner {
     const published = addresses.length > 0 ? this.requests.byAddress() : undefined
     this.#plans = addresses.map((each) => this.#planFor(each, published?.get(each.text) ?? []))
     this.#updateTable()
-    return !isEqual(before, listed())
+    return !isDeepEqual(before, listed())
   }
 
   #planFor(
@@ -282,7 +282,7 @@ export class LanAddressPlanner {
         isMuted: !!tenure && !isConfirmedOwnerOfLanAddress(tenure),
       }
     })
-    if (isEqual(probed, this.#probeTable?.probed)) return
+    if (isDeepEqual(probed, this.#probeTable?.probed)) return
     const revision = (this.#probeTable?.state.revision ?? 0) + 1
     this.#probeTable = {
       probed,
@@ -301,7 +301,7 @@ export class LanAddressPlanner {
       .some(
         ({ address, length, owned }) =>
           address.text === text &&
-          !(length === addressBits(family) && (owned || this.#addedAddresses.has(text))),
+          !(length === addressBitLength(family) && (owned || this.#addedAddresses.has(text))),
       )
   }
 }

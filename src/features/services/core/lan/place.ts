@@ -4,7 +4,7 @@
  */
 
 import type { Base } from '../../../../core/feature-state-machine.ts'
-import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
+import { type Address, addressBitLength, includesAddress } from '../../../../core/ip/address.ts'
 import { containsAddress, prefix } from '../../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import { isSameNatSite } from '../../../../core/records/record.ts'
@@ -32,10 +32,10 @@ export function whyLanAddressIsReserved(
   gateways: readonly Address[],
 ): string | undefined {
   const { family, value } = address
-  const { length = addressBits(family) } = findHostAddressOnLan(base, address) ?? {}
+  const { length = addressBitLength(family) } = findHostAddressOnLan(base, address) ?? {}
   // Reject the subnet's network and broadcast addresses. Point-to-point links (/31 and /127) are exempt, because both
   // of their addresses are usable (RFC 3021, RFC 6164).
-  if (length < addressBits(family) - 1) {
+  if (length < addressBitLength(family) - 1) {
     const { first, last, text } = prefix(family, value, length)
     if (value === first) return `it is the network address of ${text}`
     if (value === last && family === 4) return `it is the broadcast address of ${text}`

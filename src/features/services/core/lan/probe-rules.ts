@@ -12,7 +12,7 @@ import {
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
-  nftFamilyKeyword,
+  nftKeywordByFamily,
 } from '../../../../core/kernel/tables/table.ts'
 
 export interface ProbedLanAddress {
@@ -58,7 +58,7 @@ export function buildRulesToProbeLanAddresses(all: readonly ProbedLanAddress[]):
   const ipv4Addresses = all.filter(({ address }) => address.family === 4)
   const ipv6Addresses = all.filter(({ address }) => address.family === 6)
   const clientTrackingRules = all.map((each) => {
-    const to = `${nftFamilyKeyword[each.address.family]} daddr ${each.address.text}`
+    const to = `${nftKeywordByFamily[each.address.family]} daddr ${each.address.text}`
     return `${to} ${matchInterface('iif', each)} meta pkttype host ct state new ${recordMacStatement('callers', each)}`
   })
   return {

@@ -5,7 +5,7 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-state-machine.ts'
-import { isHostGone, isNodeDown } from '../../../../core/liveness/failure-reports.ts'
+import { isAgentOrHostDown, isHostGone } from '../../../../core/liveness/failure-reports.ts'
 import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
 import type { AgentContext } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
@@ -91,7 +91,9 @@ export class RequestsForLanAddresses {
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {
     const missed = this.#base.liveness.outages.get(node)
-    return !!missed && isNodeDown(missed.state) && this.#context.now >= missed.since + durationMs
+    return (
+      !!missed && isAgentOrHostDown(missed.state) && this.#context.now >= missed.since + durationMs
+    )
   }
 
   #requestsInListing(
