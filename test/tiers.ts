@@ -23,8 +23,8 @@ export const longTierTestGlobs: readonly string[] = [
 /**
  * The files of the system tests, grouped by what they need in order to run.
  *
- * A test file counts as a quick test by default. The exceptions are the files listed here or in `longTierTestGlobs`, and those
- * in a `runtimes` or `release` folder.
+ * A test file counts as a quick test by default. The exceptions are the files listed here or in `longTierTestGlobs`,
+ * and those in a `runtimes` or `release` folder.
  */
 export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = new Map([
   [
@@ -117,7 +117,10 @@ export function tierOf(file: string): TestTier {
   return systemTestGroupOf(file) === undefined ? 'quick' : 'system'
 }
 
-/** Returns the group of `systemTestGlobsByGroup` that lists this file, or undefined if the file belongs to another tier. */
+/**
+ * Returns the group of `systemTestGlobsByGroup` that lists this file, or undefined if the file belongs to another
+ * tier.
+ */
 export const systemTestGroupOf = (file: string): string | undefined =>
   [...systemTestGlobsByGroup].find(([, globs]) =>
     globs.some((glob) => matchesGlob(file, glob)),

@@ -227,8 +227,8 @@ export function checkClaimWasLostFairly(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // `owned` beats `claim` if it has more votes than `claim`, or if its fencing token is current and `compareClaimsByPrecedence`
-    // ranks it first.
+    // `owned` beats `claim` if it has more votes than `claim`, or if its fencing token is current and
+    // `compareClaimsByPrecedence` ranks it first.
     (countVotes(owned) > countVotes({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaimsByPrecedence(owned, { origin, claim }) < 0))

@@ -161,11 +161,9 @@ export interface SettingRolloutStatus {
 export interface ContainerListHeader {
   readonly name: string
   readonly root: string
-  /**
-   * The list's recently added or changed lines, separated by newlines. `removed` holds the keys of recently deleted
-   * lines, also separated by newlines.
-   */
+  /** The entries that were recently added or changed, one per line. */
   readonly added: string
+  /** The keys of the entries that were recently removed, one per line. */
   readonly removed: string
 }
 

@@ -114,8 +114,8 @@ export type HealthCheckFailure = string | undefined
 const kernelWaitMsMax = 30_000
 
 /**
- * The liveness check, which does not depend on other nodes. `kernelWaitMs` is the age of the pending kernel request, or
- * undefined while the agent is stopping.
+ * The liveness check, which does not depend on other nodes. `kernelWaitMs` is how long the agent has been waiting for
+ * the kernel, or 0 if it is idle. Pass undefined if the agent is stopping.
  */
 export function checkLiveness(kernelWaitMs: Millis | undefined): HealthCheckFailure {
   if (kernelWaitMs === undefined) return 'the agent is stopping'
