@@ -35,7 +35,7 @@ import {
   type NeighbourProxyConfig,
 } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
-import type { PrefixesWithRecentTraffic } from '../../src/core/kernel/tables/activity.ts'
+import type { RecentTraffic } from '../../src/core/kernel/tables/activity.ts'
 import type { LastWrittenNftTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
@@ -72,7 +72,7 @@ export class FakeKernel {
    * The prefixes with recent outgoing (`sent`) and incoming (`heard`) traffic. A real host records them in an nftables
    * table.
    */
-  recentTraffic: PrefixesWithRecentTraffic = { sent: [], heard: [] }
+  recentTraffic: RecentTraffic = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
   firewall: LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */

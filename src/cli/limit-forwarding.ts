@@ -5,8 +5,8 @@
 
 import { ProgramError } from '../adapters/firewall/program.ts'
 import {
-  backfillForwardingMarker,
   ForwardPolicyInstaller,
+  inferWhoEnabledForwarding,
 } from '../adapters/firewall/transit/transit.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
@@ -28,7 +28,7 @@ export async function limitForwarding(
   trigger: Trigger,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (trigger === 'after-upgrade') backfillForwardingMarker()
+  if (trigger === 'after-upgrade') inferWhoEnabledForwarding()
   const schema = settingsSchemaOf(features)
   const serviceConfig = loadConfig({
     schema,

@@ -20,7 +20,7 @@ import type {
   NextHopAnswer,
   RouteChangeResult,
 } from './kernel/route.ts'
-import type { PrefixesWithRecentTraffic } from './kernel/tables/activity.ts'
+import type { RecentTraffic } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import type { PeerProbeResult } from './liveness/watch.ts'
 import type { Problem } from './note.ts'
@@ -172,7 +172,7 @@ export type AgentEvent =
   | { readonly type: 'probes-blocked'; readonly probes: ProbeBatch; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
-  | ({ readonly type: 'activity-read'; readonly error?: string } & PrefixesWithRecentTraffic)
+  | ({ readonly type: 'activity-read'; readonly error?: string } & RecentTraffic)
   /** Another program changed the host's firewall and may have removed our rules. */
   | { readonly type: 'firewall-changed' }
   /** The result of the last `persist-own` effect. This node's state is on disk unless `error` is set. */

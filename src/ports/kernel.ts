@@ -24,7 +24,7 @@ import type {
   RouteChange,
   RouteChangeResult,
 } from '../core/kernel/route.ts'
-import type { PrefixesWithRecentTraffic } from '../core/kernel/tables/activity.ts'
+import type { RecentTraffic } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
 import type { AsyncResult } from './async-result.ts'
 
@@ -92,6 +92,6 @@ export interface Kernel {
    */
   scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourScanResult>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
-  readRecentTraffic(families: readonly (4 | 6)[]): AsyncResult<PrefixesWithRecentTraffic>
+  readRecentTraffic(families: readonly (4 | 6)[]): AsyncResult<RecentTraffic>
   stop(): Promise<void>
 }

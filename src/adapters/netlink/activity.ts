@@ -4,10 +4,7 @@
  */
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
-import {
-  type PrefixesWithRecentTraffic,
-  trafficActivityTable,
-} from '../../core/kernel/tables/activity.ts'
+import { type RecentTraffic, trafficActivityTable } from '../../core/kernel/tables/activity.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import { readAddressValue } from './interner.ts'
 import { netfilterSocketProtocol } from './rtnetlink.ts'
@@ -23,8 +20,8 @@ export class TrafficActivityReader {
   }
 
   /** Returns the prefixes that had recent traffic. Rejects if the nftables table that records them is missing. */
-  async read(families: readonly Family[]): Promise<PrefixesWithRecentTraffic> {
-    const all = async (set: keyof PrefixesWithRecentTraffic) =>
+  async read(families: readonly Family[]): Promise<RecentTraffic> {
+    const all = async (set: keyof RecentTraffic) =>
       (await Promise.all(families.map((family) => this.#readSetAddresses(set, family)))).flat()
     const sent = await all('sent')
     return { sent, heard: sent.length > 0 ? await all('heard') : [] }
@@ -34,10 +31,7 @@ export class TrafficActivityReader {
     return this.#socket.close()
   }
 
-  async #readSetAddresses(
-    set: keyof PrefixesWithRecentTraffic,
-    family: Family,
-  ): Promise<Address[]> {
+  async #readSetAddresses(set: keyof RecentTraffic, family: Family): Promise<Address[]> {
     const all = await dumpSetElements(this.#socket, {
       family: 'inet',
       table: this.#table,

@@ -7,7 +7,7 @@ import type { Address } from '../ip/address.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
-  type PrefixesWithRecentTraffic,
+  type RecentTraffic,
   recentTrafficWindowSeconds,
   type TrafficTrackingConfig,
   trafficActivityTable,
@@ -83,11 +83,7 @@ export class PathActivityMonitor {
     }
   }
 
-  handleActivityRead({
-    sent,
-    heard,
-    error,
-  }: PrefixesWithRecentTraffic & { readonly error?: string }): void {
+  handleActivityRead({ sent, heard, error }: RecentTraffic & { readonly error?: string }): void {
     this.#trackReadFailures(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))

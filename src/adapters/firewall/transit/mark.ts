@@ -26,7 +26,7 @@ export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
  */
 const markerSysctlPath = '/proc/sys/net/ipv4/conf/lo/tag'
 
-export function readForwardingMarker(family: Family): ForwardingChangeByAgent {
+export function readSavedForwardingChange(family: Family): ForwardingChangeByAgent {
   const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(markerSysctlPath))
   return forwardingChanges[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
@@ -37,7 +37,7 @@ export function readForwardingMarker(family: Family): ForwardingChangeByAgent {
  */
 export function recordForwardingChange(family: Family, change: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>
-    forwardingChanges.indexOf(each === family ? change : readForwardingMarker(each))
+    forwardingChanges.indexOf(each === family ? change : readSavedForwardingChange(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
     writeFileSync(markerSysctlPath, digits === '00' ? '0' : `83${digits}`)

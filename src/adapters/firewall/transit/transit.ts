@@ -21,7 +21,7 @@ import {
 import {
   hasAgentEnabledIpv6Forwarding,
   isForwardingOff,
-  readForwardingMarker,
+  readSavedForwardingChange,
   recordForwardingChange,
   switchForwardingOff,
 } from './mark.ts'
@@ -97,7 +97,8 @@ export class ForwardPolicyInstaller {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = forwardPolicy
     const chain = starlingPassChainName(name)
-    const usesIpv6 = readForwardingMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
+    const usesIpv6 =
+      readSavedForwardingChange(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
@@ -108,7 +109,7 @@ export class ForwardPolicyInstaller {
       const { family } = filter
       const isDue = hasDocker && undecidedFamilies.includes(family) && !this.#isReadOnly(family)
       const isLimited =
-        readForwardingMarker(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
+        readSavedForwardingChange(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
       const wasReset =
@@ -149,7 +150,7 @@ export class ForwardPolicyInstaller {
    * the forwarding marker, because a missing marker is taken as a failed write.
    */
   #isReadOnly(family: Family): boolean {
-    return !this.#options.write && readForwardingMarker(family) === 'none'
+    return !this.#options.write && readSavedForwardingChange(family) === 'none'
   }
 }
 
@@ -157,10 +158,10 @@ export class ForwardPolicyInstaller {
  * Records that starling enabled IP forwarding, if nothing else explains why forwarding is on. This is needed after an
  * upgrade from version 0.2.0, which enabled forwarding without recording the change.
  */
-export function backfillForwardingMarker(): void {
+export function inferWhoEnabledForwarding(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {
     const isUnexplained =
-      readForwardingMarker(family) === 'none' &&
+      readSavedForwardingChange(family) === 'none' &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family)
     if (isUnexplained) recordForwardingChange(family, 'switched-on')
@@ -171,7 +172,7 @@ export function backfillForwardingMarker(): void {
 export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   families.filter(
     (family) =>
-      (readForwardingMarker(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
+      (readSavedForwardingChange(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family),
   )
@@ -180,7 +181,7 @@ export const familiesWhereAgentEnabledForwarding = (): Family[] =>
  * True if starling set the IPv6 FORWARD policy to DROP. Cleanup must then call `removeForwardPolicyRules` to undo the
  * policy, even if there are no starling rules left to remove.
  */
-export const didAgentSetIpv6DropPolicy = (): boolean => readForwardingMarker(6) === 'limited'
+export const didAgentSetIpv6DropPolicy = (): boolean => readSavedForwardingChange(6) === 'limited'
 
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
@@ -228,7 +229,7 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
 }
 
 const didAgentSetAnyDropPolicy = (): boolean =>
-  families.some((family) => readForwardingMarker(family) === 'limited')
+  families.some((family) => readSavedForwardingChange(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
   didAgentSetIpv6DropPolicy() || linksWithGlobalIpv6Address().length > 0 ? families : [4]
@@ -241,7 +242,8 @@ function isPolicyUndecided(
   family: Family,
   { pools, switchedOn, traffic }: DesiredForwardPolicy,
 ): boolean {
-  if (readForwardingMarker(family) !== 'none') return readForwardingMarker(family) === 'switched-on'
+  if (readSavedForwardingChange(family) !== 'none')
+    return readSavedForwardingChange(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)
   return (
     switchedOn.includes(family) ||

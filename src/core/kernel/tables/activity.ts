@@ -21,7 +21,7 @@ export interface TrafficTrackingConfig {
 }
 
 /** The network addresses of the prefixes that had traffic in the last `recentTrafficWindowSeconds`. */
-export type PrefixesWithRecentTraffic = Readonly<Record<'sent' | 'heard', readonly Address[]>>
+export type RecentTraffic = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const recentTrafficWindowSeconds = 5
 /**

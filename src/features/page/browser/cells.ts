@@ -10,7 +10,7 @@ import type { ClientSnapshot } from './snapshot.ts'
  * The states of a cell in the grid that shows an address pool, most severe first. If a cell covers several subnets, it
  * shows the most severe of their states.
  */
-export const cellStates = [
+export const subnetDisplayStates = [
   'contested',
   'host-down',
   'agent-down',
@@ -22,7 +22,7 @@ export const cellStates = [
   'excluded',
   'free',
 ] as const
-export type MapCellState = (typeof cellStates)[number]
+export type MapCellState = (typeof subnetDisplayStates)[number]
 
 export interface PoolCell {
   readonly state: MapCellState
@@ -56,7 +56,7 @@ export function buildPoolMapCells(
     const states = cellClaims.map((claim) => stateOf(claim, lists))
     if (isContested(cellClaims)) states.push('contested')
     const state =
-      cellStates.find((each) => states.includes(each)) ??
+      subnetDisplayStates.find((each) => states.includes(each)) ??
       (exclusion ? 'excluded' : formerName === '' ? 'free' : 'left')
     return { state, claims: cellClaims, excluded: exclusion, former: formerName }
   })

@@ -8,11 +8,11 @@ import type { PoolMapLayout } from '../pool-map.ts'
 import {
   buildPoolMapCells,
   cellStateLabels,
-  cellStates,
   describePoolMapCell,
   type MapCellState,
   type PoolCell,
   prefixOfPoolMapCell,
+  subnetDisplayStates,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
@@ -132,7 +132,7 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
   return (
     <ul class="legend" aria-label="Cells by state">
-      {cellStates
+      {subnetDisplayStates
         .filter((state) => counts.has(state))
         .map((state) => (
           <li key={state}>
