@@ -32,10 +32,7 @@ import type { AgentView } from './view.ts'
  */
 const flushesPerEventMax = 100
 
-/**
- * Dispatches events to the agent's components (parts), propagates changes between them, and defines the order in which
- * they run.
- */
+/** Dispatches events to the agent's components, propagates changes between the components, and runs them in order. */
 export class Agent {
   readonly transportView: AgentViewForTransport
   readonly #context: AgentContext
@@ -334,8 +331,8 @@ export class Agent {
       case 'cluster':
         return this.#evaluateChangedPrefixes()
       case 'claims':
-        // Review our subnet claims only after they are published, because only published claims are ranked against
-        // those of other nodes.
+        // Wait until our subnet claims are published before advancing them. An unpublished claim has not been checked
+        // for conflicts.
         return isReady && publisher.isFullyPublished ? claimant.advanceClaims() : undefined
       case 'liveness':
         finder.relays.scheduleSelection()

@@ -131,8 +131,8 @@ export interface FirewallConfig {
 /** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */
 export interface CoreLimits {
   /**
-   * The maximum number of known nodes. The limit for tombstones (which mark removed nodes) and freed prefixes is twice
-   * this number.
+   * The maximum number of known nodes. The agent also remembers up to twice as many departed nodes and released
+   * prefixes.
    */
   readonly nodes: number
   readonly routes: number

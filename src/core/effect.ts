@@ -50,10 +50,7 @@ export interface OwnNodeState {
    */
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: KeyRotationProgress
-  /**
-   * The names of the staged settings that have taken effect. A staged setting takes full effect only once all nodes
-   * are ready for it.
-   */
+  /** The settings whose cluster-wide rollout is complete, and which this node now enforces. */
   readonly inEffect?: readonly string[]
 }
 

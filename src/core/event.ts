@@ -48,7 +48,7 @@ export type AgentCommand =
   | { readonly type: 'switch-key'; readonly keyring: Keyring }
   /** Asks every node for its health. */
   | { readonly type: 'survey' }
-  /** Compares node records with the connected peers, except those known to be in sync. */
+  /** Starts an anti-entropy exchange with every connected peer that may be out of sync. */
   | { readonly type: 'probe' }
   /**
    * Leases addresses to a container interface (attachment). Answered with the leases once they are stored. Repeating

@@ -1,6 +1,6 @@
 /**
- * Creates the agent's components (parts), layer by layer. A lower layer calls a higher layer only through a callback
- * passed here.
+ * Creates the agent's components, layer by layer. A lower layer calls a higher layer only through a callback passed
+ * here.
  */
 
 import { IpamSubsystem } from './addresses/addresses.ts'

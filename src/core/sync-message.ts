@@ -120,7 +120,7 @@ export type ListSyncMessage =
 export type HealthMessage =
   /** Asks the receiver for its health. The receiver passes the query on to all its other peers. */
   | { readonly type: 'survey'; readonly query: string }
-  /** Carries signed health reports back towards the node that started the `survey`. */
+  /** Carries signed health reports back towards the node that asked for them. */
   | { readonly type: 'health'; readonly query: string; readonly reports: readonly Uint8Array[] }
 
 export type DeltaMessage = Extract<SyncMessage, { type: 'delta' }>

@@ -22,7 +22,7 @@ export interface AgentView {
   readonly admission: AdmissionMode
   /** The ids of the cluster keys that this node accepts, newest first. There are several during a key rotation. */
   readonly keyIds: readonly string[]
-  /** The names of the settings that are not in full effect yet, because some other nodes are not ready for them. */
+  /** The settings that are not enforced yet, because some nodes are not ready for them. */
   readonly staged: readonly string[]
   /** The name of the container bridge. Empty if the agent manages no bridge. */
   readonly bridge: string
@@ -103,8 +103,7 @@ export interface SubnetView {
   readonly size: bigint
   readonly used: number
   /**
-   * The number of addresses that cannot be granted, because the subnet's previous owners still have containers at
-   * them.
+   * The number of addresses that cannot be granted, because containers of the subnet's previous owners still use them.
    */
   readonly withheld: number
   readonly resting: number

@@ -370,7 +370,7 @@ function decodeVote(value: unknown, parseCache: AddressParseCache): OwnershipVot
   }
 }
 
-/** Decodes `observed`, which is omitted if the node reports no other node as down. */
+/** Decodes a node's reports of other nodes' failures. An absent field means an empty list. */
 function decodeFailureReports(value: unknown): FailureReport[] {
   const all = expectList(value ?? [], recordLimits.observed, 'observed', decodeFailureReport)
   const nodes = new Set(all.map(({ node }) => node))

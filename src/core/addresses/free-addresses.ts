@@ -104,7 +104,10 @@ export class FreeAddresses {
     return taken
   }
 
-  /** Takes the lowest never-used address within the prefix `part` or, if there is none, the lowest released one. */
+  /**
+   * Allocates an address within the prefix `part`. Prefers the lowest never-used address, and falls back to the lowest
+   * released address.
+   */
   allocateWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
     let lowestReleased: Address | undefined
     const last = min(part.last, part.first + BigInt(releasedAddressesMax))

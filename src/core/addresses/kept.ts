@@ -57,7 +57,7 @@ interface KeptAddresses {
 }
 
 /**
- * An address in this node's subnet that a container on another node still uses. `owner` is the node chosen to keep the
+ * An address that a previous owner of this node's subnet still uses. `owner` is the node that gets to keep the
  * address.
  */
 interface AssignedAddress {

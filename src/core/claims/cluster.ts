@@ -33,7 +33,7 @@ import { type ContestedClaim, OwnershipTracker, OwnershipVotes } from './tenure.
 /** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
 const contestCheckIntervalMs = 1_000
 
-/** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */
+/** The nodes that a prefix could be routed to, according to the nodes' records. */
 export interface PrefixRoutingInfo {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */

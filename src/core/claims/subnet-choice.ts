@@ -103,7 +103,7 @@ export class SubnetChooser {
     )
   }
 
-  /** Returns the names of the other nodes that have asked for the subnet not to be claimed. */
+  /** Returns the names of the nodes that have asked everyone to avoid this subnet. */
   namesOfExcludingNodes(pool: Pool, subnet: Prefix): string[] {
     return this.#otherRecordsWithExclusions
       .filter(({ exclusions }) =>

@@ -158,7 +158,7 @@ export class OwnershipTracker {
     }
   }
 
-  /** Returns when the next voting period on a contested prefix ends. Contested prefixes must be re-evaluated then. */
+  /** Returns when the next vote on a disputed prefix ends, so that the caller can re-evaluate the dispute. */
   nextDeadline(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY
     for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#ownVotes.values()) {
@@ -257,10 +257,7 @@ export class OwnershipTracker {
 }
 
 export class OwnershipVotes {
-  /**
-   * The nodes that vote on who held a contested prefix first, indexed by prefix and then by the holder that they vote
-   * for.
-   */
+  /** The votes on who owns each disputed prefix: prefix → candidate → voters. */
   readonly #votersByPrefix = new Map<string, Map<NodeId, Set<NodeId>>>()
 
   /**

@@ -1,4 +1,4 @@
-/** Problem codes about changed settings that take full effect only once other hosts are ready for them. */
+/** Problem codes for a settings change that is waiting until all hosts are ready. */
 
 import { formatShortList } from '../text/listed.ts'
 import {

@@ -130,7 +130,7 @@ function isNewerOrConflicting(a: VersionStamp, b: VersionStamp | undefined): boo
   return order > 0 || (order === 0 && a.hash !== b.hash)
 }
 
-/** Splits `items` into consecutive parts of at most `weightMax` by weight. A single heavier item gets its own part. */
+/** Splits `items` into consecutive chunks that weigh at most `weightMax`. A heavier item gets a chunk of its own. */
 function chunkByWeight<T>(
   items: readonly T[],
   weigh: (item: T) => number,

@@ -105,7 +105,7 @@ export class HostKernelResources {
     return this.#activeSubnets
   }
 
-  /** All subnets in which this host's containers have addresses, including subnets lost to other nodes. */
+  /** All subnets in which this host's containers have addresses, including subnets that now belong to other nodes. */
   get subnets(): Prefix[] {
     return [...this.#activeSubnets, ...this.#lostSubnetsInUse]
   }

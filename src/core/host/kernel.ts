@@ -36,10 +36,7 @@ export class HostKernel {
   readonly #cacheInvalidator: KernelCacheInvalidator
   readonly #eventHandler: KernelEventHandler
   readonly #resyncTimer: Timer
-  /**
-   * The revision of `router.reachablePrefixes` (the other nodes' prefixes that this host may route to) at the last
-   * firewall update.
-   */
+  /** The revision of `router.reachablePrefixes` for which the firewall was last updated. */
   #reachableRevision = 0
   #failedWrites = 0
 

@@ -156,10 +156,7 @@ const kindCountedTowardsLimit = (
 export const isOverRouteLimit = ({ outcome }: SelectedRoute): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
-/**
- * True if routing policy allows the route. A route still counts as allowed if it was refused only for lack of a usable
- * next hop.
- */
+/** True if routing policy allows the route, whether or not it has a usable next hop. */
 export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
@@ -215,8 +212,7 @@ export interface RoutePolicy {
    */
   wouldDivertOwnTraffic(prefix: Prefix): boolean
   /**
-   * True if another program on this host has a route inside an address pool, and `prefix` is a smaller part of that
-   * route's prefix.
+   * True if a route to `prefix` would take traffic from another program's less specific route inside an address pool.
    */
   isInsideAlienRoute(prefix: Prefix): boolean
   /** True if `prefix` lies in a directly connected network, whether inside the pools or not. */

@@ -48,7 +48,7 @@ export class PublishedContainerList {
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
-  /** The number of lines that were dropped because their page of the list was full. */
+  /** The number of lines that were dropped because of the size limit on a page. */
   #droppedLineCount = 0
   #cachedLegacyString: ListAsSingleString | undefined
   /** The list's recently changed lines, by line key, oldest first. */

@@ -85,7 +85,7 @@ export class ContainerListFetcher {
   }
 
   /**
-   * The peers from which list pages can be fetched: those that are responsive and whose version supports paged lists.
+   * The peers that we can fetch container lists from. A peer must be responsive, and must run a recent enough version.
    */
   get sourcePeers(): NodeId[] {
     const { peers, records } = this.#deps
@@ -147,10 +147,7 @@ export class ContainerListFetcher {
     else this.#handleReply(peer, message)
   }
 
-  /**
-   * Marks the timed-out requests for container list pages as failed. Returns how many requests are still waiting for a
-   * peer's answer.
-   */
+  /** Fails the requests that have timed out. Returns how many requests are still waiting for an answer. */
   #expireRequests(): number {
     let awaited = 0
     for (const partner of this.#peerStates.values()) {

@@ -69,7 +69,7 @@ export interface PendingListFetch {
   /** When to request the list's pages from a peer next. Infinite while a request is in progress. */
   dueAt: Millis
   failures: number
-  /** How many times a request for this container list's pages got a truncated reply. */
+  /** How many replies were truncated while we fetched this list. */
   truncatedReplies: number
   /** True if we fetched the whole container list, but rejected it for exceeding the size limit. */
   isTooLarge: boolean

@@ -58,8 +58,8 @@ const withdrawReportDelayMs = 4_000
  */
 const recomputePeersDelayMs = 100
 /**
- * When other nodes report this node as down, it announces that it is alive. This is the backoff between those
- * announcements.
+ * The backoff between this node's announcements that it is alive, which it sends whenever other nodes report it as
+ * down.
  */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
@@ -108,8 +108,7 @@ export class LivenessTracker {
   readonly #recentlyHeardSuspects = new Set<NodeId>()
   readonly #staleReports: PossiblyStaleFailureReports
   /**
-   * Nodes that are reported as down, but may have recovered since. This node keeps its routes to them while it dials
-   * them to check.
+   * Nodes that are reported as down, but may have recovered. We keep routing to each until we have tried to dial it.
    */
   readonly #possiblyRecovered = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */

@@ -73,10 +73,7 @@ interface ProbeTarget {
    */
   failureKind: NodeFailureState | undefined
   matchingProbes: number
-  /**
-   * True if the node was connected and then fell silent. The silence counts as one of the failed probes needed to
-   * report `host-down`.
-   */
+  /** True if the node's heartbeats stopped while it was connected. Missing heartbeats count as one failed probe. */
   readonly wasSilent: boolean
   readonly canDial: boolean
 }

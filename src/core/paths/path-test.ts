@@ -21,8 +21,8 @@ export interface PathTestPlan {
   /** `check` tests the candidate path in use, `try` tests an alternative, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
   /**
-   * If true, the remote agent takes part in the test from the first round of probes. It always does so when `purpose`
-   * is `try`.
+   * If true, the remote agent sends probes too, from the start of the test. A test of an alternative path always works
+   * this way.
    */
   readonly isJoint?: true
   /** The candidate paths to try next if this one fails. */

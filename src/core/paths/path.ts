@@ -59,10 +59,7 @@ export class PathToPeer {
    * other host has switched too.
    */
   previousCandidate: PathCandidate | undefined
-  /**
-   * True during a search for a larger MTU. A temporary route to the peer's probe address then lets larger probes
-   * through.
-   */
+  /** True while we test whether a larger MTU works. A temporary route lets the oversized probes through. */
   isProbingLargerMtu = false
   /**
    * True if both hosts' bridges have the same IP address, as can happen during a subnet conflict. Probes must then use

@@ -247,10 +247,7 @@ export class OwnRecord {
     return version.incarnation > this.#lastRefutationIncarnation
   }
 
-  /**
-   * `clone` is the record of another agent that uses this node's identity. True if this agent started later than that
-   * one.
-   */
+  /** True if this agent started later than `clone`, another agent with the same node identity. */
   startedLaterThan(clone: NodeRecord): boolean {
     if (clone.bootedAtMs !== this.#bootedAtMs) return clone.bootedAtMs < this.#bootedAtMs
     // Both agents started in the same millisecond. Break the tie by address, so that both pick the same winner.

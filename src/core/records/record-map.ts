@@ -240,7 +240,7 @@ export class RecordMap {
     return { isNew: true, hasFreedPrefixes, isFromClone }
   }
 
-  /** Removes and returns a node's record or tombstone. Prefixes that a tombstone has freed stay marked as freed. */
+  /** Removes and returns a node's record or tombstone. The fencing tokens of the node's prefixes are kept. */
   forget(node: NodeId): SignedEntry | undefined {
     const before = this.#entries.get(node)
     if (!before) return undefined
@@ -249,7 +249,7 @@ export class RecordMap {
     return before
   }
 
-  /** Removes expired tombstones. The prefixes that those tombstones released remain marked as freed. */
+  /** Removes expired tombstones, but keeps the fencing tokens of the departed nodes' prefixes. */
   removeExpiredTombstones(now: Millis): void {
     for (const [node, at] of this.#tombstoneExpiries) if (at <= now) this.forget(node)
   }

@@ -62,7 +62,7 @@ export interface FailureReport {
  * hands, while the previous owner's containers still use addresses in it.
  */
 export interface AddressOwnershipDecision extends PackedAddressList {
-  /** The node that may use the listed addresses. This is the subnet's owner itself if its own containers use them. */
+  /** The node that may use the listed addresses: either the subnet's current owner or a previous owner. */
   readonly node: NodeId
 }
 
@@ -150,7 +150,7 @@ export interface ProofsOfKeyPossession {
   readonly proofs: readonly string[]
 }
 
-/** A setting that takes full effect only once the other nodes are ready for it. */
+/** A node's progress in rolling out a setting that needs all nodes to be ready. */
 export interface SettingRolloutStatus {
   readonly setting: string
   /** True if the node that publishes this entry is itself ready for `setting` to take effect. */
@@ -193,8 +193,7 @@ export interface NodeRecord {
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
   /**
-   * Addresses that the node's containers still use in subnets that the node has lost. At most one list per prefix,
-   * usually none.
+   * The addresses that the node's containers still use in its former subnets, with one list per subnet. Usually empty.
    */
   readonly kept: readonly PackedAddressList[]
   /**
@@ -256,10 +255,7 @@ export interface Tombstone {
   readonly version: RecordVersion
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
-  /**
-   * The subnets that this tombstone frees. Each comes with its updated fence, a counter of how often the subnet has
-   * been freed.
-   */
+  /** The departed node's subnets, each with an incremented fencing token that marks older claims as stale. */
   readonly fences: readonly PrefixFencingToken[]
   /**
    * The record that this tombstone replaces, exactly as its node signed it. The tombstone's node id, version and

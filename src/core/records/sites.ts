@@ -126,7 +126,7 @@ export class NatSites {
     return this.mayDial(node) || this.mayDial(this.#self, node)
   }
 
-  /** Returns those of the node's multiaddrs that are worth dialling from this host, given any NAT between the two. */
+  /** Filters a node's multiaddrs, dropping the ones that NAT makes unreachable from this host. */
   dialableAddresses(node: NodeId, addresses: readonly string[]): readonly string[] {
     if (!this.mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []

@@ -111,10 +111,7 @@ interface DryRunPlan {
   /** Name of the node. */
   readonly name: string
   /**
-   * Who sent us the cluster's state:
-   * - `peers`: at least one other node.
-   * - `nobody`: no node.
-   * - `not-asked`: we did not ask, because the cluster requires a certificate and a dry run has none.
+   * Who sent the cluster's state: `peers` or `nobody`. The value is `not-asked` if the cluster requires a certificate.
    */
   readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */

@@ -18,7 +18,10 @@ import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } fro
  */
 export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
-  /** Exceptions to `covered`: this host's own networks inside those prefixes. Their traffic may bypass WireGuard. */
+  /**
+   * This host's own networks, where they overlap the encrypted prefixes in `covered`. Traffic to these networks may
+   * bypass WireGuard.
+   */
   readonly spared: readonly Prefix[]
   /**
    * The address pools to which containers may never send plaintext. Covering whole pools also protects traffic to

@@ -12,8 +12,8 @@ import type { NftTableObjects } from './table.ts'
 const blockCount = 32
 
 /**
- * Merges a table's parts into flat lists of sets and chains. The parts' chains come first, because the main chains may
- * jump to them.
+ * Flattens a table that was built in parts. Chains from the parts come first, because the main chains may jump to
+ * them.
  */
 export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
   const { parts = [] } = objects

@@ -18,7 +18,7 @@ export interface PacketTraceContext {
   readonly to: Address
   /** Whether the packet's source (`from`) and destination (`to`) are on this host. Both may be. */
   readonly isOnThisHost: { readonly from: boolean; readonly to: boolean }
-  /** If the destination `to` is in one of this host's subnets, that subnet. Otherwise empty. */
+  /** The subnet of this host that contains the destination, or empty if there is none. */
   readonly subnet: string
   /** True if the destination address (`to`) belongs to another node, and the agent has a route to it. */
   readonly isRouted: boolean

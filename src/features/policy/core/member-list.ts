@@ -79,7 +79,7 @@ export const searchKeyForProject = (
 export const searchKeyForName = (encodedName: string): string =>
   toAllowlistName(encodedName).toLowerCase()
 
-/** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
+/** Returns a search key for every project and container name in a chunk of a node's container list. */
 export function extractSearchKeys(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {

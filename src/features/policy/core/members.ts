@@ -113,10 +113,7 @@ export class ProjectAddressGroups {
     this.groups.release(group)
   }
 
-  /**
-   * Stores a node's updated list of the containers in each project. Returns the ids of the list's pages (chunks) that
-   * have changed.
-   */
+  /** Stores a node's updated container list. Returns the ids of the index pages that have changed. */
   update(node: NodeId, list: PagedList): PageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stalePages.add(place)

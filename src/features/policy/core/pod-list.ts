@@ -48,7 +48,7 @@ export class PodAddressPublisher {
   readonly #index: PodIndex
   readonly #list: PublishedContainerList
   readonly #expiry: Timer
-  /** The lines of the Pod list that this node publishes, by address. */
+  /** The Pods that this node publishes to other nodes, by address. */
   #ownEntries = new Map<string, PodListEntry>()
   readonly #lists = new Map<NodeId, PagedList>()
   /** The address-to-Pod pairs that each other node has published, without any addresses that the node does not own. */

@@ -1,8 +1,8 @@
 /**
  * Keeps the kernel's network policy rules in sync with this host's containers.
  *
- * The rules are built from the traffic that each container accepts (from a `PolicySource`) and the container's bridge
- * port (from `BridgePortMatcher`). After a restart, the old rules remain in force until both inputs have loaded.
+ * The rules have two inputs: each container's policy, from a `PolicySource`, and its bridge port, from
+ * `BridgePortMatcher`. After a restart, the old rules remain in force until both inputs have loaded.
  */
 
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'

@@ -28,10 +28,7 @@ export const servicesListDefinition: ContainerListDefinition = {
   fromLegacyString: decodeLegacyList,
 }
 
-/**
- * Extracts the service id from the key of any line in the published service list. The id is everything before the
- * first comma.
- */
+/** Extracts the service id from a key. For example, `web/shop,172.16.8.2` gives `web/shop`. */
 export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface ServiceLines {

@@ -108,7 +108,7 @@ export const serviceIdLengthMax = 400
  */
 export const serviceRestartGraceSeconds = 600
 
-/** Sorts listings by when they last had containers. Listings that still have containers come last. */
+/** Orders services by when they last had containers. Running services come last. */
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>
   Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.expiresAt - b.expiresAt
 

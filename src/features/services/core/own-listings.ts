@@ -80,8 +80,7 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Makes the next `update` recompute what this node publishes about `services`. Returns true if this node publishes
-   * any of them.
+   * Marks the given services for recomputation in the next `update`. Returns true if this node publishes any of them.
    */
   markStale(services: readonly string[]): boolean {
     const own = services.filter((service) => this.has(service))
