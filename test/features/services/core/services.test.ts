@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type NodeRecord, recordUnlessTombstone } from '../../../../src/core/records/record.ts'
 import { createStateMachine as createDormant } from '../../../../src/features/services/core/dormant.ts'
+import type { ConntrackFlow } from '../../../../src/features/services/core/stale-flows.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import {
@@ -313,7 +314,7 @@ describe('the containers of a service', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, b, 'api.shop')
     const address = parseAddressOrThrow(serviceAddressSeenBy(a, 'api.shop') ?? '')
-    const isStale = (more: object) =>
+    const isStale = (more: Partial<ConntrackFlow>) =>
       a
         .featureEffects('remove-stale-flows')
         .at(-1)
@@ -324,7 +325,7 @@ describe('the containers of a service', () => {
           original: { from: 1n, to: address.value },
           reply: { from: parseAddressOrThrow(own.address).value, to: 1n },
         })
-    const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
+    const stale = () => [{}, { hasSeenReply: false }, { protocol: 17 }].map(isStale)
     b.kill()
     cluster.advance(10_000)
     assert.deepEqual(
