@@ -226,8 +226,8 @@ export class Agent {
   #handleInitialSyncDone(): void {
     const { keptAddresses, liveness, kernel, rotation } = this.#components
     rotation.retireUnneededKeys()
-    // Our subnet may have belonged to other nodes, whose containers still use some of its addresses. Find those
-    // addresses now that the node records are current.
+    // Now that the node records are current, check whether previous owners of our subnet still use any of its
+    // addresses.
     keptAddresses.markRecordsChanged()
     liveness.handleInitialSync()
     // Apply pending changes to node records before allowing kernel routes to be removed. Otherwise a route that a node

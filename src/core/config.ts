@@ -77,8 +77,7 @@ export interface CoreConfig {
   /** The cluster's shared key and its recent rotations. Absent if the cluster has no key. */
   readonly keyring?: Keyring
   /**
-   * The names of the settings that are being rolled out across the cluster. Each takes full effect only once all nodes
-   * report that they are ready for it.
+   * The settings that are being rolled out across the cluster. Each is enforced only once all nodes are ready for it.
    */
   readonly staged?: readonly string[]
   readonly healthCodec: HealthReportCodec
@@ -161,10 +160,7 @@ export interface CoreTiming {
   readonly reclaimMs: number
   readonly tombstoneMs: number
   readonly resyncMs: number
-  /**
-   * Minimum time between two announcements of this host's exclusions. Exclusions are the parts of the address pools
-   * that this host cannot route.
-   */
+  /** Minimum time between two announcements of the address ranges that this host cannot route. */
   readonly exclusionMs: number
   /** Delay before changed node records are written to the cache on disk. */
   readonly rememberMs: number

@@ -22,8 +22,8 @@ import type { AgentView } from './view.ts'
 export type FeatureStateMachineFactory = (context: AgentContext, base: Base) => FeatureStateMachine
 
 /**
- * A check for a disabled feature: it returns the problems that arise because the feature is off. It runs only when
- * someone asks for the agent's problems.
+ * Returns the problems that are caused by a feature being turned off. It is called only when someone asks for the
+ * agent's problems.
  */
 export type ProblemDetector = (base: Base) => Problem[]
 

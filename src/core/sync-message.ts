@@ -6,10 +6,7 @@ import type { ContainerListPage } from './lists/pages.ts'
 import type { PathTestMessage } from './paths/probe.ts'
 import type { NodeId, SignedEntry } from './records/record.ts'
 
-/**
- * Identifies the version of one replicated item. An item is a node's record or tombstone, or the counter of how often
- * a prefix has been freed (its "fence").
- */
+/** The version of one replicated item: a node's record or tombstone, or a prefix's fencing token. */
 export interface VersionStamp {
   readonly id: string
   /** `[incarnation, seqno]` for a node's record or tombstone, or `[token, 0]` for a prefix's fencing token. */

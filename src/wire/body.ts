@@ -388,10 +388,7 @@ function decodeFailureReport(value: unknown): FailureReport {
   }
 }
 
-/**
- * Decodes a node record's optional `kept` field. The field lists the addresses that the node's containers still use in
- * subnets that the node has lost.
- */
+/** Decodes the addresses that a node's containers still use in its former subnets. The field is optional. */
 function decodeKeptAddresses(value: unknown, parseCache: AddressParseCache): PackedAddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {
     const [packedPrefix, packed] = expectTuple(each, 16, 'a list of addresses')

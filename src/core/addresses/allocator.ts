@@ -106,8 +106,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Removes the address's placeholder lease, so that the address can be granted to the container that uses it. A
-   * placeholder is created when a scan of the bridge finds an address in use without a lease.
+   * Makes way for a real lease by removing the address's placeholder lease. The agent creates a placeholder when it
+   * finds an unknown container using an address.
    */
   removePlaceholderLease(address: Address): void {
     const found = this.#leaseIndex.occupyingLease(address.text)

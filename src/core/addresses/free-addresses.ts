@@ -32,8 +32,8 @@ export class FreeAddresses {
   /** The number of addresses that containers can have: the subnet's usable addresses, minus the gateway address. */
   readonly #capacity: bigint
   /**
-   * The offset in the subnet at which allocation starts. Another host may take over the subnet one day. A random start
-   * makes it unlikely that both hosts grant the same addresses.
+   * A random offset in the subnet at which allocation starts. If two hosts ever allocate from the same subnet, their
+   * addresses are then unlikely to collide.
    */
   readonly #startOffset: bigint
   /** The position of the search for unused addresses: how many it has examined so far, beginning at `#startOffset`. */

@@ -308,8 +308,8 @@ export class Ipam {
   }
 
   /**
-   * Sets the function that looks up which container last had an address. Its result is written to disk as part of each
-   * new lease, so that a crash cannot save the lease but lose the previous holder.
+   * Sets the function that looks up an address's previous container. The result is saved as part of the new lease, so
+   * that it survives a crash.
    */
   setPreviousHolderLookup(find: FindFormerHolder): void {
     this.#findFormerHolder = find
@@ -396,8 +396,8 @@ export class Ipam {
   }
 
   /**
-   * Handles a repeated release request. If the first release is still being written, the reply waits for that write.
-   * The write may yet fail, and a caller that was told of success would never retry.
+   * Handles a repeated release request. The reply waits until the first release is on disk, because that write may
+   * still fail.
    */
   #handleRepeatedRelease(
     id: number,

@@ -83,8 +83,8 @@ export class FormerSubnetTracker {
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: KeptAddresses = { leases: [], packedLists: [] }
   /**
-   * This node's decisions on which node owns each address, as published in its record. They are needed when this node
-   * takes over a subnet in which other nodes' containers still use addresses.
+   * Who owns which address, in a subnet that this node has taken over while other nodes still had containers there.
+   * This node decides, and publishes its decisions.
    */
   #ownershipDecisions: readonly AddressOwnershipDecision[]
   #nodesKeepingAddresses: ReadonlySet<NodeId> = new Set()
@@ -162,8 +162,7 @@ export class FormerSubnetTracker {
       ? ipam.leasesInLostSubnets(this.#claimedSubnets)
       : []
     if (leasesInLostSubnets.length + before.leases.length + before.packedLists.length === 0) return
-    // Do not rebuild the address lists if the leases in subnets that this node has lost (`leasesInLostSubnets`) are
-    // unchanged. This is the common case, because most lease changes are in the current subnet.
+    // Fast path: nothing has changed in this node's former subnets. Most lease changes are in the current subnet.
     if (!haveRecordsChanged && areSameLeases(leasesInLostSubnets, before.leases)) return
     const lists = packLeasesBySubnet(leasesInLostSubnets)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))

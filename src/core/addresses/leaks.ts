@@ -12,15 +12,15 @@ import type { Ipam } from './ipam.ts'
 import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './lease.ts'
 
 /**
- * As a safeguard, leases are not freed automatically if more than a quarter of them seem to have leaked at once.
- * Batches of up to this many leases are exempt from that safeguard.
+ * Up to this many leaked leases are always freed. A larger batch is held back if it exceeds a quarter of all leases,
+ * because that suggests a different fault.
  */
 const exemptBatchSizeMax = 8
 
 type ContainerCheck =
   /**
-   * The first check that a new lease's container exists. A container must have been seen alive once before a later
-   * check can declare it gone.
+   * The first check that a new container exists. Later checks can detect its exit only if this check has seen it
+   * running.
    */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }

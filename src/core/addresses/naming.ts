@@ -52,8 +52,8 @@ export function containerDnsNames({
 }
 
 /**
- * Returns the DNS names of a Nomad workload. A periodic or dispatched job is launched many times. Each launch gets
- * separate names, so that a task group finds the other groups of its own launch.
+ * Returns the DNS names of a Nomad workload. Each run of a periodic or dispatched job gets its own names, so that
+ * concurrent runs do not mix.
  */
 export function nomadJobDnsNames({
   name = '',

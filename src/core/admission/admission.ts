@@ -85,8 +85,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Returns why another node's entry (its record or tombstone) is refused, or undefined if it is admitted. `remainMs`
-   * is the entry's remaining lifetime, which is 0 for an expired tombstone.
+   * Returns why another node's record or tombstone is refused, or undefined if it is admitted. Pass 0 as `remainMs`
+   * for an expired tombstone.
    */
   reasonToRefuseEntry(body: RecordOrTombstone, remainMs: Millis): DistrustReason | undefined {
     return this.trust.reasonToRefuseEntry(body, remainMs, this.#context.wallMs)
@@ -124,8 +124,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Sends a peer the digest of our stored revocations and join token uses, so that it can detect differences from its
-   * own. Called in every anti-entropy round.
+   * Sends a peer the digest of our revocations and used join tokens, so that the peer can tell whether it has the
+   * same. Called in every anti-entropy round.
    */
   sendTrustDigest(peer: NodeId): void {
     if (this.trust.mode !== 'signed') return

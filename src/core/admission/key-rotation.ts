@@ -195,8 +195,8 @@ export class KeyRotation {
   }
 
   /**
-   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record.
-   * `idOrName` is the node's id or name. Returns false if no absent node matches.
+   * Lets a key rotation finish without a node whose record we do not have. Returns false if no such node matches
+   * `idOrName`.
    */
   stopAwaitingAbsent(idOrName: string): boolean {
     const found = this.#absentAwaitedNodes.filter(

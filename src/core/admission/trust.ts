@@ -23,8 +23,8 @@ import {
 export interface CredentialUpdateResult {
   readonly isNew: boolean
   /**
-   * A join token admits only one node. If two certificates were issued with the same token, this is the certificate of
-   * the node that was displaced.
+   * A join token admits only one node. If two nodes used the same token, this is the certificate of the node that
+   * lost.
    */
   readonly displacedCertificate?: Credential<Certificate> | undefined
   readonly revoked?: NodeId

@@ -46,8 +46,8 @@ export interface SubnetClaimantDeps extends SubnetChooserDeps {
  */
 const rechooseDelayMs = 25
 /**
- * A timer confirms each subnet claim. If that timer is late by more than this, the host is starved of CPU and may not
- * have read a rival claim yet. Confirmation is then postponed.
+ * If the timer that confirms a subnet claim fires more than this late, confirmation is postponed. The host is starved
+ * of CPU, and may not have read a rival claim yet.
  */
 const timerLatenessMsMax = 50
 /**
@@ -73,8 +73,8 @@ export class SubnetClaimant {
    */
   readonly #awaitingTurnSince = new Map<Family, Millis>()
   /**
-   * The time at which this node began to lose the vote on its subnet, by address family. When two nodes claim the same
-   * subnet, the other nodes vote on which had it first.
+   * Other nodes vote to settle a dispute over our subnet. This records since when we have been behind in the vote, by
+   * address family.
    */
   readonly #losingVoteSince = new Map<Family, Millis>()
   /** The address families in which the operator has withdrawn this node's subnet claim. */
@@ -152,8 +152,8 @@ export class SubnetClaimant {
       exclusions.push(...found)
     }
     context.wake('claims')
-    // Publish only as many exclusions (prefixes that nodes should not claim) as fit in this node's record. This node
-    // itself avoids all of them, published or not.
+    // Publish only as many excluded ranges as fit in this node's record. Our own choice of subnet still respects the
+    // full list.
     const announced = exclusions.slice(0, recordLimits.exclusions)
     const prefixes = announced.map(({ text }) => text)
     if (prefixes.join() === this.#exclusions.map(({ text }) => text).join()) return
@@ -163,8 +163,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews this node's subnet claims if the cluster has freed the subnets, as it does when it wrongly evicts this
-   * node. Skips subnets that another node has claimed in the meantime.
+   * Claims our subnets again if the cluster has released them, for example after evicting this node by mistake. Skips
+   * any subnet that another node has taken since.
    */
   renewFreedClaims(): void {
     for (const own of this.#claims.values()) {
@@ -293,8 +293,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if this node should wait for more votes before giving up a contested subnet. Other nodes vote on who held the
-   * subnet first. This node is losing so far, but late votes may change the result.
+   * True if we should keep a disputed subnet a little longer. We are losing the vote on who owns it, but more votes
+   * may arrive.
    */
   #shouldAwaitMoreVotes(prefix: Prefix): boolean {
     const { now, config } = this.#context

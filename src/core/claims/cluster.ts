@@ -41,8 +41,8 @@ export interface PrefixRoutingInfo {
   /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet. */
   readonly announcers: Iterable<NodeId>
   /**
-   * When a node loses a subnet, its running containers keep their addresses. If `prefix` is one of those addresses,
-   * returns the node that may go on using it.
+   * If `prefix` is the address of a container that remains in its node's former subnet, returns the node to route that
+   * address to.
    */
   keptAddressOwner(policy: {
     readonly self: NodeId
@@ -255,8 +255,8 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Extends the given prefixes with every announced prefix or single address inside them. The routes to those inner
-   * prefixes depend on which node holds the enclosing subnet, so they may change with it.
+   * Adds all routed prefixes that are nested inside the given prefixes. A nested prefix's route depends on who owns
+   * the enclosing subnet.
    */
   #withInnerPrefixes(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))

@@ -106,10 +106,7 @@ export class AddressOwnerIndex {
     }
   }
 
-  /**
-   * Returns the node that may use the address, as decided by `holder`, the owner of the address's subnet. Undefined if
-   * `holder` has published no decision.
-   */
+  /** Returns the node to which the subnet's owner (`holder`) has assigned the address, if any. */
   ownerChosenBy({ text }: Pick<Address, 'text'>, holder: NodeId): NodeId | undefined {
     return this.#decisionsByAddress.get(text)?.get(holder)
   }

@@ -226,10 +226,7 @@ export interface ClaimRankingRules {
    * nodes' votes or an assignment by the operator.
    */
   isProtected(owned: ClaimWithOwner): boolean
-  /**
-   * Counts the nodes that vote for this claim. When several nodes claim a prefix, each voter backs whichever one it
-   * first saw holding the prefix.
-   */
+  /** Counts the nodes that vote for this claim in a dispute. Each node votes for the owner that it saw first. */
   countVotes(owned: ClaimWithOwner): number
 }
 

@@ -68,10 +68,7 @@ export function exclusionsThatApplyToPool(
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
 
-/**
- * Filters `exclusions` down to those that apply to at least one pool. An exclusion is a prefix that a node asks others
- * not to claim. See `exclusionsThatApplyToPool`.
- */
+/** Keeps only the excluded ranges that apply to at least one pool. See `exclusionsThatApplyToPool`. */
 export const exclusionsThatApplyToAnyPool = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],

@@ -260,10 +260,7 @@ export class OwnershipVotes {
   /** The votes on who owns each disputed prefix: prefix → candidate → voters. */
   readonly #votersByPrefix = new Map<string, Map<NodeId, Set<NodeId>>>()
 
-  /**
-   * Replaces the votes of the node `witness`. Each vote says who holds a contested prefix. Returns the prefixes that
-   * must be re-evaluated.
-   */
+  /** Replaces one node's votes on who owns disputed prefixes. Returns the prefixes that must be re-evaluated. */
   update(
     witness: NodeId,
     change: { before: readonly OwnershipVote[]; after: readonly OwnershipVote[] },

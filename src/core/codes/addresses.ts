@@ -167,8 +167,8 @@ export const leaseEventDefinitions = {
     check: 'The column STANDING of `starling ip list`',
   }),
   /**
-   * `prefix` is the subnet that this node lost, or the first if it lost several. `name` is the node that now holds it,
-   * or empty if none does.
+   * Containers still use a subnet that this node no longer owns. `prefix` is that subnet, and `name` is its new owner,
+   * or empty. If there are several subnets, the first is reported.
    */
   'addresses-kept': defineLogEvent<{ addresses: number; prefix: string; name: string }>({
     meaning:

@@ -16,8 +16,8 @@ const rotateOutputPhrase = 'the line that starling key rotate printed'
 
 export const keyRotationEventDefinitions = {
   /**
-   * `nodes` and `absent` both list nodes that have not switched to the new key. Those in `absent` have been away for so
-   * long that their records were removed and their subnets freed.
+   * The nodes that have not switched to the new key. `nodes` lists current members, and `absent` lists nodes that were
+   * evicted after a long outage.
    */
   'key-rotating': defineProblem<{
     nodes: readonly string[]

@@ -154,8 +154,8 @@ export const subnetEventDefinitions = {
     check: '`ip route show root 172.16.0.0/12`',
   }),
   /**
-   * Another node has asked the cluster not to claim any subnet of the pool, because its host's own networks cover the
-   * whole pool. The request is ignored.
+   * Another node has asked the cluster to avoid the entire address pool, because the pool overlaps that node's own
+   * networks. The request is ignored.
    */
   'exclusions-ignored': defineProblem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',

@@ -113,8 +113,8 @@ export function buildDeltaMessages(
     ({ entry }) => entry.envelope.length + 16,
     syncLimits.targetBytes,
   )
-  // Add a message without entries to carry `want`, the ids that we request from the peer. Adding those ids to a
-  // message full of entries could exceed the size limit.
+  // Put the ids that we request (`want`) in a message of their own. A message that is already full of entries has no
+  // room for them.
   if (parts.length === 0 || exchange.want.length > 0) parts.push([])
   return parts.map((part, index) => ({
     type: 'delta',

@@ -73,8 +73,8 @@ export class AntiEntropy {
   /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
   #compareBackoffMs = mismatchGraceMs
   /**
-   * When each peer's digest last matched ours. The map is cleared whenever a node record changes. Changes that affect
-   * only a record's container lists do not count.
+   * When each peer's digest last matched ours. Cleared when a node record changes, unless the change concerns only
+   * containers.
    */
   readonly #digestMatchedAt = new Map<NodeId, Millis>()
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
@@ -178,8 +178,8 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + mismatchGraceMs * (0.75 + rng() / 2)
-    // Restart the timer for comparing records with peers. If only container lists have changed, do not push the timer
-    // back: those lists may change constantly, and the comparison would never run.
+    // Postpone the comparison with peers after a real change, but not after a container update. Container updates may
+    // never stop, so the comparison would never run.
     if (hasNews) this.#mismatchTimer.dueAt(at)
     else this.#mismatchTimer.dueBy(at)
   }

@@ -13,8 +13,8 @@ interface ClockReading {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
   /**
-   * True if `aheadMs` is trusted. A delayed message makes the peer's clock appear to be behind. So if the clock seems
-   * far behind, a second measurement is required.
+   * True if the measurement is trusted. A clock that seems far behind must be measured twice, because the first
+   * message may have been delayed.
    */
   readonly isTrusted: boolean
   /**

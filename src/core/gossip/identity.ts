@@ -32,10 +32,7 @@ const suspectedCloneProbes = { silent: 2, refused: 5, hung: 5, unknown: 1, displ
  * rebooting.
  */
 const confirmedCloneProbes = 6
-/**
- * A clone (another host with this node's identity) keeps probing this host for as long as it runs. After this long
- * without hearing from the clone, it counts as gone.
- */
+/** A clone of this host counts as gone after this much silence. A running clone keeps probing us. */
 const cloneTimeoutMs = 3 * slowProbeIntervalMs
 /**
  * How long a host that starts with new IP addresses suspects that it is a clone, in multiples of `tenureMs` (ten

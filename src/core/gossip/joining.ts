@@ -188,8 +188,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Restarts the join timeout when this node may just have been admitted to the cluster. Peers ignore a node until it
-   * is admitted, so they have had no time to answer yet.
+   * Restarts the join timeout, because this node may have just become authorized. Until now, its peers were ignoring
+   * it.
    */
   restartJoinTimeout(): void {
     const { config, now, isInSync } = this.#context

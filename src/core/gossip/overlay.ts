@@ -95,8 +95,8 @@ export class PeerOverlay {
   /** The peer that brings this node up to date after it joins, and when that peer last sent an update. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /**
-   * While node records are still arriving, this node may postpone dialling new gossip peers. This is when the current
-   * wait began, or undefined if the node is not waiting.
+   * When this node began to postpone dialling new gossip peers, or undefined if it is not postponing. It does so while
+   * node records are still arriving.
    */
   #dialPostponedSince: Millis | undefined
 

@@ -153,10 +153,7 @@ export class RecordPublisher {
     this.schedulePublish()
   }
 
-  /**
-   * Publishes a newer record to override `foreign`, an entry about this node that this process did not write. An
-   * eviction is one example.
-   */
+  /** Publishes a newer record, to override an entry that someone else wrote about this node, such as an eviction. */
   refute(foreign: RecordOrTombstone, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Schedule anti-entropy, so that our record also reaches a host that is using our node id. Gossip would skip such

@@ -83,8 +83,8 @@ export class GossipEntryReceiver {
     lists: new TokenBucket(forwardingRateLimits.lists),
   }
   /**
-   * The hash of the last eviction that we sent to each peer. When another node tries to evict a connected peer, we
-   * pass the eviction on to that peer so that it can object.
+   * The hash of the last eviction notice that we passed on to each peer. We tell a connected peer when it is being
+   * evicted, so that it can object.
    */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each node whose record we refused, a timer that clears the `record-refused` problem shown to the operator. */

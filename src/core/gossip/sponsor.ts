@@ -17,8 +17,8 @@ import type { Timer } from '../step/timer.ts'
 import { buildDeltaMessages, buildDigestMessage } from './anti-entropy-messages.ts'
 
 /**
- * How long this node relays records for a joining peer. This covers the longest time that the peer may wait before
- * dialling other nodes, plus the time to connect.
+ * How long this node relays records for a joining peer. By then, the peer has had time to connect to other nodes
+ * itself.
  */
 const relayDurationMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */

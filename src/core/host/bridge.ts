@@ -33,8 +33,8 @@ import type { KernelResource } from './reconciler.ts'
  */
 const reattachDelayMs = 1_000
 /**
- * The agent remembers the gateway addresses that it adds, so that it can remove them later. This caps the list, which
- * would otherwise keep growing with the addresses of bridges that no longer exist.
+ * The most gateway addresses that the agent remembers for later cleanup. Without a limit, addresses of deleted bridges
+ * would pile up.
  */
 const gatewaysMax = 16
 

@@ -128,8 +128,8 @@ export class HostKernelResources {
   }
 
   /**
-   * Sets the subnets for which the bridge acts as the containers' gateway. `searched` lists the subnets that are being
-   * scanned for containers without a lease.
+   * Sets the subnets for which the bridge is the containers' gateway. `searched` lists the subnets that are being
+   * scanned for unknown containers.
    */
   setActiveSubnets({
     subnets,

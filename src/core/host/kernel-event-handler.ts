@@ -75,8 +75,8 @@ export class KernelEventHandler {
    */
   applyDump(dump: KernelDump, which: 'first' | 'later'): void {
     const { rib, kernel, wanted, writer, host, paths } = this.#router
-    // Detect interface and address changes before replacing the cached state. A dump may show a change before its
-    // netlink notification arrives, and the notification would then look like a no-op.
+    // Diff the dump against our cache before replacing the cache. The dump may contain a change whose netlink
+    // notification is still on its way, and that change would otherwise go unnoticed.
     if (which === 'later')
       for (const change of host.diffAgainstDump(dump)) this.#invalidateCachesFor(change)
     host.replace(dump)

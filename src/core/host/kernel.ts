@@ -17,8 +17,8 @@ import { KernelCacheInvalidator } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /**
- * The number of kernel changes to assume when netlink notifications were lost. It is high enough to count as heavy
- * churn, which makes the agent reread kernel state less often.
+ * When netlink notifications are lost, we assume that this many changes happened. The high number makes the agent back
+ * off, as it does under heavy churn.
  */
 const assumedLostChanges = 1_000
 

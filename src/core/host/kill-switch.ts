@@ -56,8 +56,8 @@ export function createKillSwitchResource(
     // would otherwise take the default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { ownUnderlay } = router.paths
-    // Build the rules that block plaintext traffic even if this node has not yet synchronized with the cluster. The
-    // node records stored on disk are enough until the first peer answers.
+    // Block plaintext right away, without waiting to sync with the cluster. The node records on disk are good enough
+    // to build the rules from.
     const sources = outermostPrefixes([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === ''

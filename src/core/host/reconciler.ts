@@ -85,8 +85,8 @@ interface TrackedResource {
   earliestWriteAt: Millis
   failures: number
   /**
-   * True if the resource has been wanted at any time since the agent started. If false, the agent only cleans up what
-   * an earlier run left behind.
+   * True if the resource has been wanted at any time since the agent started. If it never was, anything found in the
+   * kernel is a leftover from an earlier run.
    */
   wasDesired: boolean
   wasPresent: boolean

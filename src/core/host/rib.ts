@@ -329,8 +329,8 @@ function reasonToRefuseRoute(
       return policy.wouldDivertOwnTraffic(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // A `kept` route leads to a single container whose node has lost its subnet. This host may hold that subnet now,
-      // so the route is allowed to lie inside our own subnet.
+      // This route leads to one container in another node's former subnet. We may own that subnet now, so the route
+      // may lie inside our own subnet.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':

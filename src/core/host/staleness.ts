@@ -196,8 +196,8 @@ export function classifyKernelChange(
 }
 
 /**
- * True if the address can affect routing. Every container's veth has a link-local address, so those count only on
- * interfaces that matter for routing.
+ * True if the address can affect routing. Link-local addresses count only on relevant interfaces, because every
+ * container's veth has one.
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,

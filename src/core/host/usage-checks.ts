@@ -146,8 +146,8 @@ export class EffectiveRouteChecker {
   *#alienRoutesWithin(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
-      // After this node loses a subnet, the subnet's gateway address may still be on the bridge. Skip the kernel's
-      // /128 route for that address, so that it is not mistaken for another program's route.
+      // Skip the kernel's own /128 route to the gateway address of our former subnet. It would be mistaken for another
+      // program's route.
       if (alien.prefix.first === alien.prefix.last && locals.isOwnedBridgeSubnet(alien.prefix))
         continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }

@@ -166,8 +166,8 @@ export class EffectiveRouteCache {
   }
 
   /**
-   * Describes the route that the kernel uses for `destination` instead of ours. For a route that rejects packets, the
-   * kernel's lookup returns only an error code, so we find the route in our cache.
+   * Describes the route that the kernel uses for `destination` instead of ours. If that route rejects packets, the
+   * kernel does not identify it, so we look it up in our cache.
    */
   #describeOverridingRoute(
     prefix: Prefix,

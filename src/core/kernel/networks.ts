@@ -259,8 +259,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `inner` lies strictly inside a directly connected network, not counting the bridge's. False if `inner`
-   * equals the network's prefix: that case is handled separately, as a route conflict.
+   * True if `inner` is a smaller part of a directly connected network, other than the bridge's. An exact match is
+   * handled elsewhere, as a route conflict.
    */
   isInsideConnectedNetwork(inner: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

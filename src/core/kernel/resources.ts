@@ -120,10 +120,7 @@ export interface ForwardedClusterTraffic {
   readonly opens: boolean
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
-  /**
-   * The other nodes' prefixes. Traffic from them is allowed to reach the prefixes that this host announces
-   * (`announced`). Unused if `announced` is empty.
-   */
+  /** The other nodes' prefixes. Traffic from these prefixes may reach the networks in `announced`. */
   readonly cluster: readonly Prefix[]
 }
 

@@ -7,8 +7,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * Delay before this node's own lists are stored. A crash loses nothing, because the node's record is stored immediately
- * and includes the last two seconds of list changes.
+ * Delay before this node's container lists are saved. A crash loses nothing, because recent changes are also in the
+ * node's record, which is saved at once.
  */
 const ownListsWriteDelayMs = 1_000
 /**

@@ -43,10 +43,7 @@ export const defineLineBasedList = (field: LegacyRecordField): ContainerListDefi
   fromLegacyString: splitPageIntoLines,
 })
 
-/**
- * True if the node publishes the given container list. Two formats count: pages that peers fetch, and the legacy
- * format for older agents, which is a single string in the node's record.
- */
+/** True if the node publishes the given container list, in either the current or the legacy format. */
 export const publishesContainerList = (
   record: NodeRecord | undefined,
   list: LegacyRecordField,

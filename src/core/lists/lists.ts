@@ -92,7 +92,7 @@ export class ContainerListReplicator {
   #fetchStartedAt: Millis | undefined
   /**
    * Tracks the download of other nodes' container lists while this node joins the cluster. `awaited` holds the lists
-   * that we still lacked after the initial exchange of node records.
+   * to wait for.
    */
   #initialDownload:
     | { readonly at: Millis; progressAt: Millis; awaited: PendingListFetch[] }

@@ -54,8 +54,8 @@ export class PublishedContainerList {
   /** The list's recently changed lines, by line key, oldest first. */
   readonly #recentChanges = new Map<string, RecentLineChange>()
   /**
-   * How many of this list's items are withheld from older agents. Those agents read the list as a single string, which
-   * has a lower size limit. 0 if the cluster has no older agents.
+   * How many items did not fit into the legacy encoding of this list. 0 if no agent in the cluster needs that
+   * encoding.
    */
   legacyOmittedCount = 0
   /**

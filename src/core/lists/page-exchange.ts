@@ -33,8 +33,8 @@ const concurrentRequestsMax = 8
  */
 const requestTimeoutRange = { minMs: 1_000, maxMs: 8_000 }
 /**
- * Backoff between requests for a list's pages. The first retries are quick, because a peer that lacks the pages is
- * usually fetching them itself and will soon have them.
+ * Backoff between attempts to fetch a container list. The first retries are quick, because the peer is probably still
+ * fetching the list itself.
  */
 const retryBackoff = { minMs: 25, maxMs: 30_000 }
 /**
@@ -65,8 +65,8 @@ export interface ContainerListFetcherDeps {
   readonly peers: ConnectedPeers
   readonly replicas: ContainerListCache
   /**
-   * Returns our copy of the list `name` that `node` publishes; `node` may be this node. Returns undefined unless the
-   * copy is up to date, meaning that its root hash matches the one in the node's record.
+   * Returns our copy of a node's container list, or undefined if the copy is missing or outdated. This works for our
+   * own lists too.
    */
   upToDateList(node: NodeId, name: string): PagedList | undefined
 }
@@ -235,7 +235,7 @@ export class ContainerListFetcher {
 }
 
 /**
- * Builds the reply to a request for list pages. It holds the pages whose hashes differ from the requester's, as many as
+ * Builds the reply to a peer that is fetching container lists. The reply has the pages that the peer lacks, as many as
  * fit into one message.
  */
 export function buildReplyToPageRequest(

@@ -18,10 +18,7 @@ export const containerListLimits = {
   pageLines: 256,
   /** A node's record carries the recent changes to each of its container lists. This limits their size per list. */
   changeBytes: 16_384,
-  /**
-   * How many container lists a node may ask a peer for in one request. The limit ensures that the request fits in one
-   * message, even if it includes the hash of every page (chunk) of every list.
-   */
+  /** How many container lists one request may ask for. This keeps the request within the message size limit. */
   listsPerRequest: 24,
 } as const
 

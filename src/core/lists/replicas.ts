@@ -30,8 +30,8 @@ import {
 } from './pages.ts'
 
 /**
- * The combined size of all nodes' container lists is limited. A node is exempt from that limit if its own lists total
- * at most this many characters, so that large lists cannot crowd out small ones.
+ * Every node may publish this many characters of container lists, even if the cluster-wide size limit is reached.
+ * Large lists therefore cannot crowd out small ones.
  */
 const exemptListSizeMax = 36_864
 /**
@@ -222,8 +222,8 @@ export class ContainerListCache {
     const replica = this.replicasOf(node).get(name)
     const { missing: byName, changeBucket } = this.#listsOf(node)
     const { now } = this.#context
-    // A node's record carries the latest changes to its lists. Ignore those changes if the node exceeds its rate
-    // limit. Our copy of the list catches up later, by fetching the pages that differ.
+    // If the node exceeds its rate limit, ignore the incremental changes in its record. We will fetch its list later
+    // instead.
     const usable = changeBucket.charge(0, now) > 0 ? withoutRecentChanges(head) : head
     const before = replica?.list ?? emptyPagedList
     const list = this.#catchUpToHeader(before, usable)
@@ -267,8 +267,8 @@ export class ContainerListCache {
     const { node, name } = missing
     const lists = this.#listsOf(node)
     const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyPagedList, list)
-    // Count the fetched bytes against the rate limit for fetching `node`'s lists. Do so only now that the pages are
-    // verified. Otherwise any peer could use up that limit by sending forged pages.
+    // Charge the rate limit only now that the data is verified. Otherwise any peer could exhaust `node`'s limit by
+    // sending forged data.
     lists.rateLimitedUntil =
       this.#context.now + lists.fetchBucket.charge(fetched, this.#context.now)
     this.#partlyFetchedLists.delete(missing)

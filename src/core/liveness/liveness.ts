@@ -267,8 +267,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Detects that this process was suspended, by checking whether the timer due at `dueAt` fired late. If so, discards
-   * the evidence that peers have failed, because we were not running to hear from them.
+   * Detects that this process was suspended, from a timer that fired long after `dueAt`. If it was, forgets any
+   * suspicion of peers, because we could not hear them while suspended.
    */
   detectSuspension(dueAt: Millis): void {
     if (this.#context.now - dueAt >= suspensionThresholdMs)

@@ -219,8 +219,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Called after this process was suspended or starved of CPU. Discards the evidence that other nodes have failed,
-   * because they may have seemed silent only because we were not running.
+   * Forgets all signs that other nodes have failed. Called after this process was suspended or starved of CPU, which
+   * makes healthy nodes seem silent.
    */
   discardFailureEvidence(now: Millis): void {
     this.#hasReceivedNothing = true

@@ -74,8 +74,8 @@ export function tunnelPathCandidates(
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
-  // An older agent, whose record lacks `paths`, knows only this host's primary addresses. Do not use any other local
-  // address as the tunnel's endpoint.
+  // Older agents know only our primary addresses, so use only those as tunnel endpoints. An older agent's record has
+  // no `paths` field.
   const ours = tunnelEndpointsOf(there.paths ? here : { nextHops: here.nextHops })
   const theirs = tunnelEndpointsOf(there)
   const pairs = ours

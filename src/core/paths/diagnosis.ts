@@ -113,8 +113,8 @@ export function detectNat(
   hosts: Record<DetectedNat['nat'], UnderlayInfo | undefined>,
   seen: Record<DetectedNat['nat'], Address | undefined>,
 ): DetectedNat | undefined {
-  // If we see the remote host at a private address, do not conclude from that alone that it is behind NAT. The address
-  // may just belong to another of its interfaces.
+  // Seeing the remote host at an unlisted private address is no proof of NAT. The address may belong to another of its
+  // interfaces.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const host = hosts[nat]

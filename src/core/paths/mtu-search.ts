@@ -22,10 +22,7 @@ export class MtuSearch {
   #confirmationsLeft = 1
   #isFirstRound = true
 
-  /**
-   * `known` is the MTU that an earlier search found. If no probe larger than `known` is answered in the first round,
-   * the search ends there.
-   */
+  /** `known` is the MTU from an earlier search. The search ends after one round if no larger probe gets through. */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling
     this.largestAnswered = known

@@ -51,8 +51,8 @@ export class PathTestSender {
   }
 
   /**
-   * Asks the agent at the other end of the path to join a round of probes, and dials it if necessary. Returns
-   * `declined` if the test is only routine and is not worth the cost.
+   * Asks the remote agent to send probes at the same time as we do, dialling it if necessary. Returns `declined` if we
+   * choose not to dial for a routine test.
    */
   requestJointTest(test: PathTest, reason: PathTestReason | undefined): TestRequestOutcome {
     const { now } = this.#context

@@ -72,11 +72,7 @@ export class PathTable {
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<PathToPeer>()
-  /**
-   * Increases when either of these changes:
-   * - `senders`: who may send to this host through the tunnel.
-   * - `tunnelPeerAddresses`: the addresses of the hosts that are reached through the tunnel.
-   */
+  /** Increases whenever `allowedTunnelSenders` or `tunnelPeerAddresses` changes. */
   tunnelRevision = 0
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
@@ -189,8 +185,8 @@ export class PathTable {
   }
 
   /**
-   * The MTU of the tunnel device. It matters only for paths that cannot be probed, because a probed path sets its own
-   * MTU on its routes.
+   * The MTU of the tunnel device. It is only a fallback: wherever we can measure a path's MTU, we set the MTU on the
+   * route.
    */
   get tunnelDeviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(

@@ -58,8 +58,8 @@ export class PathTestSchedule {
   /** The paths that are broken, take a detour or have a reduced MTU, in the order in which they will be retested. */
   readonly #degradedPaths = new Set<PathToPeer>()
   /**
-   * The nodes whose path was degraded (failing, on a fallback, or with a reduced MTU) when it was removed. If one of
-   * them returns, its new path is tested early.
+   * The nodes whose path was broken or degraded when they disappeared. If one of them returns, its path is tested
+   * early.
    */
   readonly #previouslyDegradedNodes = new Set<NodeId>()
   readonly #queuedTests = new Map<PathToPeer, PathTestReason>()

@@ -76,8 +76,8 @@ function updateEncryptedCandidates(path: PathToPeer, facts: PathCandidateContext
   path.candidates = candidates
   path.noTunnelReason = found === 'no-address' ? found : undefined
   path.encryptionRefusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // Choose the top-ranked path, because both hosts must use the same path and older agents always choose that one. The
-  // exception is a relay (`fallbackRelay`) that both agents have tested and switched to.
+  // Both hosts must use the same path, so choose the top-ranked one, as older agents do. But keep a fallback relay
+  // that both agents have agreed on.
   const relays =
     fallbackRelay && mayStayOnFallback(path, config)
       ? candidates.filter((one) => one.kind === 'relay')

@@ -59,8 +59,8 @@ export class RecordDiskCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    // Store the record promptly if the node has started to publish another container list. After a restart, a list is
-    // restored only if the stored record names it.
+    // Save the record promptly if it has a new kind of container list. A restart restores only the lists that the
+    // saved record names.
     const hasNewList =
       (recordUnlessTombstone(after)?.lists?.length ?? 0) >
       (recordUnlessTombstone(before)?.lists?.length ?? 0)

@@ -24,8 +24,8 @@ import {
 } from './record.ts'
 
 /**
- * A prefix's fencing token, which counts how many times the prefix has been freed. `proof` is the tombstone that last
- * freed the prefix, and is kept even after it expires.
+ * A prefix's fencing token, which increases each time the prefix's owner leaves. `proof` is that owner's tombstone,
+ * which is kept even after it expires.
  */
 interface FenceProof extends PrefixFencingToken {
   readonly proof: SignedEntry
@@ -61,8 +61,7 @@ export interface RecordMapLimits {
   /** Maximum number of node records, not counting tombstones. */
   readonly nodes: number
   /**
-   * Maximum number of tombstones, which mark nodes that have left or been evicted. The map also remembers up to this
-   * many freed prefixes.
+   * The maximum number of departed nodes to remember. The same limit applies to the prefixes that they have released.
    */
   readonly tombstones: number
   isPoolSubnet(prefix: Prefix): boolean

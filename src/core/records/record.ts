@@ -58,8 +58,8 @@ export interface FailureReport {
 }
 
 /**
- * A decision by a subnet's owner that certain addresses in it belong to `node`. This is needed after a subnet changes
- * hands, while the previous owner's containers still use addresses in it.
+ * A subnet owner's decision that the listed addresses belong to `node`. It prevents duplicate addresses while the
+ * subnet's previous owner still has containers there.
  */
 export interface AddressOwnershipDecision extends PackedAddressList {
   /** The node that may use the listed addresses: either the subnet's current owner or a previous owner. */
@@ -72,8 +72,8 @@ export interface PrefixFencingToken {
 }
 
 /**
- * Advertises that the host accepts VXLAN packets at its routable addresses. It covers only VXLAN: any other tunnel
- * protocol would need a separate field in the node's record.
+ * Advertises that the host accepts VXLAN packets at its routable addresses. Another tunnel protocol would need its own
+ * field.
  */
 export interface AdvertisedTunnelSettings {
   readonly port: number
@@ -105,8 +105,8 @@ export interface LocationBehindNat {
   /** The host's address as seen from outside the NAT. For IPv6, this is the first address of the enclosing /64. */
   readonly outside: Address
   /**
-   * A random number that identifies the host's site: the group of hosts behind NAT that reach each other directly. They
-   * share the number even if their external addresses differ.
+   * A random number shared by a group of hosts behind NAT that can reach each other directly. Their external addresses
+   * may differ.
    */
   readonly site: number
   /**
@@ -233,10 +233,7 @@ export interface NodeRecord {
    * Absent if there are none.
    */
   readonly staged?: readonly SettingRolloutStatus[]
-  /**
-   * The current version of each container list that the node publishes. Absent in records of older agents, which cannot
-   * fetch lists in pages.
-   */
+  /** The current version of each container list that the node publishes. Older agents omit this field. */
   readonly lists?: readonly ContainerListHeader[]
   /**
    * The node's container data, such as DNS names, in the legacy format. Present only while the cluster has older
@@ -447,8 +444,8 @@ export function compareRecordVersions(a: RecordVersion, b: RecordVersion): numbe
 }
 
 /**
- * Builds the tombstone that replaces the record `ended`. The tombstone frees each of the node's confirmed subnets by
- * incrementing its `fence`, a count of how many times the subnet has been freed.
+ * Builds the tombstone that replaces a departed node's record. The tombstone releases the node's confirmed subnets by
+ * incrementing their fencing tokens.
  */
 export function createTombstoneFor(
   ended: SignedEntry<NodeRecord>,

@@ -127,8 +127,7 @@ export class SettingsRollout {
   }
 
   /**
-   * For each setting that has yet to take effect, notes in this node's record whether this node is ready for it.
-   * Returns true if anything changed.
+   * Updates this node's record to say which pending settings it is ready to enforce. Returns true if anything changed.
    */
   #updateOwnReadiness(): boolean {
     const { own } = this.#deps

@@ -3,8 +3,8 @@
 import type { Millis } from './rng.ts'
 
 /**
- * After an overload, non-urgent work stays paused for as long as the overload lasted, clamped to this range. `minMs`
- * is long enough to notice whether the overload continues.
+ * After an overload ends, non-urgent work stays paused for the overload's duration, clamped to this range. The minimum
+ * gives us time to see whether the overload returns.
  */
 const pauseRange = { minMs: 3_000, maxMs: 10_000 }
 

@@ -27,10 +27,7 @@ export class ReportedProblems {
       this.#context.note({ code: 'trouble-over', was: code, subject })
   }
 
-  /**
-   * Re-evaluates which active problems are shown. Call it when a harmless problem may have become harmful, or the
-   * reverse, as judged by the `#shouldShow` callback.
-   */
+  /** Re-evaluates which active problems are shown. Call it whenever `#shouldShow` may give different answers. */
   refreshShownProblems(): void {
     for (const [topic, report] of this.#active) this.#report(topic, report)
   }

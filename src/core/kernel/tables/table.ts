@@ -29,8 +29,8 @@ export interface NftTableDefinition<State = unknown> {
 
 export interface NftTableContents extends NftTableObjects {
   /**
-   * Matches a rule that the table cannot work without, as `nft list` prints it. If a write fails and that rule is not
-   * in the kernel, the table is treated as missing.
+   * A pattern for one essential rule in the output of `nft list`. After a failed write, we look for this rule to tell
+   * whether the table is still in place.
    */
   readonly marker: RegExp
   /** The name of the bridge that the rules refer to. */

@@ -16,8 +16,8 @@ interface EncryptionStageDeps {
 }
 
 /**
- * Delays enforcing `encrypt=required` until all hosts offer encryption and all encrypted paths work. Plaintext keeps
- * working during the delay, so any host can safely switch encryption off again.
+ * Delays enforcing `encrypt=required` until all hosts offer encryption and all encrypted paths work. Until then
+ * plaintext still works, so the change can be rolled back safely.
  */
 export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps

@@ -6,7 +6,7 @@
 import type { LegacyRecordField } from '../../../core/records/record.ts'
 
 /**
- * The legacy record field that lists which of a node's containers belong to which project. A node publishes it if it
- * isolates projects from each other.
+ * The legacy record field in which a node lists its containers by Compose project. Present only if the node has
+ * isolation turned on.
  */
 export const legacyMembersField: LegacyRecordField = { name: 'members', bytesMax: 20_480 }

@@ -62,8 +62,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
 }
 
 /**
- * Builds the nftables sets and chain that prevent address spoofing by `layout.containers`, which may be only some of
- * this host's containers. `suffix` is appended to the chain's name to make it unique.
+ * Builds the anti-spoofing sets and chain for one batch of containers. `suffix` makes the chain's name unique among
+ * the batches.
  */
 export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string): NftTableObjects {
   const advertised = [

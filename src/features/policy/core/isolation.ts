@@ -17,8 +17,8 @@ import type { AddressGroup } from './groups.ts'
 export interface ContainerNetworkPolicy {
   readonly name: string
   /**
-   * Two containers have the same `identity` if every policy treats them alike as the remote end of a connection.
-   * Undefined until the container runtime has supplied the container's metadata.
+   * A key that is equal for two containers if all policies give them the same access. Undefined until the container
+   * runtime has sent the container's metadata.
    */
   readonly identity: string | undefined
   readonly ingress: IngressOrEgressPolicy

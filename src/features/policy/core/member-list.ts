@@ -14,8 +14,8 @@ import { memoized } from '../../../core/step/memoized.ts'
 import { encodeContainerNames, encodeProjectName, toAllowlistName } from './member-tokens.ts'
 
 /**
- * Marks a line of the member list that came from an older agent. Older agents publish only the DNS form of project and
- * container names, not the originals.
+ * Marks container data that came from an older agent. Its names are normalized for DNS, and their original spelling is
+ * unknown.
  */
 export const legacyNameMarker = '~'
 

@@ -60,10 +60,7 @@ export const toAllowlistName = (encodedName: string): string =>
 const needsNoUnescaping = (word: string): boolean =>
   !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
-/**
- * Compares `name`, from a `starling.allow` label, with `encodedName`, a project or container name as nodes publish it.
- * The comparison is case-sensitive.
- */
+/** True if a published project or container name equals `name` from a `starling.allow` label, including its case. */
 export const matchesCaseSensitively = (encodedName: string, name: string): boolean =>
   encodedName.replace(/^@/, '').replace('/', '.') === name
 

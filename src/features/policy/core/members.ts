@@ -31,10 +31,7 @@ import {
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface ExactMatchState {
-  /**
-   * The pages that list a container whose name exactly matches the name in the `starling.allow` label. A page is one
-   * chunk of a node's published container list.
-   */
+  /** The index pages that have a container with exactly the name in the `starling.allow` label. */
   readonly pageIds: Set<PageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact

@@ -23,8 +23,8 @@ export class PodIndex {
   /** Maps each address to the newest Pod that lists the address in its status. */
   readonly #newestPodByAddress = new Map<string, Pod>()
   /**
-   * For each address that several Pods report, holds every Pod except the newest, sorted from newer to older.
-   * Duplicates occur because the API server may keep a dead Pod while its node is down.
+   * If several Pods have the same address, this holds all but the newest, from newer to older. Duplicates occur
+   * because the API server may keep a dead Pod while its node is down.
    */
   readonly #olderPodsByAddress = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()

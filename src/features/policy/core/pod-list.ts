@@ -25,8 +25,8 @@ import type { PodIndex, PodReference } from './pod-index.ts'
 export const podListDefinition = defineLineBasedList({ name: 'pods', bytesMax: 16_384 })
 
 /**
- * How long this node keeps publishing a Pod's address after the Kubernetes API server shows that address too. Other
- * nodes may get the API server's update later than we do.
+ * How long this node keeps gossiping a Pod's address once the API server has it. The overlap covers nodes that are
+ * slow to get the API server's update.
  */
 const lingerMs = 30_000
 /** How long other nodes usually take to update their rules after we publish a Pod's address. */

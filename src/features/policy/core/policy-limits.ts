@@ -28,16 +28,16 @@ export const policyLimits = {
 } as const satisfies Record<string, Limit>
 
 /**
- * Maps each item that a policy needs, such as an address group, to the amount that it counts towards a size limit.
- * Policies that share an item use the same key, so the item is counted only once.
+ * The cost of each item that a policy needs, such as an address group. An item that several policies share has one
+ * key, so it is counted once.
  */
 type CostByItem = ReadonlyMap<string, number>
 
 interface PolicyInUse {
   readonly policy: NetworkPolicy
   /**
-   * The distinct mappings from port names to numbers among the local Pods that the policy selects. An ingress rule
-   * with a named port is generated once per mapping.
+   * Each distinct way in which the policy's local Pods map port names to numbers. An ingress rule with a named port
+   * must be generated once for each.
    */
   readonly portMappings: ReadonlySet<SerializedKeyValuePairs>
 }

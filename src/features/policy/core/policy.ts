@@ -311,8 +311,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const coversOtherNetworks = hasSecondaryAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
-    // Take the subnets from this node's published record. The record cannot be missing a newly used subnet, because a
-    // subnet is always published before any of its addresses is leased.
+    // Take the subnets from this node's published record. The record is up to date, because a subnet is published
+    // before containers can use it.
     const subnets =
       recordUnlessTombstone(this.#base.own.stateToStore.entry)?.claims.map(
         ({ prefix }) => prefix,

@@ -50,8 +50,7 @@ export function matchLeasesToNewBridgePorts(
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
   if (unbound.length === 0) return []
-  // Index only the ports that could belong to an `unbound` lease (one with no known port), going by MAC address. A
-  // host may have a thousand bridge ports.
+  // A host may have a thousand bridge ports, so index only the MAC addresses that we are looking for.
   const wanted = new Set(unbound.map(macOf))
   const candidates = new Map(
     ports.filter(({ mac }) => wanted.has(mac)).map((port) => [port.name, port]),

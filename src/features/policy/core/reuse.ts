@@ -46,10 +46,7 @@ export class AddressReuseGuard {
   /** The last wall-clock time at which the agent is known to have been running before its restart. */
   #previousRunActiveAtMs: number | undefined
 
-  /**
-   * `identityOf` derives a container's policy identity from its lease alone. Containers have the same identity if
-   * every policy treats them alike as the remote end of a connection.
-   */
+  /** `identityOf` returns a key that is equal for two containers if all policies give them the same access. */
   constructor(
     context: AgentContext,
     base: Base,

@@ -36,8 +36,8 @@ interface ClaimsOnAddress {
 }
 
 /**
- * The parsed lines that one node publishes about one service: one for the service itself, and one per container. If
- * the service's line is missing, the container lines are ignored.
+ * What one node has published about one service and its containers. The containers are ignored if `service` is
+ * missing.
  */
 interface ParsedServiceLines {
   service?: ServiceListing | undefined
@@ -125,8 +125,7 @@ export class ServiceDirectory {
       else lines.containers.delete(key)
     }
     for (const slice of added) {
-      // Force a copy of the line. V8 stores a substring as a view of its parent string, so the line would keep a whole
-      // outdated page of the list in memory.
+      // Force a copy of the line. In V8, a substring keeps its whole parent string in memory.
       const line = ` ${slice}`.slice(1)
       const key = keyOfLine(line)
       if (key === parseServiceIdFromKey(key)) linesFor(key).service = parseServiceLine(line)

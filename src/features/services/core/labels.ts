@@ -96,10 +96,7 @@ export function serviceDisplayName(service: string): string {
   }
 }
 
-/**
- * Returns the reason why an address is unavailable: the service `owner` has no containers left, but still reserves the
- * address. Callers put this text after "because" in a message.
- */
+/** Explains that a stopped service (`owner`) still reserves an address. The text is worded to follow "because". */
 export const explainWhyAddressIsReserved = (owner: string): string =>
   `the service ${serviceDisplayName(owner)} keeps it for ${serviceRestartGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 

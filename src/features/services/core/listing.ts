@@ -49,8 +49,8 @@ export interface Backend {
 }
 
 /**
- * A node's offer to hold a service's LAN address. A node makes the offer if it is on that LAN and runs a ready
- * container of the service.
+ * A node's offer to host a service's floating IP address. A node makes the offer if it is on the right LAN and runs a
+ * ready container of the service.
  */
 export interface OfferToHoldLanAddress {
   readonly address: Address

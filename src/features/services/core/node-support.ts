@@ -13,8 +13,8 @@ import type { Timer } from '../../../core/step/timer.ts'
 import { servicesListDefinition } from './list.ts'
 
 /**
- * A node that supports services publishes its own service list once it sees any service. If a node still has no list
- * after this long, it is reported as not supporting services.
+ * How long a node has to publish its service list, once the cluster has a service. After that, the node is reported as
+ * not supporting services.
  */
 const gracePeriodMs = 15_000
 

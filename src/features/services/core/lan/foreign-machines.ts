@@ -56,8 +56,8 @@ export class AddressConflictTracker {
   #wasHeld = false
 
   /**
-   * `mac` identifies the machine outside the cluster that was using the service's LAN address before the agent
-   * restarted. It is undefined if there was none.
+   * `mac` restores a conflict from before the agent restarted: it identifies the non-cluster machine that was using
+   * the address.
    */
   constructor(mac: string | undefined, now: Millis) {
     this.#lastSighting = mac ? { mac, since: now - reportDelayMs, heardAt: now } : undefined
@@ -81,8 +81,8 @@ export class AddressConflictTracker {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodeMacsSeenAt)
       if (!hasOldHolder && now > at + formerNodeMacTtlMs) this.#nodeMacsSeenAt.delete(each)
-    // `holders` are the nodes whose records say that they hold the LAN address. Those records may be stale, so trust
-    // them only if some machine actually answers ARP or NDP for the address (`claimingMacs`).
+    // A node may still be listed as the address's holder after it has died. Believe the listing only if somebody
+    // answers ARP or NDP for the address.
     const hasLivingHolder = holders.length > 0 && claimingMacs.length > 0
     if (hasLivingHolder || this.#nodeMacsSeenAt.has(this.#lastSighting?.mac ?? ''))
       this.#lastSighting = undefined

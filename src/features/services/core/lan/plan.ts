@@ -159,8 +159,8 @@ function buildOwnRequests(
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
     const old = publishedRequests.find((each) => each.node === self && each.service === service)
-    // While this host is off the LAN, make no new request for the LAN address, but keep an existing request. Older
-    // requests win, so withdrawing a request and making it again could lose the address.
+    // While this host is off the LAN, do not make a new request for the address. Keep an existing request, so that it
+    // does not lose its seniority.
     if (!hostAddressOnLan && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)
