@@ -17,7 +17,7 @@ const idleCoresMin = 0.6
 const cpuSampleMs = 2_000
 
 /** Measures CPU use for a few seconds, and resolves with the average number of idle cores. */
-export type IdleCpuMeter = () => Promise<number>
+export type SpareCpuCapacityMeter = () => Promise<number>
 
 export interface TestJob {
   readonly run: () => Promise<void>
@@ -28,7 +28,7 @@ export interface TestJob {
 /** Runs the jobs concurrently, starting them in order. Rejects as soon as any job rejects. */
 export async function runJobsInParallel(
   jobs: readonly TestJob[],
-  idleCores: IdleCpuMeter = measureIdleCores,
+  idleCores: SpareCpuCapacityMeter = measureIdleCores,
 ): Promise<void> {
   const running = new Map<TestJob, Promise<unknown>>()
   const waitForAnyJob = (): Promise<undefined> =>

@@ -15,9 +15,9 @@ import type { AgentControl } from '../../src/ports/agent-control.ts'
 import {
   failingPeerRpc,
   fakeHostInspector,
-  fakeMissingPrivileges,
   healthyView,
   realClock,
+  stubFindMissingPrivileges,
 } from '../cli/fake-agent.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-server-'))
@@ -45,7 +45,7 @@ const serve = (
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspector: fakeHostInspector,
-    listMissingPrivileges: fakeMissingPrivileges,
+    listMissingPrivileges: stubFindMissingPrivileges,
     settings: [],
     features: [],
     offers: {},

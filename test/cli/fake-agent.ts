@@ -112,7 +112,7 @@ export async function startFakeAgent(
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspector: fakeHostInspector,
-    listMissingPrivileges: fakeMissingPrivileges,
+    listMissingPrivileges: stubFindMissingPrivileges,
     settings,
     recentNotes: (count) => (count === 0 ? [] : agent.recentNotes.slice(-count)),
     agentControl: operator,
@@ -207,7 +207,7 @@ export function fakeInstalledRoute(index: number, origin: NodeId, name: string):
 }
 
 /** Returns a sample report of a missing privilege, as an agent in a container might give. */
-export const fakeMissingPrivileges = async () => [
+export const stubFindMissingPrivileges = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]
 

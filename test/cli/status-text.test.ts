@@ -7,13 +7,13 @@ import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { messageCatalogue } from '../product.ts'
-import { fakeMissingPrivileges, healthyView, nodeC, viewWithProblems } from './fake-agent.ts'
+import { healthyView, nodeC, stubFindMissingPrivileges, viewWithProblems } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
   formatStatus(
     {
       ...toStatusResponse(view, 60_000, new Map([[1, 'eth0']]), messageCatalogue.describe),
-      inabilities: await fakeMissingPrivileges(),
+      inabilities: await stubFindMissingPrivileges(),
     },
     [],
   )

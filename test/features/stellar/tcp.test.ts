@@ -18,10 +18,10 @@ import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   failingPeerRpc,
   fakeHostInspector,
-  fakeMissingPrivileges,
   healthyView,
   parseAddressOrThrow,
   realClock,
+  stubFindMissingPrivileges,
 } from '../../cli/fake-agent.ts'
 
 const network = readProto(
@@ -105,7 +105,7 @@ function serve(
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspector: fakeHostInspector,
-    listMissingPrivileges: fakeMissingPrivileges,
+    listMissingPrivileges: stubFindMissingPrivileges,
     settings: [],
     features: [],
     offers: {},

@@ -24,7 +24,7 @@ export const nftExprForServerAddress = (family: Family): string =>
   `ct reply ${nftKeywordByFamily[family]} saddr`
 const serverPort = 'ct reply proto-src'
 
-export interface RuleCompilerContext {
+export interface PolicyToNftContext {
   readonly family: Family
   /** The nftables expression for the address of the peer: the other end of the container's connection. */
   readonly peerAddressExpr: string
@@ -43,7 +43,7 @@ export const nftSetNameForHostAddresses = (family: Family): string => `host${fam
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function compileAllowRules(
   containers: readonly (readonly AllowRule[])[],
-  scope: RuleCompilerContext,
+  scope: PolicyToNftContext,
 ): string[][] {
   const linesByRule = new Map<AllowRule, readonly string[]>()
   const usersByLine = new Map<string, number[]>()
@@ -69,7 +69,7 @@ export function compileAllowRules(
   return chains
 }
 
-function compileRule({ peers, ports }: AllowRule, scope: RuleCompilerContext): string[] {
+function compileRule({ peers, ports }: AllowRule, scope: PolicyToNftContext): string[] {
   const accepting = peers
     .flatMap((peer) => peerMatches(peer, scope))
     .map((match) => `${match} accept`.trim())
@@ -79,7 +79,7 @@ function compileRule({ peers, ports }: AllowRule, scope: RuleCompilerContext): s
   return portMatches(ports, scope).map((match) => `${match} ${then}`)
 }
 
-function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
+function peerMatches(peer: PolicyPeer, scope: PolicyToNftContext): string[] {
   if (peer.kind === 'group') return [`${scope.peerAddressExpr} @${peer.group.name}_${scope.family}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
@@ -95,7 +95,7 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
 
 function blockMatches(
   blocks: readonly IpBlock[],
-  { family, peerAddressExpr, gateways, shared }: RuleCompilerContext,
+  { family, peerAddressExpr, gateways, shared }: PolicyToNftContext,
 ): string[] {
   const networks = parseIpBlocks(blocks, family)
   const { contents } = networks
@@ -194,7 +194,7 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
  */
 function portMatches(
   ports: readonly PolicyPort[],
-  { family, shared }: RuleCompilerContext,
+  { family, shared }: PolicyToNftContext,
 ): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')
   const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {

@@ -61,7 +61,7 @@ const needsNoUnescaping = (word: string): boolean =>
   !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /** True if a published project or container name equals `name` from a `starling.allow` label, including its case. */
-export const matchesCaseSensitively = (encodedName: string, name: string): boolean =>
+export const encodedNameEquals = (encodedName: string, name: string): boolean =>
   encodedName.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats an encoded project name for display. For example, `@shop/prod` becomes "shop in the namespace prod". */

@@ -23,11 +23,7 @@ import {
   searchKeyForName,
   searchKeyForProject,
 } from './member-list.ts'
-import {
-  decodeProjectNameForDisplay,
-  matchesCaseSensitively,
-  toAllowlistName,
-} from './member-tokens.ts'
+import { decodeProjectNameForDisplay, encodedNameEquals, toAllowlistName } from './member-tokens.ts'
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface ExactMatchState {
@@ -231,7 +227,7 @@ export class ProjectAddressGroups {
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
-          if (matchesCaseSensitively(word, group.text)) spelling?.pageIds.add(place)
+          if (encodedNameEquals(word, group.text)) spelling?.pageIds.add(place)
           else if (spelling?.hasExactMatch) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)
