@@ -25,8 +25,5 @@ export interface Victim {
 /** The line that the attacker prints when the attack is done. It then keeps its connections open until stdin closes. */
 export const attackFinishedMessage = 'done'
 
-/**
- * The line that the attacker prints whenever an agent connects to the decoy. The decoy is an address of the attacker's
- * that stands in for an uninvolved third party.
- */
+/** The line that the attacker prints when it has tricked an agent into connecting to a third party's address. */
 export const decoyContactedMessage = 'hit'

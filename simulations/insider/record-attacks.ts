@@ -171,8 +171,7 @@ function backdatedClaim({ claims }: NodeRecord): SubnetClaim {
 }
 
 /**
- * Forges 40 tombstones to inflate the `fence` of the victim's subnet, which counts how often the subnet has been
- * reclaimed. Each tombstone raises the count by another `step`.
+ * Tries to inflate the fencing token of the victim's subnet, by forging 40 tombstones that each raise it by `step`.
  */
 function forgeFenceTombstones(
   forge: RecordForger,

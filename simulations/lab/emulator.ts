@@ -112,8 +112,8 @@ async function runInGuest(
 const qemuCommand = ({ machine, root, kernel }: Guest): string[] => [
   // Run QEMU at a low priority, because it uses a whole core for minutes. This does not affect the guest's clock.
   'nice',
-  // `machine.words` includes `-icount`, which drives the guest's clock by executed instructions. Emulation is so slow
-  // that handshakes would time out on a real-time clock.
+  // QEMU runs with `-icount`, which ties the guest's clock to executed instructions. On a real-time clock, the slow
+  // emulation would make handshakes time out.
   ...[
     ...machine.words,
     '-accel',

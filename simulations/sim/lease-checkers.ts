@@ -153,8 +153,8 @@ export class DuplicateLeaseChecker {
 }
 
 /**
- * True if the node could own one of the leased addresses. Either it claims the address's subnet, or it has lost that
- * subnet but still uses addresses in it.
+ * True if the node could own one of the leased addresses, because the address is in its current subnet or in a former
+ * subnet that it still uses.
  */
 const mayOwnAddress = (
   { claims, kept }: NodeRecord,
@@ -219,8 +219,8 @@ class MainRouteTable {
 }
 
 /**
- * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
- * that kept their addresses after their node lost the subnet.
+ * Yields the /32 and /128 routes that `host` should have. They lead to containers that remain in their nodes' former
+ * subnets.
  */
 export function* expectedPerContainerRoutes(
   { records, nodesUsingLostSubnets, rankedClaims, isUnreachable }: GroupOfConnectedHosts,

@@ -25,8 +25,8 @@ export class PublishedRecordsPerPartition {
   }
 
   /**
-   * Called when the network splits into `groups` partitions. Each gets its own copy of the log of published entries.
-   * From then on, a copy records only what its own partition publishes.
+   * Called when the network splits into `groups` partitions. Each partition starts with all records published so far,
+   * and then sees only its own updates.
    */
   split(groups: number): void {
     const before = this.#mergedLog()

@@ -68,8 +68,8 @@ export class SimulatedCertificateIssuer {
   }
 
   /**
-   * True if the operator's certificates may force `node` to give up `subnet`. Either a certificate has assigned some
-   * subnet to `node`, or a certificate has assigned `subnet` to some node.
+   * True if a certificate could explain why `node` gave up `subnet`: the node was assigned a fixed subnet, or this
+   * subnet was assigned to someone.
    */
   mayForceSubnetChange(node: NodeId, subnet: Prefix): boolean {
     return this.#pinnedNodesAndSubnets.has(node) || this.#pinnedNodesAndSubnets.has(subnet.text)

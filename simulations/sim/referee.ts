@@ -379,8 +379,8 @@ export class InvariantMonitor implements HostObserver {
           },
           isUnreachable: (origin: NodeId) =>
             this.#cluster.network.isUnreachable(origin, group) &&
-            // Only hosts on the same private network can confirm that a host behind NAT is down. So do not count a
-            // host behind NAT as gone while the cluster sees it as merely unresponsive.
+            // A host behind NAT can be confirmed as down only by its neighbours behind the same NAT. Until that
+            // happens, do not count it as gone.
             !(
               recordUnlessTombstone(ledger.get(origin))?.nat &&
               isMerelyUnresponsive(hosts[0], origin)
@@ -492,8 +492,8 @@ function isMerelyUnresponsive(viewer: SimulatedHost | undefined, node: NodeId): 
 }
 
 /**
- * True for an on-link route to more than one address. Such a route is for a prefix that an optional feature has
- * reserved, and that feature's own tests check it.
+ * True for an on-link route to a whole address range, such as the range of service addresses. The feature that adds
+ * such a route has its own tests for it.
  */
 const isReservedPrefixRoute = ({ prefix, target }: KernelRoute): boolean =>
   target.type === 'on-link' && prefix.first < prefix.last

@@ -62,8 +62,8 @@ export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): vo
 }
 
 /**
- * From now on, checks that no host sends plaintext to the subnets that are claimed at this moment. Those subnets stay
- * in the check, whatever later happens to their owners.
+ * Starts checking that no host sends plaintext to the currently claimed subnets. The checked subnets stay the same
+ * even if their owners leave.
  */
 export function startCheckingForPlaintextLeaks(cluster: SimulatedCluster): void {
   const claims = cluster.hosts.flatMap((host) => cluster.ownEntryOf(host)?.body.claims ?? [])

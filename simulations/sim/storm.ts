@@ -60,8 +60,8 @@ const harmlessFaultPattern =
 export const isNatEnabledForRandomSeed = (seed: number): boolean => seed % 13 >= 10
 
 /**
- * Generates a random list of faults from `seed`. Network faults get a draw of their own. There are few kinds of them,
- * so a single draw from all kinds would rarely pick one.
+ * Generates a random list of faults from `seed`. Network faults are drawn separately, because they are so few that
+ * they would rarely be picked otherwise.
  */
 export function pickRandomFaults(seed: number): RandomFault[] {
   const random = new Random(seed).fork()

@@ -51,8 +51,8 @@ export async function explainAddress(
   const leaseState = await findLeaseState(view, {
     address,
     winningClaim,
-    // A container may keep its address after its subnet has passed to another node. The address then has a `kept`
-    // route, and its lease is on the container's node (`route.origin`).
+    // A `kept` route leads to a container that remains in its node's former subnet. In that case, the lease is on the
+    // container's node rather than on the subnet's owner.
     keptByNode: route?.kind === 'kept' ? route.origin : undefined,
     askLease: lookups?.askLease,
   })

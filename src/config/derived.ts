@@ -83,8 +83,8 @@ export function deriveConfig(
 }
 
 /**
- * Pairs each pool with the subnet length at the same position. If no length is given, the length from the previous
- * run's pools (`previousPools`) is reused, so that the host keeps its subnet.
+ * Pairs each pool with the subnet length at the same index. A missing length defaults to the one from the previous
+ * run, so that the host keeps its subnet.
  */
 export const pairPoolsWithSubnetLengths = (
   prefixes: readonly Prefix[],

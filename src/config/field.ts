@@ -83,8 +83,8 @@ interface SettingSpec extends SettingHelpText {
    */
   readonly impliedValue?: string
   /**
-   * A value that must be rolled out in stages, such as `required` for `encrypt`. When `starling set` sets this value,
-   * it takes full effect only once all hosts are ready for it.
+   * A value that must be rolled out in stages, such as `required` for `encrypt`. After `starling set`, it is enforced
+   * only once all hosts are ready.
    */
   readonly stagedValue?: string
   /** The value that the setting gets on every node of a new Kubernetes installation. */

@@ -132,8 +132,8 @@ function mergeBooleanFlagValues(tokens: readonly Token[], flags: SettingsByFlag)
 }
 
 /**
- * True if `previousToken`, the token that precedes an argument, is an invalid flag. The argument then gets no error of
- * its own, so that `--typo 5` is reported once rather than twice.
+ * True if an argument follows an invalid flag. Such an argument gets no error of its own, so that `--typo 5` is
+ * reported only once.
  */
 const followsInvalidFlag = (
   previousToken: Token | undefined,

@@ -109,8 +109,8 @@ export interface ContainerNamesView {
   /** True if the rules that redirect DNS queries to the agent could not be written. */
   readonly lacksRedirect: boolean
   /**
-   * Resolves a name within the DNS client's project (such as a Compose project), and then within its parent projects.
-   * If many containers share the name, `turn` selects which of them are returned.
+   * Resolves a name within the DNS client's Compose project or Nomad job, and then in its parent domains. `turn`
+   * rotates the answers if many containers share the name.
    */
   resolve(query: NameQuery, turn: number): readonly Address[]
   /** Whether any name exists under this name, as `db.shop` does under `shop`. */

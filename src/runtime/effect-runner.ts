@@ -312,8 +312,8 @@ const storeUnwritableEvent = (reason: string | undefined): AgentEvent => ({
 })
 
 /**
- * True for the effects that run last in a batch. `stop` is deferred along with log events (`note`), so that the agent
- * logs its reason for stopping before it stops.
+ * True for the effects that run last in a batch: log events and `stop`. `stop` must be among them, or the agent would
+ * exit before logging why.
  */
 const isDeferred = ({ type }: Effect): boolean =>
   type === 'feature' || type === 'note' || type === 'stop'

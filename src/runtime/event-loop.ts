@@ -89,8 +89,8 @@ export class EventLoop {
     const { machine, clock } = this.#options
     const effects: Effect[] = []
     for (const event of this.#queue.splice(0)) effects.push(...machine.step(event, clock.now()))
-    // Read the time only once. A deadline that falls due during this loop then waits for the next timer, so that
-    // pending I/O can run between the batches of a long task.
+    // Read the time only once, so that deadlines that fall due during this loop wait for the next timer. That lets
+    // pending I/O run in between.
     const now = clock.now()
     for (let steps = 0; machine.nextDeadline().at <= now; steps += 1) {
       const { reason } = machine.nextDeadline()

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 
 /**
- * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `expected`. `markerSuffix` is the
- * suffix that identifies the pair of markers.
+ * Asserts that a generated section of a page equals `expected`. The section lies between two HTML comments, whose text
+ * ends in `markerSuffix`.
  */
 export function assertGeneratedSectionIsCurrent(
   path: URL,

@@ -13,8 +13,8 @@ export interface UnderlayScripts {
    */
   readonly switchScript?: string
   /**
-   * A script for both hosts. $N is the host's number, 1 or 2, and $O the other host's. Host N on LAN L has the address
-   * 10.L.0.7N.
+   * A script for both hosts. The variable `N` is the host's number, 1 or 2, and `O` is the other host's number. For
+   * example, host 1 on LAN 2 has the address 10.2.0.71.
    */
   readonly hostScript?: string
 }
@@ -31,8 +31,8 @@ export interface UnderlayScenario extends UnderlayScripts {
   /** If set, the first host's agent starts with these options instead of `--seed`. */
   readonly firstHostOptions?: readonly string[]
   /**
-   * Disrupts the network once traffic flows between the two tested hosts, `near` and `far`. If the function replaces
-   * the container on `far`, it must return `far` with the new container.
+   * Disrupts the network once traffic is flowing. If the function replaces the container on the host `far`, it must
+   * return the updated host.
    */
   readonly disrupt?: (context: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
   /**

@@ -72,8 +72,8 @@ export const containerIpv4Address = (
   eventually(machine, `${execPrefix} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /**
- * Runs the setup command `setupCommand`, which prints a `starling agent` command for the user to run. Then runs the
- * printed command, as a user would on a host without systemd.
+ * Runs `setupCommand`, and then the `starling agent` command that it prints. A user would do the same on a host
+ * without systemd.
  */
 export async function runSetupAndStartAgent(
   machine: IsolatedMachine,

@@ -26,8 +26,8 @@ export interface ChaosResult {
     readonly excusableMax: number
   }
   /**
-   * The recovery times for each kind of fault. A round of faults has one recovery time, measured from its last repair
-   * until all checks pass. That time is listed under every kind of fault in the round.
+   * The recovery times, by kind of fault. Recovery is timed from the last repair until all checks pass. Faults that
+   * ran together share one time.
    */
   readonly recoveryTimesMs: ReadonlyMap<FaultName, readonly Millis[]>
   /** How often each kind of fault was injected. */

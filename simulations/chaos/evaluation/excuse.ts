@@ -46,8 +46,8 @@ const inFlightMs = 50
 /** Replaces `inFlightMs` while an injected fault is delaying traffic. */
 const delayedInFlightMs = 300
 /**
- * Some faults only reroute traffic, and so lose packets only as they start and end. Packet loss is tolerated for this
- * long at each of those two moments.
+ * How long packet loss is tolerated at the start of a fault, and again at its end. This applies to faults that only
+ * reroute traffic.
  */
 const transitionToleranceMs = 1_000
 

@@ -40,8 +40,8 @@ export function checkEchoLosses(
 }
 
 /**
- * Compares a log entry about lost echo packets with the injected faults. `unexplained` is the number of losses that
- * remain unexplained. `excusedBy` is the fault that explains the other losses.
+ * Matches lost test packets to the injected faults. Returns the fault that explains the losses, and how many losses
+ * remain unexplained.
  */
 function classifyLoss(
   line: LossLine,

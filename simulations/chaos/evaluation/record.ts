@@ -4,8 +4,8 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ChaosSchedule } from '../plan/schedule.ts'
 
 /**
- * A dummy host number, which the log uses as the destination of probes to a subnet that no host has claimed. 63 is the
- * highest peer number that the echo program, which sends the probes, supports.
+ * The host number under which the log records probes to an unused subnet. It is the highest number that the traffic
+ * generator supports.
  */
 export const nonexistentHostNumber = 63
 

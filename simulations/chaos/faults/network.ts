@@ -135,8 +135,8 @@ export const moveToOtherLan: FaultInjector = async ({ cluster, fault, host }) =>
     const routes = await host.ip('route show proto 83')
     await replaceAddress(host, { from: `${lan}.2`, to: host.address })
     await ip(`${inSwitch} del ${lan}.1/24 ${router}`)
-    // The namespace that connects the hosts has acted as a router during this fault. Turn its forwarding off again,
-    // unless another host is still on a 10.77.x.x network and needs the router.
+    // This fault turned the lab's switch into a router. Turn its forwarding off again, unless another host is still on
+    // a routed network (10.77.x.x).
     if (!(await ip(`${inSwitch} show ${router}`)).includes(' 10.77.')) await forward(0)
     return { what: 'routes through a tunnel', count: routes.split('encap').length - 1 }
   }

@@ -160,8 +160,7 @@ function randomFault(
     /** The hosts that cannot take another fault in this round. */
     readonly reservedHosts: Set<number>
     /**
-     * The hosts that already have a single-host or two-host fault in this round. They must not also get a fault that
-     * destroys their containers' network.
+     * The hosts that a fault already targets in this round. A second fault must not destroy their containers' network.
      */
     readonly affectedHosts: Set<number>
   },

@@ -62,8 +62,8 @@ export async function readKernelModules(): Promise<KernelModules> {
     loaded: await tryReadText('/proc/modules'),
     installed: await tryReadText(`${directory}/modules.dep`),
     builtIn: await tryReadText(`${directory}/modules.builtin`),
-    // Modules for a different kernel version suggest that the running kernel has been replaced on disk. Ignore them
-    // inside a container, whose image may include the modules of an unrelated kernel.
+    // If only another kernel version's modules are installed, the running kernel was probably replaced by an upgrade.
+    // This does not apply in a container, whose image may have unrelated modules.
     hasOtherKernel: others.length > 0 && (await canSeeHostProcesses()),
   }
   return {

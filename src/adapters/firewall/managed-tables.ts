@@ -58,8 +58,8 @@ export class ManagedNftTables {
   /** The managed tables, by name. Tables that are written together share one entry, under the first table's name. */
   readonly #entries = new Map<string | undefined, Entry>()
   /**
-   * The number of nftables transactions whose notifications were lost, minus those known to be our own. Any of the
-   * rest may be another program's change to our tables.
+   * The number of nftables commits whose notifications were lost, not counting our own commits. Each could be another
+   * program's change to our tables.
    */
   #unexplainedCommits = 0
   readonly #delayCancellers = new Set<() => void>()

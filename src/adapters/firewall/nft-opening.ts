@@ -250,8 +250,8 @@ const qualifiedTableNames = (
 ) => new Set(tables.map(({ family, table }) => `${family} ${table}`))
 
 /**
- * Lists all chains as JSON, or returns an empty listing if nft fails. The failure is not reported here, because our
- * iptables calls would hit the same error, and it is reported there.
+ * Lists all chains as JSON, or returns an empty listing if nft fails. There is no need to report the failure, because
+ * our iptables calls will hit and report the same error.
  */
 async function listChains(): Promise<string> {
   const { exitCode, stdout } = await runProgramAllowingNonzeroExit([

@@ -29,8 +29,8 @@ import {
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
 /**
- * Thrown if a write fails and the kernel is left without the table. A table also counts as missing if it lacks its
- * essential rule, the one that matches `NftTableContents.marker`.
+ * Thrown if a write fails and leaves the kernel without a working table. The table counts as working if it has the
+ * rule `NftTableContents.marker`.
  */
 export class TableMissingError extends Error {}
 

@@ -125,8 +125,8 @@ interface Evaluation {
   readonly tableChains: ReadonlyMap<string, FirewallChain>
   readonly packet: FirewallFlow
   /**
-   * How to treat a rule whose match or action is unknown. False skips the rule. Undefined explores both possibilities:
-   * that the rule applies, and that it does not.
+   * What to assume about a rule that we cannot evaluate. With false, the rule is skipped. With undefined, we try both
+   * outcomes.
    */
   readonly assumed: false | undefined
   /** Caches the outcomes of each evaluated chain, because many rules may jump to the same chain. */
@@ -217,8 +217,8 @@ export function matchesKernelAddressType(
 }
 
 /**
- * Whether a flow's source or destination (`end`) lies inside a rule's address or prefix (`text`). Undefined if only
- * part of `end` does, or if `text` cannot be parsed.
+ * Whether the address range `end` matches the address or prefix in a rule (`text`). Undefined if it matches only
+ * partly, or if `text` is invalid.
  */
 export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)

@@ -18,8 +18,8 @@ import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
  */
 const seedPrefixLength = { 4: 24, 6: 64 } as const
 /**
- * The agent may automatically dial the networks of its seeds (bootstrap peers), up to this many networks. The operator
- * must allow any further networks explicitly.
+ * The agent is automatically allowed to dial into the networks of its seeds (bootstrap peers). This limits the number
+ * of such networks.
  */
 const seedNetworksMax = 256
 

@@ -27,8 +27,8 @@ type SeedDiallerFactory = (
 ) => SeedDialler
 
 /**
- * Returns a function that creates a `SeedDialler`. That class dials both configured seeds and discovered hosts, so the
- * caller passes the callbacks that differ between the two in `special`.
+ * Returns a function that creates a `SeedDialler`. The function accepts overrides, because configured seeds and
+ * discovered hosts need different callbacks.
  */
 export function createSeedDiallerFactory(
   options: Libp2pOptions,

@@ -119,8 +119,8 @@ export class PeerLinks {
       receivedAt: this.#deps.clock.now() + heartbeatGraceMs,
       pingedAt: Number.NEGATIVE_INFINITY,
     }
-    // Keep any existing connection too, because both nodes may have dialled at the same time. If instead the peer has
-    // reconnected, its dead connection will time out.
+    // Keep any existing connection too, because both nodes may have dialled at the same time. If the existing
+    // connection is dead, it will time out.
     link.connections.set(connection, lane)
     this.#heartbeats.schedule()
     void this.#openStream(link, lane)

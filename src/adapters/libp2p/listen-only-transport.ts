@@ -8,8 +8,8 @@ import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
 /**
- * Wraps `transport` so that the node `self` can observe the cluster during a dry run. Other nodes must never see this
- * node's record, so any attempt to publish the record stops the transport.
+ * Wraps `transport` so that a dry run can observe the cluster without joining it. The transport stops if the agent
+ * tries to publish its own record.
  */
 export function createListenOnlyTransport(transport: Transport, self: NodeId): Transport {
   let isMute = false
@@ -76,8 +76,8 @@ function filterIncomingEvent(
 }
 
 /**
- * True for a record that has our own node id. A dry run shares its id with this host's running agent, so it receives
- * that agent's record. It must not conclude that another host has copied the id.
+ * True for a record that has our own node id. A dry run must ignore such records, or it would mistake this host's
+ * running agent for a clone.
  */
 const hasOwnNodeId = (self: NodeId, { body }: SignedEntry): boolean =>
   body.kind === 'record' && body.origin === self

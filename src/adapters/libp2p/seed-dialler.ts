@@ -32,8 +32,8 @@ type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
 /** A failure is reported only once it has lasted this long. Hosts that start together need time to find each other. */
 const failureGraceMs = 1_000
 /**
- * A handshake is reported as slow after this time, which is half the handshake timeout. Reporting at the full timeout
- * could be too late, because a joining node might have stopped waiting by then.
+ * A handshake is reported as slow after half the handshake timeout. A joining node needs the report before it gives up
+ * waiting and starts alone.
  */
 const slowHandshakeMs = 2_500
 /** How often to resolve the seed's name again, because its addresses may change. */

@@ -6,8 +6,8 @@ import { syncLimits } from '../../core/sync-message.ts'
 import { toError } from '../../ports/errors.ts'
 
 /**
- * The size limit of the send queue, enough for a thousand node records that carry no DNS names. Frames that do not fit
- * are dropped, and anti-entropy requests them again.
+ * The size limit of the send queue, enough for a thousand ordinary node records. Frames that do not fit are dropped,
+ * and anti-entropy requests them again.
  */
 const queueBytesMax = 2 ** 20
 /**

@@ -129,8 +129,8 @@ export function encodeLinkRemoval(writer: MessageWriter, ifindex: number): void 
 export interface LinkAttributeChanges {
   readonly up?: true
   /**
-   * The MAC address to set. By default, a bridge takes its MAC address from one of its ports. Setting an address stops
-   * that, even if it is the address that the bridge already has.
+   * The MAC address to set. Setting any address, even the current one, stops a bridge from adopting its ports'
+   * addresses.
    */
   readonly mac?: Uint8Array
   /** The index of the bridge to attach the link to. */

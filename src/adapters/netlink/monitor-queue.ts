@@ -126,8 +126,8 @@ export class KernelNotificationQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationOffset)}/${textAt(gatewayOffset)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#enqueue(identity, message)
-    // Store a "route replaced" notification under a separate key. The queue keeps only the latest notification per
-    // key, so a later one about the new route would otherwise hide the replacement.
+    // Queue a "route replaced" notification under its own key, so that a later notification about the same route
+    // cannot overwrite it.
     this.#pending.delete(identity)
     this.#enqueue(`${identity}=`, message)
   }

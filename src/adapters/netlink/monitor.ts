@@ -175,8 +175,8 @@ export class KernelMonitor {
   async #configureAndSignalReady(lossReason: string | undefined): Promise<void> {
     const { seq } = this.#handlers.currentSetup()
     const update = this.#process?.updateConfig()
-    // If an earlier call is waiting for the same configuration update, leave it to that call to invoke `onReady`. This
-    // way, the agent rereads the kernel's state only once after a burst of buffer overruns.
+    // If an earlier call is waiting for the same update, let only that call invoke `onReady`. Each `onReady` makes the
+    // agent reread the kernel's state.
     if (update === this.#latestConfigUpdate) return void (await update)
     this.#latestConfigUpdate = update
     const receiveBytes = await update

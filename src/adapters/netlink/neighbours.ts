@@ -21,8 +21,8 @@ import { neighbourState } from './rtnetlink.ts'
 const probeTimeoutMs = 12_000
 const pollIntervalMs = 1_000
 /**
- * A neighbour is reported as not responding if its MAC address stays unresolved for this long. We do not wait for the
- * kernel's FAILED state, because any further packet restarts the resolution.
+ * A neighbour counts as unresponsive if its MAC address stays unresolved for this long. The kernel's FAILED state is
+ * unreliable, because every new packet resets it.
  */
 const unresolvedMsMax = 4_000
 /**

@@ -38,8 +38,8 @@ const maxWatchedPrefixes = 4_096
 export class RelevantRouteFilter {
   readonly #scope: SerializedRoutesOfInterest
   /**
-   * The routing tables that policy routing rules (`ip rule`) refer to. Undefined until the rules have been read, which
-   * means that all tables are in scope.
+   * The routing tables that `ip rule` entries refer to. Until we have read the rules, this is undefined and we watch
+   * all tables.
    */
   #tables: ReadonlySet<number> | undefined
   /**

@@ -113,10 +113,7 @@ const damagedResult = (detail: string): StateFileDecodeResult => ({
  */
 export const maxCachedNodeEntries = 81_920
 
-/**
- * The maximum number of gateway addresses (the host's own addresses on the container bridge) to store. Addresses that
- * the agent failed to remove from previous bridges count towards the limit.
- */
+/** The maximum number of bridge addresses to store, including old addresses that the agent has failed to remove. */
 const maxStoredGateways = 64
 /** The maximum length of an interface name. */
 const maxInterfaceNameLength = 15

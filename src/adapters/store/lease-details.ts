@@ -15,8 +15,8 @@ import { isDeepEqual } from '../../core/step/equal.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 
 /**
- * The kinds of lease details that are stored in the database's `meta` table. Each key is a kind followed by the
- * lease's address, such as `names 10.48.0.2`.
+ * The key prefixes for extra lease data in the `meta` table. A key is a prefix followed by the lease's address, such
+ * as `names 10.48.0.2`.
  */
 export const leaseMetadataKinds = ['names', 'details'] as const
 

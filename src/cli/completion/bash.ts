@@ -122,8 +122,8 @@ const takesValue = (
 ): flag is FlagCompletionSpec & { value: ArgumentCompletion } => flag.value !== undefined
 
 /**
- * Returns the keyword that tells the bash script how to complete a value. The keyword `any` means "suggest nothing".
- * It cannot be mistaken for a word to suggest, because no command is named `any`.
+ * Returns the keyword that tells the bash script how to complete a value. `any` means that the value is free text, so
+ * there is nothing to suggest.
  */
 const completionKeywordOf = createCompletionFormatter({
   anything: 'any',

@@ -60,8 +60,8 @@ const isStandardInterfaceName = (link: string): boolean =>
   )
 
 /**
- * The event fields that hold names to anonymize. Two more fields hold names only in some events: `subject` if the
- * event's code matches `seedEventPattern`, and `id` if it matches `leaseEventPattern`.
+ * The event fields that always hold names to anonymize. `subject` also holds a name in events about seeds, and so does
+ * `id` in events about leases.
  */
 const nameFields = [
   'name',

@@ -253,8 +253,8 @@ function matchesGlob(pattern: string, name: string): boolean {
 
 function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): OneOrMoreFindings {
   const named = setup.interface
-  // Report the interface as missing only if the agent has not found an uplink either. The configured name may be a
-  // valid altname (alternative interface name), which `links` does not list.
+  // If the agent has found an uplink, the interface exists even though `links` lacks it. The configured name is then
+  // an altname (alternative interface name).
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
     return failureFinding(
       `there is no interface ${named}`,

@@ -98,8 +98,8 @@ export async function findInstallation(
 }
 
 /**
- * Throws if a second agent appears to share its state directory, bridge or route protocol with the host's main agent.
- * Taking it down would then remove the main agent's resources.
+ * Throws if taking down a second agent would damage the host's main agent, because the two share a state directory,
+ * bridge or route protocol.
  */
 function assertNoSharedResources(additionalAgent: Config, mainAgent: Config): void {
   const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(

@@ -188,8 +188,8 @@ function planNewSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // Save the default subnet length in the settings file, so that widening the pool later does not change the length.
-  // Skip this if the subnets are very small, because the pool then probably contains a typo.
+  // The default subnet size depends on the pool's size. Save it, so that widening the pool later does not change it.
+  // But a tiny subnet size suggests a mistyped pool, and saving it would make the mistake permanent.
   const isSmall = requestedConfig.config.pools.some(hasUndersizedSubnets)
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set(

@@ -141,8 +141,8 @@ export class PrefixOwnership {
   }
 
   /**
-   * Re-evaluates foreign claims (claims that are not for a subnet of our pools) after a change to `prefix`. Prefixes
-   * never partly overlap, so the change can affect only the claims within the broadest claim that covers `prefix`.
+   * Re-evaluates the claims that do not fit our pool configuration, after a change to `prefix`. To find the affected
+   * claims, we take the broadest one that contains `prefix`, and everything inside it.
    */
   #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
     const [broadest] = this.#foreignClaims.valuesContaining(prefix)

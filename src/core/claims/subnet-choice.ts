@@ -23,9 +23,8 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Nodes can exclude parts of the pool from other nodes' claims. The search for a free subnet makes one pass per value
- * here, ignoring exclusions that cover more than the given share of the pool. So the first pass respects every
- * exclusion, and the last pass none.
+ * A node can ask others to avoid parts of the pool. If that leaves no subnet free, we search again and ignore the
+ * greediest nodes. Each value is the largest fraction of the pool that one node may block during that search.
  */
 const exclusionShareLimits = [1, 15 / 16, 1 / 2, 0] as const
 

@@ -98,8 +98,8 @@ const isInstallationIntact = async ({
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
 /**
- * The polling intervals before (`readinessPollMs`) and after (`repairPollMs`) the CNI network configuration is
- * written. The first is short, because someone may be waiting for the host to become ready.
+ * How often to poll. Until the CNI configuration is written, we poll quickly, because someone may be waiting for the
+ * host. Afterwards we poll slowly, to repair damage.
  */
 const readinessPollMs = 500
 const repairPollMs = 30_000

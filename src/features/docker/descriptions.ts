@@ -57,8 +57,8 @@ export class ContainerMetadataSync {
    */
   readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
   /**
-   * Warns about starling labels on a container that shares another container's network namespace. Undefined unless the
-   * `isolate` setting is `projects`.
+   * Warns about starling labels on a container that shares another container's network namespace. Needed only with
+   * `isolate: projects`.
    */
   readonly #sharedNamespaceWarnings: SharedNamespaceWarnings | undefined
 

@@ -78,8 +78,8 @@ const minWatchDurationMs = 2_000
 /** A watch that lasts this long resets the backoff. */
 const backoffResetMs = 30_000
 /**
- * After an interrupted watch, all objects are listed again as a consistency check. That happens after a random delay of
- * one to two times this value.
+ * The minimum delay between an interrupted watch and the full listing that checks our cache. The actual delay is
+ * random, up to twice this value.
  */
 const minAuditDelayMs = 1_800_000
 const pageSize = 500

@@ -146,8 +146,8 @@ export function createSnapshotBuilder(
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
-              // If the agent does not want the route, put its kernel metric in the row key. The kernel may hold
-              // several such routes to one prefix, and each row needs a unique key.
+              // The kernel may hold several unwanted routes to one prefix. Add the metric to keep their row keys
+              // unique.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
             row: (route) => toRouteInfo(route, phase, links),
           },

@@ -59,8 +59,8 @@ export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
 /**
- * True if a starling agent enabled IPv6 forwarding. This is inferred from `accept_ra`, which every agent version sets
- * to 2 before it enables forwarding.
+ * True if a starling agent enabled IPv6 forwarding. Every agent version leaves a trace when it does: it sets
+ * `accept_ra` to 2.
  */
 export const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'

@@ -44,8 +44,8 @@ export interface ForwardPolicyOptions {
   /** True if dockerd is about to start, in which case its chains may not exist yet. */
   readonly expectsDocker?: boolean
   /**
-   * True if the caller can only guess which traffic to accept, because it does not know the agent's settings or state.
-   * If our chain of accept rules already exists, a guess does not overwrite it.
+   * True if the caller does not know the agent's settings, and is only guessing which traffic to accept. A guess never
+   * overwrites existing accept rules.
    */
   readonly isGuess?: boolean
   /** Runs the commands that change the firewall. A dry run passes a function that only records the commands. */
@@ -55,8 +55,8 @@ export interface ForwardPolicyOptions {
 export class ForwardPolicyInstaller {
   readonly #options: ForwardPolicyOptions
   /**
-   * Whether our pass-through chain, which accepts cluster traffic, exists. Unknown until the rules have been read,
-   * because an earlier run may have left it behind.
+   * Whether our chain that accepts cluster traffic exists. Unknown until the rules have been read, because an earlier
+   * run may have left the chain behind.
    */
   #hasChain: boolean | 'unknown' = 'unknown'
 

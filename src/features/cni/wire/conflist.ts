@@ -102,8 +102,8 @@ function conflistVersionFields(common: readonly CniVersion[]): object {
 }
 
 /**
- * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `versionBanner` is the plugin's version
- * banner. Debian's build prints no version, and counts as affected.
+ * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. Debian's build prints no version, and
+ * counts as affected.
  */
 export function isBuggyBandwidthPlugin(versionBanner: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (

@@ -37,8 +37,8 @@ export const formatDnsNameLines = memoized((leases: readonly Lease[]): string[] 
 })
 
 /**
- * Returns the keys under which a page (one chunk of a node's name list) is indexed: each name and its suffixes, such as
- * `.shop` for `db.shop`. The names are not validated.
+ * Returns the search keys for a chunk of DNS names: each name and its suffixes, such as `.shop` for `db.shop`. The
+ * names are not validated.
  */
 export function extractNamesAndSuffixes(page: string): string[] {
   const words: string[] = []
