@@ -124,10 +124,7 @@ const jumpDepthMax = 16
 interface Evaluation {
   readonly tableChains: ReadonlyMap<string, FirewallChain>
   readonly packet: FirewallFlow
-  /**
-   * What to assume about a rule that we cannot evaluate. With false, the rule is skipped. With undefined, we try both
-   * outcomes.
-   */
+  /** The assumed result of a rule that we cannot evaluate. False skips the rule, and undefined tries both outcomes. */
   readonly assumed: false | undefined
   /** Caches the outcomes of each evaluated chain, because many rules may jump to the same chain. */
   readonly outcomeCache: Map<FirewallChain, readonly Outcome[]>

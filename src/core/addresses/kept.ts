@@ -83,8 +83,8 @@ export class FormerSubnetTracker {
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: KeptAddresses = { leases: [], packedLists: [] }
   /**
-   * Who owns which address, in a subnet that this node has taken over while other nodes still had containers there.
-   * This node decides, and publishes its decisions.
+   * The owner of each address in a subnet that this node took over while other nodes still had containers there. This
+   * node chooses the owners and publishes them.
    */
   #ownershipDecisions: readonly AddressOwnershipDecision[]
   #nodesKeepingAddresses: ReadonlySet<NodeId> = new Set()

@@ -41,8 +41,8 @@ export class AddressOwnerIndex {
   /** For each address, the previous owners of its subnet that still use it. */
   readonly #usersByAddress = new Map<string, Set<NodeId>>()
   /**
-   * Who has assigned each address to whom: address → assigning node → assignee. Several nodes may have made an
-   * assignment, because the subnet's owner can change.
+   * The assignments of each address: address → assigning node → assignee. An address can have several, because the
+   * subnet's owner can change.
    */
   readonly #decisionsByAddress = new Map<string, Map<NodeId, NodeId>>()
   /**

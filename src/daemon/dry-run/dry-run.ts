@@ -111,7 +111,7 @@ interface DryRunPlan {
   /** Name of the node. */
   readonly name: string
   /**
-   * Who sent the cluster's state: `peers` or `nobody`. The value is `not-asked` if the cluster requires a certificate.
+   * The source of the cluster's state: `peers` or `nobody`. It is `not-asked` if the cluster requires a certificate.
    */
   readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */

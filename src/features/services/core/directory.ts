@@ -35,10 +35,7 @@ interface ClaimsOnAddress {
   readonly owner: string | undefined
 }
 
-/**
- * What one node has published about one service and its containers. The containers are ignored if `service` is
- * missing.
- */
+/** A service and its containers, as published by a single node. The containers are ignored if `service` is missing. */
 interface ParsedServiceLines {
   service?: ServiceListing | undefined
   /** The service's containers, by their key in the node's published service list, such as `web/shop,172.16.8.2`. */
