@@ -39,11 +39,15 @@ export function scriptToRewriteTableInPlace(
       spared.has(object) ? [] : `${verb} ${kind} ${table} ${object}\n`,
     )
   }
+  // nft 0.9.8 corrupts its memory if the block of an existing table declares a new set, so add such sets beforehand.
+  const existing = new Set(sets.map(([, , name]) => name))
+  const missing = contents.sets.filter(({ name }) => !existing.has(name))
   return [
     `flush table ${table}\n`,
     ...commands('flush', sets, [...same]),
     ...commands('delete', sets, contents.sets),
     ...commands('delete', chains, contents.chains),
+    ...missing.map((set) => `${commandToAddSet(table, set)}\n`),
     formatTableDeclaration(table, { ...contents, sets: unwritten }),
   ].join('')
 }
@@ -78,7 +82,7 @@ export function scriptToApplyTableDiff(
   for (const set of after.sets) {
     const old = setsLeft.get(set.name)
     setsLeft.delete(set.name)
-    if (!old) declared.push(`add ${kindOf(set)} ${table} ${set.name} { ${set.type}; }`)
+    if (!old) declared.push(commandToAddSet(table, set))
     elements.push(...commandsToUpdateElements(table, old?.elements ?? [], set))
   }
   const written = after.chains.flatMap(({ name: chain, base, rules }) => {
@@ -106,6 +110,9 @@ export function scriptToApplyTableDiff(
 }
 
 const kindOf = ({ type }: TableSet): string => (type.includes(' : ') ? 'map' : 'set')
+
+const commandToAddSet = (table: string, set: TableSet): string =>
+  `add ${kindOf(set)} ${table} ${set.name} { ${set.type}; }`
 
 function formatTableDeclaration(table: string, { sets, chains }: NftTableObjects): string {
   return [

@@ -9,7 +9,10 @@ import { dig } from '../../../../simulations/lab/dns.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { listOwnNftTables } from '../../../../src/adapters/firewall/own-tables.ts'
 import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
-import { scriptToReplaceTable } from '../../../../src/adapters/firewall/table-script.ts'
+import {
+  scriptToReplaceTable,
+  scriptToRewriteTableInPlace,
+} from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
@@ -108,6 +111,23 @@ test('with the oldest nft', (t) =>
           await pollUntilResultIs(() => client.respondingServers(to, { withinMs: 300 }), name)
         await other.peer.setHealthPortOpen(true)
       }
+    })
+
+    await t.test('a table gains a set while it is rewritten in place', async () => {
+      const table = 'inet rewritten'
+      await runShellCommand(outside, `nft 'table ${table} { set old { type ipv4_addr; }; }'`)
+      const listing = await runShellCommand(outside, `nft list table ${table}`)
+      const sets = ['old', 'new'].map((name) => ({
+        name,
+        type: 'type ipv4_addr',
+        elements: ['10.9.0.1'],
+      }))
+      const file = join(lab.directory, 'rewritten.nft')
+      await writeFile(file, scriptToRewriteTableInPlace(table, listing, { sets, chains: [] }, []))
+      // With these settings glibc overwrites freed memory, so that nft crashes each time that it uses some.
+      const strict = 'MALLOC_PERTURB_=165 GLIBC_TUNABLES=glibc.malloc.tcache_count=0'
+      await runShellCommand(outside, `${strict} ${nft.join(' ')} -f ${file}`)
+      assert.match(await runShellCommand(outside, `nft list set ${table} new`), /10\.9\.0\.1/)
     })
 
     await t.test('every table loads', async () => {
