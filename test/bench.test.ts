@@ -1,6 +1,6 @@
 /**
- * Runs some benchmarks of each kind, and does not judge their results. The others start many agents or containers, but
- * run no code that other tests do not run.
+ * Runs some benchmarks of each kind, and checks that they measure something. It does not judge speed. The others start
+ * many agents or containers, but run no code that other tests do not run.
  */
 
 import assert from 'node:assert/strict'
@@ -16,21 +16,35 @@ interface Output {
   readonly benchmarks: Readonly<Record<string, Report>>
 }
 
-const names = [
-  'broken-path',
-  'fib-writer',
-  'repair',
-  'core',
-  'allocate',
-  'busy',
-  'join',
-  'scale',
-  'crowd',
-]
+/** How many figures each benchmark reports with --quick. */
+const figureCounts: ReadonlyMap<string, number> = new Map([
+  ['broken-path', 1],
+  ['fib-writer', 8],
+  ['repair', 1],
+  ['core', 3],
+  ['allocate', 8],
+  ['busy', 4],
+  ['join', 7],
+  ['scale', 14],
+  ['crowd', 4],
+])
 
-// The results do not matter here and each benchmark mostly waits, so two run at a time.
+/** The figures that count what should not happen. Only these may be zero. */
+const faultCounters: ReadonlySet<string> = new Set([
+  'writes per reconcile',
+  'peer-disconnected',
+  'claim-lost',
+  'path-silent',
+  'node-down',
+  'routes lost',
+  'routes to living hosts lost',
+])
+
+const isAboveZero = (value: number): boolean => Number.isFinite(value) && value > 0
+
+// Speed does not matter here and each benchmark mostly waits, so two run at a time.
 describe('npm run bench', { concurrency: 2 }, () => {
-  for (const name of names) {
+  for (const [name, figureCount] of figureCounts) {
     it(`measures ${name}, and prints the result as JSON`, async () => {
       const { exitCode, stdout, stderr } = await bench('--quick', '--json', name)
       assert.equal(exitCode, 0, stderr)
@@ -40,13 +54,17 @@ describe('npm run bench', { concurrency: 2 }, () => {
       assert.deepEqual(Object.keys(benchmarks), [name])
       const report = benchmarks[name]
       assert.ok(report)
-      assert.ok(report.figures.length > 0, report.notes.join('\n'))
+      assert.equal(report.figures.length, figureCount, report.notes.join('\n'))
       for (const { what, unit, median, samples, against, goal } of report.figures) {
         assert.ok(what.length > 0)
         assert.match(unit, /^(ms|MB|%|count|\/s)$/)
-        assert.ok(Number.isFinite(median), `${what} has a median`)
+        const isNoFault = median === 0 && faultCounters.has(what.trim())
+        assert.ok(isAboveZero(median) || isNoFault, `${what} is ${median}`)
         assert.ok(samples > 0, `${what} was measured`)
-        if (against) assert.ok(Number.isFinite(against.ratio), `${what} has a ratio`)
+        if (against) {
+          assert.ok(isAboveZero(against.median), `${against.what} is ${against.median}`)
+          assert.ok(isAboveZero(against.ratio), `${what} has the ratio ${against.ratio}`)
+        }
         if (goal) assert.equal(typeof goal.met, 'boolean')
       }
     })

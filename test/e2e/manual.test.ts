@@ -1,14 +1,14 @@
 /** Runs the manual's commands as written, in a cluster of three hosts. */
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
+import { type LabProgramResult, runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { subcommandThatWouldRun } from '../cli/command-line.ts'
 import { commandsIn } from '../docs/markdown.ts'
-import { startHosts, waitUntilReady, withLab } from './lab.ts'
+import { isHealthy, startHosts, until, waitUntilReady, withLab } from './lab.ts'
 
 /** All commands, except those that end the agent, need another machine or never end. */
 const commands: ReadonlySet<string> = new Set([
@@ -16,19 +16,43 @@ const commands: ReadonlySet<string> = new Set([
   ...['announce', 'withdraw', 'evict', 'purge', 'resync', 'ip list', 'ip allocate', 'ip release'],
 ])
 
+/**
+ * The commands that must exit with 1 in this cluster, with all that they print on standard error. A crash exits with 1
+ * too, but prints a stack trace there.
+ */
+const refusals: ReadonlyMap<string, RegExp> = new Map([
+  // No container has these addresses, so the answer on standard output is that no packet passes.
+  ['starling explain 172.16.0.220 172.16.7.14', /^$/],
+  ['starling explain web db --port 5432', /^starling: no node is named web, .*\n$/],
+  ['starling explain web.store api.store', /^starling: no node is named web\.store, .*\n$/],
+  ['starling evict h3', /^starling: h3 is alive and connected: .*\n$/],
+])
+
 test('the commands of the manual run as written', () =>
   withLab('manual', async (lab) => {
-    const [host] = await waitUntilReady(await startHosts(lab, 3))
+    const hosts = await waitUntilReady(await startHosts(lab, 3))
+    const [host] = hosts
     assert.ok(host)
     const program = join(lab.directory, 'starling')
     await writeFile(program, `#!/bin/sh\nexec '${process.execPath}' '${executable}' "$@"\n`)
     await chmod(program, 0o755)
     const lines = await commandLines()
     assert.ok(lines.length > 15, `only ${lines.length} commands were found`)
+    assert.deepEqual(
+      [...refusals.keys()].filter((line) => !lines.includes(line)),
+      [],
+    )
     const faults: string[] = []
     for (const line of lines) {
-      const fault = await run(host, line, lab.directory)
-      if (fault !== '') faults.push(`${line}: ${fault}`)
+      for (const each of hosts)
+        await until(`${each.name} is well before ${line}`, () => isHealthy(each))
+      const { exitCode, stdout, stderr } = await run(host, line, lab.directory)
+      const refusal = refusals.get(line)
+      const isRight = refusal
+        ? exitCode === 1 && refusal.test(stderr)
+        : exitCode === 0 && stderr === ''
+      if (!isRight) faults.push(`${line}: exit code ${exitCode}\n${stdout}${stderr}`)
+      if (line === 'starling purge') await host.cli('resync')
     }
     assert.deepEqual(faults, [])
   }))
@@ -52,17 +76,10 @@ async function commandLines(): Promise<readonly string[]> {
   return [...found]
 }
 
-/** Exit code 1 reports a problem in the cluster, not a failure of the command. */
-function run(host: LabHost, line: string, programs: string): Promise<string> {
-  const env = {
-    ...process.env,
-    STARLING_SOCKET: host.socket,
-    PATH: [programs, process.env.PATH].join(delimiter),
-  }
-  const words = ['netns', 'exec', host.namespace, 'sh', '-c', line]
-  return new Promise((resolve) => {
-    execFile('ip', words, { env, cwd: programs, timeout: 60_000 }, (error, _, stderr) =>
-      resolve(error === null || error.code === 1 ? '' : `${error.code} ${stderr}`),
-    )
-  })
+function run(host: LabHost, line: string, programs: string): Promise<LabProgramResult> {
+  const env = { STARLING_SOCKET: host.socket, PATH: [programs, process.env.PATH].join(delimiter) }
+  // Without pipefail, the end of a pipeline would hide a failure at its start.
+  const shell = ['bash', '-o', 'pipefail', '-c', line]
+  const options = { env, cwd: programs, timeoutMs: 60_000 }
+  return runAllowingFailure(['ip', 'netns', 'exec', host.namespace, ...shell], options)
 }
