@@ -8,10 +8,10 @@ import { after, describe, it } from 'node:test'
 import { checkImportRules } from './architecture.ts'
 
 const project = join(import.meta.dirname, '..')
+const folders = ['src', 'simulations', 'test/features']
 
 describe('the architecture', () => {
   it('is followed by every file: no import crosses a border or closes a cycle', async () => {
-    const folders = ['src', 'simulations']
     const { files, violations } = await checkImportRules(project, folders)
     // If dependency-cruiser does not know the compiler's version, it sees no files and finds no violation.
     const onDisk = globSync(
@@ -38,11 +38,15 @@ describe('the rules of the architecture', () => {
       mkdirSync(dirname(file), { recursive: true })
       writeFileSync(file, source)
     }
-    const { violations } = await checkImportRules(join(base, name), ['src', 'simulations'])
+    const { violations } = await checkImportRules(join(base, name), folders)
     return violations.join('\n')
   }
 
-  const empty = { 'src/empty.ts': 'export {}\n', 'simulations/empty.ts': 'export {}\n' }
+  const empty = {
+    'src/empty.ts': 'export {}\n',
+    'simulations/empty.ts': 'export {}\n',
+    'test/features/empty.ts': 'export {}\n',
+  }
 
   it("find a core that reads the platform's clock", async () => {
     const found = await violationsOf('builtin', {
@@ -91,6 +95,21 @@ describe('the rules of the architecture', () => {
     assert.match(found, /has a border: src\/daemon\/daemon.ts -> src\/features\/cni/)
     assert.match(found, /has a border: src\/features\/docker\/driver.ts -> src\/features\/cni/)
     assert.doesNotMatch(found, /podman\/networks/)
+  })
+
+  it("find a feature's test that would not compile without another feature", async () => {
+    const found = await violationsOf('tests', {
+      ...empty,
+      'src/features/cni/call.ts': 'export const call = 1\n',
+      'test/features/cni+docker/both.ts': `export * from '../../../src/features/cni/call.ts'\n`,
+      'test/features/podman/allowed.ts': `export * from '../../../src/features/cni/call.ts'\n`,
+      'test/features/docker/direct.ts': `export * from '../../../src/features/cni/call.ts'\n`,
+      'test/features/docker/shared.ts': `export * from '../cni+docker/both.ts'\n`,
+    })
+    assert.deepEqual(found.match(/(?<=another feature: test\/features\/)\S+/g)?.sort(), [
+      'docker/direct.ts',
+      'docker/shared.ts',
+    ])
   })
 
   it("find a feature's core that does I/O", async () => {

@@ -28,7 +28,7 @@ const sharedCoreFiles =
   '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
 
 /** The only imports that are allowed between features. */
-export const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
+const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
   podman: ['cni'],
   policy: ['kubernetes'],
 }
@@ -253,8 +253,29 @@ export async function checkImportRules(
     violations: [
       ...summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} -> ${to}`),
       ...transitiveImportBans.flatMap((rule) => findTransitiveViolations(modules, rule)),
+      ...findForeignFeaturesInTests(modules),
     ],
   }
+}
+
+/**
+ * A feature's tests are deleted with it. So a test may import only the features that its folder names, as in
+ * `docker+names`.
+ */
+function findForeignFeaturesInTests(modules: ICruiseResult['modules']): string[] {
+  const featuresOf = (file: string): string[] =>
+    /^(?:src|test)\/features\/([^/]+)\//.exec(file)?.[1]?.split('+') ?? []
+  return modules
+    .filter(({ source }) => /^test\/features\/[^/]+\//.test(source))
+    .flatMap(({ source, dependencies }) => {
+      const allowed = featuresOf(source).flatMap((name) => [
+        name,
+        ...(allowedFeatureImports[name] ?? []),
+      ])
+      return dependencies
+        .filter(({ resolved }) => featuresOf(resolved).some((name) => !allowed.includes(name)))
+        .map(({ resolved }) => `a test of another feature: ${source} -> ${resolved}`)
+    })
 }
 
 function findTransitiveViolations(

@@ -2,7 +2,7 @@
  * Runs a real Kubernetes cluster with no Pod network installed, on two LANs joined by a router without internet access.
  */
 
-import type { Node, Pod } from 'kubernetes-types/core/v1.js'
+import type { Node, Pod } from 'kubernetes-types/core/v1.d.ts'
 import { Lab } from '../../../../simulations/lab/topology.ts'
 import { pauseImage, saveImages } from '../../../runtimes/images.ts'
 import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
