@@ -25,6 +25,7 @@ export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0
 
 /** All released versions, the latest first. */
 export const commitsOfPastReleases = [
+  '06f699bec72d6fe4888e3cff515a9256e67f9971',
   lastReleaseWithOpenForwarding,
   lastReleaseWithoutServices,
   lastReleaseWithoutNetworkPolicy,
