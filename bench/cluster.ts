@@ -84,6 +84,9 @@ export async function startAgents(
   return { startedAt, completeAt: await Promise.race([complete, ended]) }
 }
 
+export const subnetOf = async (host: LabHost): Promise<string> =>
+  (await host.callApi('Status')).claims[0]?.prefix ?? ''
+
 /** After this time an agent has saved its compiled code. */
 export const keptMs = 6_000
 

@@ -33,7 +33,7 @@ export const container: Benchmark = async ({ quick, print }) => {
 }
 
 /** Explains what is missing, or returns undefined. */
-export async function lackingDocker(): Promise<string | undefined> {
+async function lackingDocker(): Promise<string | undefined> {
   try {
     await requireDocker()
     return undefined
@@ -44,7 +44,7 @@ export async function lackingDocker(): Promise<string | undefined> {
 }
 
 /** Provides a cluster from docker-compose.yml and removes it afterwards. */
-export async function withImage<T>(
+async function withImage<T>(
   docker: DockerCli,
   use: (cluster: ComposeCluster) => Promise<T>,
 ): Promise<T> {

@@ -1,10 +1,16 @@
 /** Measures how long other hosts keep a route to a silent host, and how soon it returns afterwards. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
+import {
+  type Cluster,
+  everywhere,
+  noObserver,
+  startAgents,
+  subnetOf,
+  withCluster,
+} from './cluster.ts'
 
 interface Times {
   readonly silent: readonly number[]
@@ -72,9 +78,4 @@ async function measure(
     await pause(quick ? 100 : gapMs)
   }
   return { silent, back }
-}
-
-async function subnetOf(host: LabHost): Promise<string> {
-  const { claims } = await host.callApi('Status')
-  return claims[0]?.prefix ?? ''
 }

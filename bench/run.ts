@@ -3,48 +3,11 @@
 import { parseArgs } from 'node:util'
 import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { earlierVersion, inTurns } from './against.ts'
-import type { Benchmark, Report } from './benchmark.ts'
+import type { Report } from './benchmark.ts'
+import { benchmarks } from './benchmarks.ts'
 import { program, warmUp } from './cluster.ts'
 import { machine } from './machine.ts'
 import { tableOf } from './table.ts'
-
-/** Loaded on use, so that one benchmark does not increase another's memory. */
-const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
-  'fib-writer': async () => (await import('./fib-writer.ts')).fibWriter,
-  announce: async () => (await import('./announce.ts')).announce,
-  'cold-start': async () => (await import('./cold-start.ts')).coldStart,
-  join: async () => (await import('./join.ts')).join,
-  scale: async () => (await import('./scale.ts')).scale,
-  crowd: async () => (await import('./crowd.ts')).crowd,
-  'full-host': async () => (await import('./full-host.ts')).fullHost,
-  history: async () => (await import('./full-host.ts')).history,
-  'crowd-names': async () => (await import('./crowd-names.ts')).crowdNames,
-  stalls: async () => (await import('./stalls.ts')).stalls,
-  survey: async () => (await import('./survey.ts')).survey,
-  'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
-  liveness: async () => (await import('./liveness.ts')).liveness,
-  repair: async () => (await import('./repair.ts')).repair,
-  core: async () => (await import('./core.ts')).core,
-  memory: async () => (await import('./memory.ts')).memory,
-  metrics: async () => (await import('./metrics.ts')).metrics,
-  container: async () => (await import('./container.ts')).container,
-  containers: async () => (await import('./containers.ts')).containers,
-  allocate: async () => (await import('./allocate.ts')).allocate,
-  cni: async () => (await import('./cni.ts')).cni,
-  names: async () => (await import('./names.ts')).names,
-  'name-spread': async () => (await import('./name-spread.ts')).nameSpread,
-  pods: async () => (await import('./pods.ts')).pods,
-  policy: async () => (await import('./policy.ts')).policy,
-  services: async () => (await import('./services.ts')).services,
-  busy: async () => (await import('./busy.ts')).busy,
-  page: async () => (await import('./page.ts')).page,
-  tunnel: async () => (await import('./tunnel.ts')).tunnel,
-  swarm: async () => (await import('./swarm.ts')).swarm,
-  probes: async () => (await import('./probes.ts')).probes,
-  'start-up': async () => (await import('./start-up.ts')).startUp,
-  weight: async () => (await import('./weight.ts')).weight,
-  peers: async () => (await import('./peers.ts')).peers,
-}
 
 /** These need only what released agents can do. */
 const comparable = [

@@ -5,7 +5,7 @@ import { monotonicNow, type RouteObserver } from '../simulations/lab/observer.ts
 import { until } from '../simulations/lab/poll.ts'
 import { cpuTimeMs, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
+import { type Cluster, noObserver, owned, subnetOf, withCluster } from './cluster.ts'
 
 /** How many hosts start at a time while the cluster grows. */
 const step = 8
@@ -150,9 +150,6 @@ async function converged(hosts: readonly LabHost[]): Promise<void> {
     })
   }
 }
-
-const subnetOf = async (host: LabHost): Promise<string> =>
-  (await host.callApi('Status')).claims[0]?.prefix ?? ''
 
 const logged = (hosts: readonly LabHost[], code: string): number =>
   hosts.flatMap(({ logLines }) => logLines).filter((line) => line.code === code).length

@@ -2,7 +2,7 @@
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { IpRouteEntry } from './iproute.ts'
-import type { LastSeenStateOfDownHosts, ObservedHost } from './observed.ts'
+import type { ObservedHost } from './observed.ts'
 
 interface Observable<Seen extends ObservedHost> {
   readonly name: string
@@ -12,7 +12,6 @@ interface Observable<Seen extends ObservedHost> {
 /** Queries all agents and returns the violated invariants. If any agent does not respond, reports only that. */
 export async function checkClusterInvariants<Seen extends ObservedHost>(
   hosts: readonly Observable<Seen>[],
-  absent: LastSeenStateOfDownHosts = {},
 ): Promise<{ readonly observed: readonly Seen[]; readonly wrong: readonly string[] }> {
   const answers = await Promise.allSettled(hosts.map((host) => host.observe()))
   const silent = answers.flatMap((answer, index) =>
@@ -20,22 +19,19 @@ export async function checkClusterInvariants<Seen extends ObservedHost>(
   )
   if (silent.length > 0) return { observed: [], wrong: silent }
   const observed = answers.flatMap((answer) => ('value' in answer ? answer.value : []))
-  return { observed, wrong: findViolations(observed, absent) }
+  return { observed, wrong: findViolations(observed) }
 }
 
 export function expectEqual(found: unknown, wanted: unknown, what: string): void {
   if (found !== wanted) throw new Error(`${what}: expected ${wanted}, saw ${found}`)
 }
 
-function findViolations(
-  hosts: readonly ObservedHost[],
-  absent: LastSeenStateOfDownHosts = {},
-): string[] {
+function findViolations(hosts: readonly ObservedHost[]): string[] {
   return [
     ...[checkDigestsAgree, checkClaimsDoNotOverlap, checkEveryNodeHasClaim].flatMap((checker) =>
       checker(hosts),
     ),
-    ...checkRouteConvergence(hosts, absent),
+    ...checkRouteConvergence(hosts),
   ]
 }
 
@@ -72,16 +68,13 @@ function checkEveryNodeHasClaim(hosts: readonly ObservedHost[]): string[] {
  * Checks that each kernel has exactly the starling routes needed for the claimed subnets. Also checks that `starling
  * routes` agrees with the kernel.
  */
-function checkRouteConvergence(
-  hosts: readonly ObservedHost[],
-  absent: LastSeenStateOfDownHosts = {},
-): string[] {
+function checkRouteConvergence(hosts: readonly ObservedHost[]): string[] {
   return hosts.flatMap((host) => {
     const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
     return [
       ...describeDifferences(
-        expectedRouteLines(host, hosts, absent),
+        expectedRouteLines(host, hosts),
         host.kernel.map(formatIpRouteEntry),
         'the kernel',
       ),
@@ -91,26 +84,16 @@ function checkRouteConvergence(
 }
 
 /** Returns the routes that a host should have, in the format of `formatIpRouteEntry`. */
-export function expectedRouteLines(
-  host: ObservedHost,
-  hosts: readonly ObservedHost[],
-  { hostsDown = [], agentsDown = [] }: LastSeenStateOfDownHosts,
-): string[] {
-  const present = [...hosts, ...agentsDown].filter(({ name }) => name !== host.name)
-  return [
-    ...present.flatMap((other) =>
-      confirmedPrefixes(other).map(
-        ({ text }) =>
-          `${text} ${host.status.encryption ? 'dev starling-w' : `via ${other.address}`}`,
-      ),
+function expectedRouteLines(host: ObservedHost, hosts: readonly ObservedHost[]): string[] {
+  const others = hosts.filter(({ name }) => name !== host.name)
+  return others.flatMap((other) =>
+    confirmedPrefixes(other).map(
+      ({ text }) => `${text} ${host.status.encryption ? 'dev starling-w' : `via ${other.address}`}`,
     ),
-    ...hostsDown.flatMap((other) =>
-      confirmedPrefixes(other).map(({ text }) => `${text} unreachable`),
-    ),
-  ]
+  )
 }
 
-export const formatIpRouteEntry = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
+const formatIpRouteEntry = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
   gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
 function describeDifferences(expected: readonly string[], found: readonly string[], where: string) {

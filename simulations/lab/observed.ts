@@ -27,14 +27,3 @@ export interface ObservedHost {
   /** The routes according to `starling routes --json`. */
   readonly reported: readonly RouteReportedByAgent[]
 }
-
-/**
- * The last known state of hosts whose agents are unavailable. Only the routes to these hosts are checked, not the
- * hosts themselves.
- */
-export interface LastSeenStateOfDownHosts {
-  /** Hosts that are down. The routes to them must be `unreachable`. */
-  readonly hostsDown?: readonly ObservedHost[]
-  /** Hosts that are up but whose agents are down. The routes to them must remain. */
-  readonly agentsDown?: readonly ObservedHost[]
-}

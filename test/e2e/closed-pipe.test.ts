@@ -13,7 +13,6 @@ import { until } from './lab.ts'
 /** Each with the start of the names that it creates. demo.test.ts has the demo, of which only one can run. */
 const commands = [
   ['starling-lab', 'simulations/lab/lab.ts'],
-  ['starling-failures', 'simulations/lab/failures.ts --hosts 4'],
   ['starling-chaos', 'simulations/chaos/run.ts --hosts 3 --out /dev/null'],
   ['starling-bench-PID', 'bench/run.ts --quick repair allocate'],
 ] as const
