@@ -1,5 +1,5 @@
 /**
- * Implements `npm run tarball`: packs dist/ into a package for npm, and changes nothing else in the working tree.
+ * Implements `npm run npm-package`: packs dist/ into a package for npm, and changes nothing else in the working tree.
  * The script is not called "pack", because npm would first run `prepack`, which refuses.
  */
 

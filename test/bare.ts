@@ -1,6 +1,6 @@
 /**
- * Implements `npm run bare -- COMMAND`, which runs a shell command as an ordinary user in a minimal Debian chroot. The
- * chroot has this machine's Node and npm, the sources without `.git`, and a filled npm cache. It has no network access.
+ * Implements `npm run test:bare -- COMMAND`, which runs a shell command as an ordinary user in a minimal Debian chroot.
+ * The chroot has this machine's Node and npm, the sources without `.git`, and a filled npm cache. It has no network.
  */
 
 import { spawn } from 'node:child_process'
@@ -22,7 +22,9 @@ await runMainWithCleanup(() => main(process.argv.slice(2).join(' ')))
 async function main(command: string): Promise<number> {
   const { npm_node_execpath: node, npm_execpath: npm } = process.env
   if (command === '' || !node || !npm || process.getuid?.() !== 0) {
-    console.error("bare: run it as root on Debian, like this: npm run bare -- 'npm ci && npm test'")
+    console.error(
+      "bare: run it as root on Debian, like this: npm run test:bare -- 'npm ci && npm test'",
+    )
     return 2
   }
   const directory = await mkdtemp(join(tmpdir(), 'starling-bare-'))
@@ -68,7 +70,7 @@ async function runInChroot(root: string, command: string): Promise<number> {
     mount -t sysfs -o ro sysfs "$1/sys"
     mount --rbind /dev "$1/dev"
     mount -t tmpfs tmpfs "$1/dev/shm"
-    chroot --userspec=1000:1000 "$1" env -i -C ${sources} HOME=${home} PATH=/usr/local/bin:/usr/bin sh -c "$2"`
+    chroot --userspec=1000:1000 "$1" env -i -C ${sources} HOME=${home} CI="$CI" PATH=/usr/local/bin:/usr/bin sh -c "$2"`
   const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
   const args = [...namespaces, 'sh', '-ec', script, 'sh', root, command]
   const child = spawn('unshare', args, { stdio: 'inherit' })

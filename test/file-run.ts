@@ -14,6 +14,7 @@ export interface TestFileResult {
   /** Node's report without its totals. */
   readonly report: string
   readonly passed: number
+  readonly seconds: number
   /** The lines of `report` that name a skipped test. */
   readonly skipped: readonly string[]
 }
@@ -22,6 +23,8 @@ export interface TestFileResult {
 const graceMs = 5_000
 const summaryLinePattern =
   /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
+/** Matches a skipped test, and a failed one that is marked as `todo`, which Node does not count as a failure. */
+const skippedTestPattern = /(?<=^ *[﹣⚠] ).*/gm
 
 /**
  * Runs a test file, passing `flags` to Node, and kills it after `limitMs`.
@@ -34,6 +37,7 @@ export async function runTestFile(
   limitMs: number,
   flags: readonly string[] = [],
 ): Promise<TestFileResult> {
+  const fromMs = performance.now()
   const runner = spawn(process.execPath, ['--test', '--test-reporter=spec', ...flags, file], {
     // Use a separate process group, so that a hanging test's child processes can be killed with it.
     detached: true,
@@ -58,11 +62,15 @@ export async function runTestFile(
   await stopRunner()
   if (runner.exitCode !== 0) failure ??= 'failed'
   const report = stripVTControlCharacters(output)
+  const skipped = report.match(skippedTestPattern) ?? []
+  if (skipped.length > 0 && process.env.CI === 'true')
+    failure ??= 'skipped a test, which CI=true forbids'
   return {
     file,
     failure,
     report: report.replace(summaryLinePattern, '').trimEnd(),
     passed: Number(/^ℹ pass (\d+)$/m.exec(report)?.[1] ?? 0),
-    skipped: report.match(/(?<=^ *﹣ ).*/gm) ?? [],
+    seconds: (performance.now() - fromMs) / 1_000,
+    skipped,
   }
 }

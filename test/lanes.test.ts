@@ -3,14 +3,17 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { runJobsInParallel } from './lanes.ts'
+import { concurrencyMax, runJobsInParallel } from './lanes.ts'
 
-/** Runs nine jobs of different lengths. Returns the jobs that were running after each start. */
-async function play(idleCores: number, demanding?: number): Promise<number[][]> {
+/**
+ * Runs nine jobs of different lengths. Job 4 has the concurrency limit `limit`. Returns the jobs that were running after
+ * each start.
+ */
+async function play(idleCores: number, limit = concurrencyMax): Promise<number[][]> {
   const running = new Set<number>()
   const seen: number[][] = []
   const jobs = Array.from({ length: 9 }, (_, index) => ({
-    isCpuIntensive: index === demanding,
+    concurrencyLimit: index === 4 ? limit : concurrencyMax,
     run: async (): Promise<void> => {
       seen.push([...running.add(index)])
       for (let turn = 0; turn < 10 + 3 * index; turn += 1) await nextTurn()
@@ -34,14 +37,19 @@ describe('lanes', () => {
 
   it('run three on idle cores, and no more', async () => assert.equal(most(await play(16)), 3))
 
-  it('run a demanding job beside only one other', async () => {
-    const seen = await play(16, 4)
-    assert.equal(most(seen.filter((each) => each.includes(4))), 2)
-    assert.equal(most(seen), 3)
-  })
+  for (const [limit, where] of [
+    [2, 'beside only one other'],
+    [1, 'alone'],
+  ] as const) {
+    it(`run a job with the limit ${limit} ${where}`, async () => {
+      const seen = await play(16, limit)
+      assert.equal(most(seen.filter((each) => each.includes(4))), limit)
+      assert.equal(most(seen), 3)
+    })
+  }
 
   it('fail if a job does', () => {
     const run = (): Promise<void> => Promise.reject(new Error('broken'))
-    return assert.rejects(runJobsInParallel([{ run, isCpuIntensive: false }]), /broken/)
+    return assert.rejects(runJobsInParallel([{ run, concurrencyLimit: 1 }]), /broken/)
   })
 })

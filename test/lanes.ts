@@ -1,4 +1,4 @@
-/** Runs test files in parallel: always two at a time, and a third while the CPU has spare capacity. */
+/** Runs test files in parallel: two at a time, and a third while the CPU has spare capacity. */
 
 import { cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,7 +8,7 @@ const concurrencyMin = 2
  * The maximum number of test files that run at once, however idle the CPU is. Waiting tests can all become busy at the
  * same moment. With more than three files, their agents would then miss deadlines for lack of CPU.
  */
-const concurrencyMax = 3
+export const concurrencyMax = 3
 /**
  * How many cores must be idle before a third test file starts. A slow or busy machine therefore runs only two files at
  * a time.
@@ -21,8 +21,8 @@ export type SpareCpuCapacityMeter = () => Promise<number>
 
 export interface TestJob {
   readonly run: () => Promise<void>
-  /** True for a job that measures speed or starts many agents at once. At most one other job may run alongside it. */
-  readonly isCpuIntensive: boolean
+  /** How many jobs may run at once while this one runs, itself included. */
+  readonly concurrencyLimit: number
 }
 
 /** Runs the jobs concurrently, starting them in order. Rejects as soon as any job rejects. */
@@ -37,11 +37,10 @@ export async function runJobsInParallel(
   // several short jobs.
   let idleMeasurement: Promise<number> | undefined
   const waitForCapacity = async (job: TestJob): Promise<void> => {
-    while (running.size >= concurrencyMin) {
-      if (
-        running.size >= concurrencyMax ||
-        [job, ...running.keys()].some((each) => each.isCpuIntensive)
-      ) {
+    const limit = (): number =>
+      Math.min(...[job, ...running.keys()].map((each) => each.concurrencyLimit))
+    while (running.size >= Math.min(concurrencyMin, limit())) {
+      if (running.size >= limit()) {
         idleMeasurement = undefined
         await waitForAnyJob()
         continue

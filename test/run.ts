@@ -1,6 +1,6 @@
 /**
  * Implements `npm test`. It runs the quick tests, unless `--long`, `--system`, `--runtimes` or `--release` selects
- * another tier. Other options are passed to Node.
+ * another tier, or `--fixed` and `--slice` select parts of the real-host tests. Other options are passed to Node.
  */
 
 import { join } from 'node:path'
@@ -10,19 +10,12 @@ import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.
 import { chownBuildOutputOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { startCollectingLogCodes } from '../simulations/lab/seen-codes.ts'
+import { inStartOrder, readDurations, recordDurations } from './durations.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
-import {
-  isCpuIntensiveTest,
-  listTestFiles,
-  projectRoot,
-  selectTests,
-  sortSlowestTestsFirst,
-  systemTestGroupOf,
-  type TestTier,
-  tierOf,
-} from './tiers.ts'
-import { untriggeredProblemCodes } from './uncaused.ts'
+import { parseTestSelection, type TestSelection } from './selection.ts'
+import { concurrencyLimitOf, projectRoot, selectTests, type TestTier, tierOf } from './tiers.ts'
+import { checkAllProblemsWereCaused } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {
@@ -36,21 +29,20 @@ const isRoot = process.getuid?.() === 0
 
 await runMainWithCleanup(() => main(process.argv.slice(2)))
 
-async function main(args: readonly string[]): Promise<number> {
+async function main(args: string[]): Promise<number> {
   process.chdir(projectRoot)
-  const tier =
-    (['long', 'system', 'runtimes', 'release'] as const).find((each) =>
-      args.includes(`--${each}`),
-    ) ?? 'quick'
-  const flags = args.filter((arg) => arg.startsWith('-') && arg !== `--${tier}`)
-  const named = args.filter((arg) => !arg.startsWith('-'))
-  const paths = named.length > 0 ? named : ['test']
-  const files = new Set(paths.flatMap((path) => selectTests(path, tier)))
-  const tiers = new Set(files.values().map(tierOf))
+  const selection = parseTestSelection(args)
+  if (typeof selection === 'string') {
+    console.error(`cannot test: ${selection}`)
+    return 1
+  }
+  const { files, summary, nodeFlags } = selection
+  if (selection.isListOnly) {
+    console.log([...files.toSorted(), ...summary].join('\n'))
+    return 0
+  }
+  const tiers = new Set(files.map(tierOf))
   const blockers = [
-    ...paths
-      .filter((path) => listTestFiles(path).length === 0)
-      .map((path) => `no tests in ${path}`),
     ...([...tiers].some((each) => each !== 'quick' && each !== 'long')
       ? missingRequirements()
       : []),
@@ -63,15 +55,21 @@ async function main(args: readonly string[]): Promise<number> {
   // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
-  const seen = startCollectingLogCodes()
-  const results = await runAll(files, flags)
+  const seenCodesFile = startCollectingLogCodes()
+  const results = await runAll(selection)
   printSummary(results)
-  const isFullSystemRun = tier === 'system' && named.length + flags.length === 0
-  const untriggeredCodes = isFullSystemRun ? untriggeredProblemCodes(seen()) : []
-  for (const code of untriggeredCodes)
-    console.log(`✖ no test has caused the problem ${code} on a real agent`)
-  printFilesNotRun(new Set(paths.flatMap(listTestFiles).filter((file) => !files.has(file))))
-  return untriggeredCodes.length > 0 || results.some(({ failure }) => failure) ? 1 : 0
+  // A flag such as --test-name-pattern may leave tests out.
+  const wholeFiles = nodeFlags.length === 0 ? results : []
+  if (process.env.UPDATE_DURATIONS) {
+    const passed = wholeFiles.filter(({ failure }) => !failure)
+    recordDurations(new Map(passed.map(({ file, seconds }) => [file, seconds])))
+  }
+  const hasWholeSystemTier = selectTests('test', 'system').every((file) =>
+    wholeFiles.some((result) => result.file === file),
+  )
+  const hasUncausedProblem = hasWholeSystemTier && !checkAllProblemsWereCaused([seenCodesFile])
+  for (const line of summary) console.log(line)
+  return hasUncausedProblem || results.some(({ failure }) => failure) ? 1 : 0
 }
 
 function missingRequirements(): string[] {
@@ -90,24 +88,22 @@ async function build(): Promise<void> {
   process.env.LAB_PROGRAM = join(projectRoot, 'dist/starling.js')
 }
 
-async function runAll(
-  files: ReadonlySet<string>,
-  flags: readonly string[],
-): Promise<TestFileResult[]> {
+async function runAll({ files, nodeFlags }: TestSelection): Promise<TestFileResult[]> {
   const results: TestFileResult[] = []
   const runOne = async (file: string): Promise<void> => {
-    const fromMs = performance.now()
-    const result = await runTestFile(file, fileTimeoutsMs[tierOf(file)], flags)
+    const result = await runTestFile(file, fileTimeoutsMs[tierOf(file)], nodeFlags)
     interruptSignal.throwIfAborted()
     results.push(result)
-    const progress = `[${results.length}/${files.size}]`
-    console.log(`${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
-    if (files.size === 1 && !result.failure) console.log(result.report)
+    const progress = `[${results.length}/${files.length}]`
+    console.log(
+      `${progress} ${file} ${result.failure ?? 'passed'} (${result.seconds.toFixed(1)} s)`,
+    )
+    if (files.length === 1 && !result.failure) console.log(result.report)
   }
   await runJobsInParallel(
-    sortSlowestTestsFirst(files).map((file) => ({
+    inStartOrder(files, readDurations()).map((file) => ({
       run: () => runOne(file),
-      isCpuIntensive: isCpuIntensiveTest(file),
+      concurrencyLimit: concurrencyLimitOf(file),
     })),
   )
   return results
@@ -118,24 +114,10 @@ function printSummary(results: readonly TestFileResult[]): void {
   const failed = results.filter(({ failure }) => failure)
   for (const { file, report } of failed) console.log(`\n${file}:\n${report}`)
   console.log(
-    `\n${passed} tests passed in ${secondsSince(0)} s; ${failed.length} of ${results.length} files failed`,
+    `\n${passed} tests passed in ${process.uptime().toFixed(1)} s; ${failed.length} of ${results.length} files failed`,
   )
   for (const { file, failure } of failed) console.log(`✖ ${file} ${failure}`)
   for (const { file, skipped } of results) {
     for (const test of skipped) console.log(`SKIPPED in ${file}: ${test}`)
   }
-}
-
-function printFilesNotRun(files: ReadonlySet<string>): void {
-  for (const [tier, left] of Map.groupBy(files, tierOf)) {
-    const command = tier === 'quick' ? 'npm test' : `npm run test:${tier}`
-    for (const [need, { length }] of Map.groupBy(left, systemTestGroupOf)) {
-      const count = length === 1 ? '1 file' : `${length} files`
-      console.log(`left to ${command}: ${count}${need === undefined ? '' : ` with ${need}`}`)
-    }
-  }
-}
-
-function secondsSince(fromMs: number): string {
-  return ((performance.now() - fromMs) / 1_000).toFixed(1)
 }

@@ -12,8 +12,7 @@ import {
   longTierTestGlobs,
   projectRoot,
   selectTests,
-  slowestTestGlobs,
-  sortSlowestTestsFirst,
+  solitaryTestGlobs,
   systemTestGlobsByGroup,
   tierOf,
 } from './tiers.ts'
@@ -36,17 +35,11 @@ describe('the tiers', () => {
     for (const glob of [
       ...systemTestGlobsByGroup.values(),
       longTierTestGlobs,
-      slowestTestGlobs,
+      solitaryTestGlobs,
       cpuIntensiveTestGlobs,
     ].flat()) {
       assert.notDeepEqual(listTestFiles(join(projectRoot, glob)), [], glob)
     }
-  })
-
-  it('start their long files first, and lose none', () => {
-    const all = listTestFiles(tests)
-    assert.match(sortSlowestTestsFirst(all)[0] ?? '', /underlays/)
-    assert.deepEqual(sortSlowestTestsFirst(all).sort(), all)
   })
 
   it('leave namespaces and browsers to the system tier', () => {
@@ -59,10 +52,12 @@ describe('the tiers', () => {
 
   it("have no two files whose labs would remove each other's namespaces", () => {
     const labs = listTestFiles(tests).flatMap((file) =>
-      [...read(file).matchAll(/with(?:Lab|Pair)\(\s*'([\w-]+)'/g)].map(([, name]) => ({
-        file,
-        prefix: `${name}-`,
-      })),
+      [...read(file).matchAll(/(?:withLab|withPair|testReleases)\(\s*'([\w-]+)'/g)].map(
+        ([, name]) => ({
+          file,
+          prefix: `${name}-`,
+        }),
+      ),
     )
     const clashing = labs.filter((lab) =>
       labs.some((other) => other.file !== lab.file && other.prefix.startsWith(lab.prefix)),
@@ -73,17 +68,6 @@ describe('the tiers', () => {
   it('let either command run a single file of the other', () => {
     assert.deepEqual(selectTests(join(tests, 'bench.test.ts'), 'quick'), ['test/bench.test.ts'])
     assert.deepEqual(selectTests(import.meta.filename, 'system'), ['test/tiers.test.ts'])
-  })
-
-  it("all run in CI, with README's commands", () => {
-    for (const command of ['npm run test:long', 'npm run test:system', 'npm run test:runtimes']) {
-      assert.match(read('README.md'), new RegExp(`^ {4}${command}( |$)`, 'm'))
-      assert.match(read('.ci/run'), new RegExp(`(^|&& )${command}( |$)`, 'm'))
-    }
-    assert.match(read('README.md'), /^ {4}npm ci && npm test /m)
-    assert.match(read('.ci/run'), /^npm run bare -- 'npm ci && npm test'$/m)
-    for (const workflow of ['nightly', 'release'])
-      assert.match(read(`.github/workflows/${workflow}.yml`), /run: npm run test:release$/m)
   })
 })
 
@@ -97,13 +81,22 @@ describe('a test file', () => {
     return runTestFile(file, limitMs)
   }
 
-  it('reports its skipped tests with their reasons', async () => {
-    const { failure, passed, skipped } = await run(
-      `test('one', () => {}); test('two', (t) => t.skip('no history'))`,
-    )
-    assert.deepEqual([failure, passed], [undefined, 1])
-    assert.match(skipped.join('\n'), /^two .* # no history$/)
-  })
+  for (const [ci, expected] of [
+    ['', undefined],
+    ['true', 'skipped a test, which CI=true forbids'],
+  ] as const) {
+    it(`with CI=${ci} ${expected ? 'fails' : 'passes'} if it skips a test, and reports why`, async (t) => {
+      t.mock.property(process, 'env', { ...process.env, CI: ci })
+      for (const skipping of [
+        `test('two', (t) => t.skip('no history'))`,
+        `test('two', { todo: 'no history' }, () => { throw new Error('broken') })`,
+      ]) {
+        const { failure, passed, skipped } = await run(`test('one', () => {}); ${skipping}`)
+        assert.deepEqual([failure, passed], [expected, 1])
+        assert.match(skipped[0] ?? '', /^two .* # no history$/)
+      }
+    })
+  }
 
   it('fails if a test does', async () => {
     const { failure, report } = await run(`test('one', () => { throw new Error('broken') })`)

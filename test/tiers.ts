@@ -2,6 +2,7 @@
 
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
+import { concurrencyMax } from './lanes.ts'
 
 export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 
@@ -72,24 +73,6 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
   ],
 ])
 
-/** The slowest files. They start first, in this order, so that a run does not end with one long file and idle cores. */
-export const slowestTestGlobs: readonly string[] = [
-  'test/**/underlays.test.ts',
-  // Start projects.test.ts early, because nomad.test.ts has to wait for it. Both run Nomad, and only one file may do
-  // so at a time.
-  'test/**/runtimes/projects.test.ts',
-  'test/**/kubernetes-*.test.ts',
-  'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',
-  'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
-  // Keep stock-kernel.test.ts away from the top of this list. Its emulated machine relies on Node's compile cache,
-  // which the earlier tests fill.
-  'test/**/stock-kernel.test.ts',
-  'test/**/e2e/{docker,encryption,released,leaks}.test.ts',
-  'test/**/{image,debian,git,deletion}.test.ts',
-  'test/simulations/{scenarios,seeds,sites,nat-detection,sabotage}.test.ts',
-  'test/features/kubernetes/api-server.test.ts',
-]
-
 /** Files that assert a rate or a delay, or start many agents at once. At most one other file runs alongside them. */
 export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
@@ -97,18 +80,19 @@ export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/simulations/chaos/programs.test.ts',
 ]
 
-export const isCpuIntensiveTest = (file: string): boolean =>
-  cpuIntensiveTestGlobs.some((glob) => matchesGlob(file, glob))
+/** Chaos judges recovery by the clock, and checks that the whole machine is left as it was. */
+export const solitaryTestGlobs: readonly string[] = ['test/simulations/chaos/e2e/*.test.ts']
 
-export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
-  const all = [...files]
-  // Keep the CPU-intensive tests next to each other. Only two files may run in parallel during such a test, so
-  // grouping the tests keeps the slow phase short.
-  const first = [...slowestTestGlobs, ...cpuIntensiveTestGlobs].flatMap((glob) =>
-    all.filter((file) => matchesGlob(file, glob)),
-  )
-  return [...new Set([...first, ...all])]
+/** Returns how many files may run at once while this one runs, itself included. */
+export function concurrencyLimitOf(file: string): number {
+  const isIn = (globs: readonly string[]): boolean => globs.some((glob) => matchesGlob(file, glob))
+  if (isIn(solitaryTestGlobs)) return 1
+  return isIn(cpuIntensiveTestGlobs) ? 2 : concurrencyMax
 }
+
+/** True for the files of the system and runtimes tiers. */
+export const needsRealHost = (file: string): boolean =>
+  ['system', 'runtimes'].includes(tierOf(file))
 
 export function tierOf(file: string): TestTier {
   if (file.includes('/runtimes/')) return 'runtimes'

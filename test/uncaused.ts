@@ -1,5 +1,9 @@
-/** Finds the problem codes that no system test has triggered on a real agent. */
+/**
+ * Finds the problem codes that no system test has triggered on a real agent. If the slices ran apart, run this file
+ * with the `LAB_SEEN_CODES` files of all runs as its arguments.
+ */
 
+import { readFileSync } from 'node:fs'
 import { isProblemDefinition } from '../src/messages/catalogue.ts'
 import { messages } from './product.ts'
 
@@ -26,9 +30,16 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['network-unwritten', "CNI's kept network"],
 ])
 
-export const untriggeredProblemCodes = (seen: ReadonlySet<string>): string[] =>
-  [...messages].flatMap(([code, definition]) =>
-    isProblemDefinition(definition) && !seen.has(code) && !codesTestedElsewhere.has(code)
-      ? code
-      : [],
+/** Prints each problem that none of the `LAB_SEEN_CODES` files has. Returns true if there is no such problem. */
+export function checkAllProblemsWereCaused(seenCodesFiles: readonly string[]): boolean {
+  const seen = new Set(seenCodesFiles.flatMap((file) => readFileSync(file, 'utf8').split('\n')))
+  const uncaused = [...messages].filter(
+    ([code, definition]) =>
+      isProblemDefinition(definition) && !seen.has(code) && !codesTestedElsewhere.has(code),
   )
+  for (const [code] of uncaused)
+    console.log(`✖ no test has caused the problem ${code} on a real agent`)
+  return uncaused.length === 0
+}
+
+if (import.meta.main) process.exitCode = checkAllProblemsWereCaused(process.argv.slice(2)) ? 0 : 1

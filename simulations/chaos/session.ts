@@ -147,8 +147,11 @@ export class ChaosSession {
   async #latestReleaseImage(): Promise<string | undefined> {
     this.#earlierImage ??= buildLatestReleaseImage(this.#daemon.docker, images.earlier)
     const made = await this.#earlierImage
-    if (!made) this.#screen.event('no', 'earlier version: its commit is not in this clone')
-    return made ? images.earlier : undefined
+    if (made) return images.earlier
+    const reason = 'earlier version: its commit is not in this clone'
+    if (process.env.CI === 'true') throw new Error(`no ${reason}: git fetch --unshallow`)
+    this.#screen.event('no', reason)
+    return undefined
   }
 
   async #buildImages(): Promise<void> {

@@ -1,17 +1,16 @@
 /** Collects the message codes that real agents report, across all processes of a test run. */
 
-import { appendFileSync, mkdtempSync, readFileSync } from 'node:fs'
+import { appendFileSync, mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const seenCodes = new Set<string>()
 
-/** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
-export function startCollectingLogCodes(): () => ReadonlySet<string> {
-  const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
-  appendFileSync(file, '')
-  process.env.LAB_SEEN_CODES = file
-  return () => new Set(readFileSync(file, 'utf8').split('\n'))
+/** Starts collecting codes from child processes, in the file `LAB_SEEN_CODES` or a temporary one. Returns its path. */
+export function startCollectingLogCodes(): string {
+  process.env.LAB_SEEN_CODES ??= join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
+  appendFileSync(process.env.LAB_SEEN_CODES, '')
+  return process.env.LAB_SEEN_CODES
 }
 
 export function recordSeenLogCode(code: string | undefined): void {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { test } from 'node:test'
+import { benchmarks } from '../../bench/benchmarks.ts'
 import { createProgram } from '../../src/cli/cli.ts'
 import { allMessageCodes } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
@@ -14,6 +15,9 @@ import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 const root = new URL('../../', import.meta.url).pathname
 const paths = ['README.md', ...globSync('docs/**/*.md', { cwd: root })]
 const pages = paths.map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
+const { scripts } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+  scripts: Readonly<Record<string, string>>
+}
 
 /** A sentence may name a command or a group of commands without arguments. */
 const names = new Set(
@@ -35,9 +39,6 @@ for (const { path, text } of pages) {
   })
 
   test(`the scripts in ${path} are in package.json`, () => {
-    const { scripts } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-      scripts: Readonly<Record<string, string>>
-    }
     assert.deepEqual(
       npmScriptsIn(text).filter((name) => !Object.hasOwn(scripts, name)),
       [],
@@ -56,6 +57,25 @@ test('the README links to every page', () => {
   const linked = new Set(['README.md', ...linksIn(pages[0]?.text ?? '')])
   assert.deepEqual(
     paths.filter((path) => !linked.has(path)),
+    [],
+  )
+})
+
+test('each script in package.json is on some page, unless npm runs it by itself', () => {
+  const known = new Set([
+    ...['test', 'dependencies', 'prepare', 'prepack'],
+    ...pages.flatMap(({ text }) => npmScriptsIn(text)),
+  ])
+  assert.deepEqual(
+    Object.keys(scripts).filter((name) => !known.has(name)),
+    [],
+  )
+})
+
+test('benchmarks.md names each benchmark', () => {
+  const page = readFileSync(join(root, 'docs/internals/benchmarks.md'), 'utf8')
+  assert.deepEqual(
+    Object.keys(benchmarks).filter((name) => !page.includes(`\`${name}\``)),
     [],
   )
 })

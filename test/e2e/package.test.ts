@@ -82,7 +82,7 @@ test('the tarball is installed elsewhere as one package beside netlink, and runs
   }
 })
 
-test('npm run tarball works, and changes nothing, even if it fails', async () => {
+test('npm run npm-package works, and changes nothing, even if it fails', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-package-'))
   // Packs a copy: the build would replace the repository's dist, which other tests run.
   const project = join(directory, 'project')
@@ -97,7 +97,7 @@ test('npm run tarball works, and changes nothing, even if it fails', async () =>
       ...(await manifests(project)),
     ]
     // Uses npm, which also runs the scripts before and after.
-    const pack = () => run('npm', ['run', 'tarball', '--', directory], { cwd: project })
+    const pack = () => run('npm', ['run', 'npm-package', '--', directory], { cwd: project })
     const before = await state()
     await pack()
     assert.deepEqual(await tarballsIn(directory), [tarballName])
@@ -122,7 +122,7 @@ test('npm pack in the repository names the right command, and creates no tarball
     const refused = await run('npm', ['pack', '--pack-destination', directory], { cwd: repository })
       .then(() => '')
       .catch((error: { stderr: string }) => error.stderr)
-    assert.match(refused, /^starling is not packed from its sources: npm run tarball, /m)
+    assert.match(refused, /^starling is not packed from its sources: npm run npm-package, /m)
     assert.deepEqual(await readdir(directory), [])
   } finally {
     await rm(directory, { recursive: true, force: true })

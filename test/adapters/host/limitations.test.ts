@@ -16,8 +16,8 @@ const ofCtr = '/proc/4711/ns/net'
 if (await rerunInNamespace(import.meta.url, '--mount')) describe('what an agent cannot do', suite)
 
 function suite(): void {
-  it('is nothing if it can see every process', { skip: !isFirst() }, () => {
-    assert.equal(blindness(), undefined)
+  it('is nothing for root, unless the machine is itself a container', () => {
+    assert.equal(blindness()?.code, isFirst() ? undefined : 'see-processes')
   })
 
   it('is noticing that unnamed containers are gone, if it cannot see processes', () => {

@@ -1,6 +1,6 @@
 /**
- * `npm run cyclonus -- FILE [--no-packets]` checks the NetworkPolicy compiler, and the resulting kernel rules, against
- * expected results.
+ * `node test/features/policy/cyclonus.ts FILE [--no-packets]` checks the NetworkPolicy compiler, and the resulting
+ * kernel rules, against expected results.
  */
 
 import { readFile } from 'node:fs/promises'
@@ -69,7 +69,9 @@ async function readSteps(path = ''): Promise<CyclonusStep[]> {
       .split('\n')
       .map((line) => JSON.parse(line))
   } catch (thrown) {
-    console.error(`cannot read the steps (${thrown}): npm run cyclonus -- FILE [--no-packets]`)
+    console.error(
+      `cannot read the steps (${thrown}): node test/features/policy/cyclonus.ts FILE [--no-packets]`,
+    )
     process.exit(2)
   }
 }

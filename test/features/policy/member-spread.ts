@@ -1,6 +1,6 @@
 /**
- * `npm run admission -- NODES` measures, in a simulation, how long it takes until every host's isolation rules allow
- * traffic from a new container. Each host starts one container a minute.
+ * Measures, in a simulation, how long it takes until every host's isolation rules allow traffic from a new container.
+ * Each host starts one container a minute. The argument is the number of hosts.
  */
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'

@@ -1,0 +1,7 @@
+/** Plays two minutes of chaos with faults of every kind. */
+
+import { test } from 'node:test'
+import { playChaos } from './play.ts'
+
+test('six hosts recover from each round of faults', () =>
+  playChaos('--scenario everything --hosts 6 --duration 120 --seed 26'))

@@ -1,0 +1,148 @@
+/** Tests that the fixed set and the slices together run every real-host test, and that CI runs them. */
+
+import assert from 'node:assert/strict'
+import { globSync, readFileSync } from 'node:fs'
+import { join, matchesGlob } from 'node:path'
+import { describe, it } from 'node:test'
+import { parse } from 'yaml'
+import { inStartOrder, readDurations } from './durations.ts'
+import { parseTestSelection, type TestSelection } from './selection.ts'
+import { divideTests, mainCaseGlobs, sliceNumbers, sliceOfCommit } from './slices.ts'
+import { listTestFiles, projectRoot } from './tiers.ts'
+
+const all = listTestFiles(join(projectRoot, 'test'))
+const read = (file: string): string => readFileSync(join(projectRoot, file), 'utf8')
+const e2e = (name: string): string => `test/e2e/${name}.test.ts`
+const solitary = 'test/simulations/chaos/e2e/new.test.ts'
+
+function select(args: string): TestSelection {
+  const selection = parseTestSelection(args.split(' '))
+  if (typeof selection === 'string') assert.fail(selection)
+  return selection
+}
+
+describe('the fixed set', () => {
+  it('has real-host tests for each of its main cases', () => {
+    const { files } = select('--fixed')
+    for (const [part, glob] of mainCaseGlobs)
+      assert.ok(
+        files.some((file) => matchesGlob(file, glob)),
+        part,
+      )
+  })
+
+  it('has a main case of each feature', () => {
+    const features = globSync('*/', { cwd: join(projectRoot, 'src/features') })
+    assert.ok(features.length > 0)
+    assert.deepEqual(
+      features.filter((feature) => !mainCaseGlobs.has(feature)),
+      [],
+    )
+  })
+})
+
+describe('the slices', () => {
+  it('hold, with the fixed set, each file of the system and runtimes tiers once', () => {
+    const parts = ['--fixed', ...sliceNumbers.map((number) => `--slice ${number}`)]
+    const tiers = [...select('--system').files, ...select('--runtimes').files].sort()
+    assert.deepEqual(parts.flatMap((part) => select(part).files).sort(), tiers)
+    assert.deepEqual(select('--fixed --slice all').files.toSorted(), tiers)
+  })
+
+  it('take in a new file that nobody has listed or timed', () => {
+    const added = [e2e('new'), 'test/runtimes/new.test.ts']
+    const { slices } = divideTests([...all, ...added], readDurations())
+    const sliced = [...slices.values()].flat()
+    assert.deepEqual(sliced.filter((file) => added.includes(file)).sort(), added)
+  })
+
+  it('are equal in time, with a file that runs alone counting for three', () => {
+    const durations = new Map([
+      [solitary, 100],
+      [e2e('a'), 300],
+      [e2e('b'), 200],
+      [e2e('c'), 60],
+      [e2e('d'), 40],
+    ])
+    assert.deepEqual(
+      [...divideTests([...durations.keys()], durations).slices.values()],
+      [[e2e('a')], [solitary], [e2e('b'), e2e('c'), e2e('d')]],
+    )
+  })
+
+  it('are each chosen by some commit', () => {
+    assert.deepEqual(['0000000f', '00000010', 'a0000010'].map(sliceOfCommit), [1, 2, 3])
+  })
+})
+
+describe('a run', () => {
+  it('says which parts it has, and how to run the others', () => {
+    assert.deepEqual(
+      select('--fixed --slice=2').summary.map((line) => line.replace(/\d+ files$/, 'N files')),
+      [
+        'in this run: the fixed set, N files',
+        'left to npm test -- --slice 1: N files',
+        'in this run: slice 2 of 3, N files',
+        'left to npm test -- --slice 3: N files',
+      ],
+    )
+  })
+
+  it('passes only unknown options on to Node', () => {
+    const { nodeFlags, isListOnly } = select('--slice 1 --test-name-pattern=a --list --test-only')
+    assert.deepEqual([nodeFlags, isListOnly], [['--test-name-pattern=a', '--test-only'], true])
+  })
+
+  for (const [args, message] of [
+    ['--slice 4', "there is no slice '4': choose 1, 2, 3 or all"],
+    ['--slice', '--slice needs a value: choose 1, 2, 3 or all'],
+    ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
+    ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],
+    ['test/nowhere', 'no tests in test/nowhere'],
+  ] as const) {
+    it(`refuses ${args}`, () => assert.equal(parseTestSelection(args.split(' ')), message))
+  }
+
+  it('starts slow and untimed files first, and those that run alone last', () => {
+    const durations = new Map([
+      [solitary, 500],
+      [e2e('short'), 30],
+      [e2e('cluster'), 20],
+      [e2e('slow'), 200],
+    ])
+    assert.deepEqual(inStartOrder([...durations.keys(), e2e('new')], durations), [
+      ...['slow', 'new', 'cluster', 'short'].map(e2e),
+      solitary,
+    ])
+  })
+})
+
+describe('CI', () => {
+  const everyRun = [
+    'npm run lint && npm run typecheck && npm run test:long',
+    "npm run test:bare -- 'npm ci && npm test'",
+  ]
+
+  it("runs the static checks, the long tier and README's command in the gate", () => {
+    assert.match(read('README.md'), /^ {4}npm ci && npm test /m)
+    for (const command of everyRun) assert.ok(read('.ci/run').includes(`\n${command}`), command)
+  })
+
+  it('runs every part on each push', () => {
+    const parts: { command: string }[] = parse(read('.github/workflows/checks.yml')).jobs.amd64
+      .strategy.matrix.include
+    assert.deepEqual(
+      parts.map(({ command }) => command.replace('npm run setup && ', '')),
+      [
+        ...everyRun,
+        'npm test -- --fixed',
+        ...sliceNumbers.map((number) => `npm test -- --slice ${number}`),
+      ],
+    )
+  })
+
+  it('runs the release tier each night, and before a release', () => {
+    for (const workflow of ['nightly', 'release'])
+      assert.match(read(`.github/workflows/${workflow}.yml`), /run: npm run test:release$/m)
+  })
+})
