@@ -9,9 +9,12 @@ import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 const withoutParser: Plugin = {
   name: 'without-parser',
   setup: ({ onResolve, resolve }) => {
-    onResolve({ filter: /^ip-num\// }, async ({ path, pluginData, ...from }) => {
-      if (pluginData === resolved) return undefined
+    // The package's imports of its own files count too. esbuild keeps the flag of whichever import it resolves first, so
+    // the result would otherwise vary between builds.
+    onResolve({ filter: /^(ip-num|\.\.?)\// }, async ({ path, pluginData, ...from }) => {
       const { importer, kind, resolveDir } = from
+      const isParser = path.startsWith('ip-num/') || importer.includes('/node_modules/ip-num/')
+      if (pluginData === resolved || !isParser) return undefined
       const found = await resolve(path, { importer, kind, resolveDir, pluginData: resolved })
       return { ...found, sideEffects: false }
     })
