@@ -2,7 +2,7 @@
 
 import type { Benchmark } from './benchmark.ts'
 
-/** Loaded on use, so that one benchmark does not increase another's memory. */
+/** Each benchmark is imported only when it runs, so that its modules do not add to the memory that others measure. */
 export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'fib-writer': async () => (await import('./fib-writer.ts')).fibWriter,
   announce: async () => (await import('./announce.ts')).announce,

@@ -23,7 +23,8 @@ type Subnets = ReadonlyMap<LabHost, string>
 
 /** Two hosts exchange echoes and never fail, and they must both be in the same half. */
 const hostsMin = 4
-const otherAddress = '10.0.1.250'
+/** An address on the lab's LAN that no host has, even in the largest cluster. */
+const otherAddress = '10.0.250.1'
 const echoIntervalMs = 20
 const patienceMs = 120_000
 

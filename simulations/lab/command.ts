@@ -50,10 +50,10 @@ export function registerCleanup(cleanup: () => Promise<void>): () => Promise<voi
 }
 
 /** Parses the value of `--hosts`. */
-export function parseHostCount(text: string, min: number): number {
+export function parseHostCount(text: string): number {
   const count = Number(text)
-  if (Number.isInteger(count) && count >= min && count <= hostsMax) return count
-  throw new Error(`--hosts ${text}: give a whole number from ${min} to ${hostsMax}`)
+  if (Number.isInteger(count) && count >= 1 && count <= hostsMax) return count
+  throw new Error(`--hosts ${text}: give a whole number from 1 to ${hostsMax}`)
 }
 
 function reportFailure(error: unknown): number {

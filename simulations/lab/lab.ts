@@ -26,7 +26,7 @@ async function main(): Promise<number | 'stay'> {
     options: { hosts: { type: 'string', default: '3' } },
   })
   const [verb, host] = positionals
-  if (verb === undefined) return startLab(parseHostCount(values.hosts, 1))
+  if (verb === undefined) return startLab(parseHostCount(values.hosts))
   if (verb === 'enter' && host) return openShell(host)
   throw new Error('usage: npm run lab -- [--hosts N] | enter HOST')
 }

@@ -31,7 +31,7 @@ import {
 const oldest = commitsOfPastReleases.at(-1)
 const repository = join(import.meta.dirname, '../..')
 
-/** What the oldest release's commands printed with --json. */
+/** The `--json` output of the oldest release's commands. */
 const answers = JSON.parse(
   readFileSync(join(repository, 'test/released/answers.json'), 'utf8'),
 ) as readonly { command: readonly string[]; exitCode: number; answer: unknown }[]

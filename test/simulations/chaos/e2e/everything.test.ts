@@ -1,4 +1,4 @@
-/** Plays two minutes of chaos with faults of every kind. */
+/** Plays two minutes of chaos, whose faults are drawn from all kinds. */
 
 import { test } from 'node:test'
 import { playChaos } from './play.ts'
