@@ -13,6 +13,7 @@ import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
+import { describeDropPolicy } from '../core/codes/host.ts'
 import { sourcePrefixesOfClusterTraffic } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../core/kernel/resources.ts'
@@ -46,7 +47,8 @@ export async function limitForwarding(
     expectsDocker: trigger === 'before-docker',
   })
   try {
-    await rules.reconcile(forwardPolicy)
+    for (const family of await rules.reconcile(forwardPolicy))
+      console.log(describeDropPolicy(family))
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
     const fix = `fix that, and run starling limit-forwarding ${trigger} as root`

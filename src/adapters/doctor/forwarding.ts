@@ -22,7 +22,7 @@ import {
 } from '../firewall/nft-chains.ts'
 import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
 import { familiesWhereAgentEnabledForwarding } from '../firewall/transit/transit.ts'
-import { evaluateChains, isOnForwardingPath } from '../firewall/verdict.ts'
+import { evaluateChains, isOnForwardingPath, sampleFlowOfStranger } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 
 export interface ForwardingChain {
@@ -88,9 +88,6 @@ export async function findFamiliesWithOpenForwarding(
 ): Promise<Family[]> {
   const unrestricted: Family[] = []
   for (const family of familiesWhereAgentEnabledForwarding()) {
-    const from = address(family, sampleAddresses[family])
-    const to = address(family, sampleAddresses[family] + 1n)
-    const packet = { family, from, to, iif: '', oif: '', isReply: false }
     // Skip this address family if its firewall rules cannot be read. Other `doctor` checks report that failure.
     const chains = await readForeignBaseChains(
       family,
@@ -98,7 +95,8 @@ export async function findFamiliesWithOpenForwarding(
       listRules,
       isOnForwardingPath,
     ).catch(() => undefined)
-    if (chains && evaluateChains(chains, packet).verdict === 'pass') unrestricted.push(family)
+    if (chains && evaluateChains(chains, sampleFlowOfStranger(family)).verdict === 'pass')
+      unrestricted.push(family)
   }
   return unrestricted
 }
@@ -108,9 +106,6 @@ const listRules: RulesetReader = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)
-
-/** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
-const sampleAddresses = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function makeSamplePacketsForPool(
   { family, first, last }: Prefix,

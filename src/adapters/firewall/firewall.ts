@@ -9,6 +9,7 @@ import type {
   FirewallSurveyRequest,
   ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
+import { dockerNetworksTable } from '../../core/kernel/tables/docker-networks.ts'
 import {
   isInterfaceNameUsableInRules,
   type NftTableDefinition,
@@ -22,7 +23,7 @@ import { HostFirewallRulesCache } from './host-rules.ts'
 import { findFirewallLeftovers, type LeftoverFirewallRules } from './leftovers.ts'
 import { ManagedNftTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
-import { AcceptRuleInstaller } from './opening.ts'
+import { AcceptRuleInstaller, type DockerNetworkSeparator } from './opening/opening.ts'
 import {
   type FirewallCommandRunner,
   ProgramError,
@@ -88,9 +89,28 @@ export function createFirewall({
     },
   })
   // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
-  const acceptRules = new AcceptRuleInstaller(name, ownTables, (...args) =>
-    write(...args).finally(() => rules.markDirty()),
-  )
+  const acceptRules = new AcceptRuleInstaller({
+    name,
+    ownTables,
+    write: (...args) => write(...args).finally(() => rules.markDirty()),
+  })
+  /** True until we know that the table is absent, because an earlier run may have left it behind. */
+  let mayHaveDockerTable = true
+  const separateDockerNetworks: DockerNetworkSeparator = async (separation) => {
+    const names = kernelTableNames(name, dockerNetworksTable)
+    if (separation) {
+      mayHaveDockerTable = true
+      return managedTables.reconcile(names, dockerNetworksTable.contents(separation))
+    }
+    managedTables.forget(names)
+    if (mayHaveDockerTable) await removeTable(name, dockerNetworksTable, write)
+    mayHaveDockerTable = false
+  }
+  const removeAcceptRules = async (): Promise<void> => {
+    await acceptRules.remove()
+    mayHaveDockerTable = true
+    await separateDockerNetworks(undefined)
+  }
   const forwardPolicy = new ForwardPolicyInstaller({
     name,
     write: dryWrite,
@@ -150,9 +170,9 @@ export function createFirewall({
   const reconcileForwardPolicy = async (
     desired: DesiredForwardPolicy,
   ): Promise<ResourceReconcileResult> => {
-    await forwardPolicy.reconcile(desired)
+    const dropPoliciesSet = await forwardPolicy.reconcile(desired)
     if (forwardPolicy.hasChain) await catchUp()
-    return {}
+    return { dropPoliciesSet }
   }
   const remove = async ({ resource, table }: FirewallReconcileRequest): Promise<Outcome> => {
     // List the agent's tables and rules in the kernel. Concurrent removals share the listing, so nft runs only once.
@@ -164,7 +184,7 @@ export function createFirewall({
       writtenResources.has(resource) ||
       (table ? leftovers.hasTable(table) : leftovers.mayHaveAcceptRules)
     if (table) managedTables.forget(kernelTableNames(name, table))
-    if (isThere) await (table ? removeTable(name, table, write) : acceptRules.remove())
+    if (isThere) await (table ? removeTable(name, table, write) : removeAcceptRules())
     writtenResources.delete(resource)
     await stopIfIdle()
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
@@ -179,7 +199,7 @@ export function createFirewall({
       return managedTables.reconcile(kernelTableNames(name, request.table), contents, request)
     }
     await catchUp()
-    return acceptRules.reconcile(validateBridgeName(request.desired))
+    return acceptRules.reconcile(validateBridgeName(request.desired), separateDockerNetworks)
   }
   return {
     async reconcile(request) {

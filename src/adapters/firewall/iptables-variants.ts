@@ -31,6 +31,10 @@ export function parseIptablesTable(saveOutput: string, name: string): IptablesTa
   return { chains: new Map(chains), rules: new Map(texts) }
 }
 
+/** True if `iptables-save` has left out a table, because nft has written rules into it. */
+export const isUnreadableForIptables = (saveOutput: string): boolean =>
+  /^# Table .* is incompatible/m.test(saveOutput)
+
 export interface IptablesVariantDumps {
   readonly found: readonly IptablesVariantDump[]
   /** An error message if the kernel has rules that no installed program can list. Undefined if all rules were read. */
@@ -62,7 +66,7 @@ export async function dumpIptablesVariants(
     read = runProgram,
     readLoadedTables = readLegacyIptablesTableNames,
   }: {
-    readonly table?: 'filter'
+    readonly table?: 'filter' | 'raw'
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly readLoadedTables?: (family: Family) => Promise<readonly string[]>
   } = {},

@@ -1,10 +1,12 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
+import type { Family } from '../../core/ip/address.ts'
+import { dockerNetworksTable } from '../../core/kernel/tables/docker-networks.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
-import { iptablesChainOfAgent } from './filter.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
-import { nameOfAcceptChain } from './nft-opening.ts'
-import { AcceptRuleInstaller } from './opening.ts'
+import { iptablesChainOfAgent } from './opening/iptables-opening.ts'
+import { nameOfAcceptChain } from './opening/nft-opening.ts'
+import { AcceptRuleInstaller } from './opening/opening.ts'
 import { ignoreMissingProgram, runProgramAllowingNonzeroExit } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
 import { starlingPassChainName } from './transit/pass-chain.ts'
@@ -32,9 +34,10 @@ export async function findFirewallLeftovers(
   // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that
   // it does, because an earlier run may have added it through iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
-  const mayHaveAcceptRules = isInNftables || (await isLegacyFilterLoaded())
   const hasTable = (table: NftTableDefinition): boolean =>
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
+  const mayHaveAcceptRules =
+    isInNftables || hasTable(dockerNetworksTable) || (await isLegacyFilterLoaded())
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
@@ -43,14 +46,18 @@ export async function findFirewallLeftovers(
   return { mayHaveAcceptRules, hasTable, filtersBridge, hasAny }
 }
 
-/** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
+/**
+ * Removes all of the agent's tables and rules. Returns the families in which it has set the policy of FORWARD back to
+ * ACCEPT. Rejects with a ProgramError on failure.
+ */
 export async function removeOwnFirewallRules(
   name: string,
   ownTables: readonly NftTableDefinition[],
-): Promise<void> {
+): Promise<Family[]> {
+  // The accept rules go first, because one of the tables limits them.
+  await new AcceptRuleInstaller({ name, ownTables }).remove()
   for (const table of ownTables) await removeTable(name, table)
-  await new AcceptRuleInstaller(name, ownTables).remove()
-  await removeForwardPolicyRules(name)
+  return removeForwardPolicyRules(name)
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Parses the output of `nft --json`, and extracts the chains that may drop packets. */
 
-import type { Family } from '../../core/ip/address.ts'
+import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 import { isBuiltInIptablesChain } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
@@ -12,6 +12,7 @@ import {
   type FirewallFlow,
   type FirewallRule,
   isOnForwardingPath,
+  matchesAddressRange,
   matchesKernelAddressType,
   matchesRuleAddress,
   type NetfilterHook,
@@ -68,6 +69,8 @@ export interface NftBaseChain extends BaseChain {
 export interface NftTable {
   readonly chains: ReadonlyMap<string, readonly NftRule[]>
   readonly baseChains: readonly NftBaseChain[]
+  /** True if the table has the `owner` flag, so that only the program that created it may change it. */
+  readonly isLocked: boolean
 }
 
 export function parseNftTable(
@@ -84,19 +87,17 @@ export function parseNftTable(
   const tableChains = new Map<string, FirewallChain>(
     [...rules].map(([name, of]) => [name, { name, rules: of }]),
   )
-  // We cannot add accept rules to a table with the `owner` flag, because only the program that created it may change
-  // it.
-  const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
+  const isLocked = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const baseChains = objects.flatMap(({ chain }): NftBaseChain[] => {
     const base = chain && parseBaseChainInfo(chain, iptablesTables)
     if (!base || !isWanted(base)) return []
     const name = `${base.name} (nft, table ${base.family} ${base.table})`
     const policy = chain.policy === 'drop' ? 'drop' : 'accept'
-    const isOpenable = base.hook === 'forward' && !isOwned
+    const isOpenable = base.hook === 'forward' && !isLocked
     const own = rules.get(base.name) ?? []
     return [{ base, name, hook: base.hook, isOpenable, policy, rules: own, tableChains }]
   })
-  return { chains: rules, baseChains }
+  return { chains: rules, baseChains, isLocked }
 }
 
 /** Evaluates a packet against a single base chain. A chain of the other address family lets it pass. */
@@ -287,6 +288,9 @@ function matchesInterfaceName(name: string | undefined, value: unknown): boolean
 }
 
 function matchesAddress(value: unknown, address: FirewallFlow['from']): boolean | undefined {
+  // nft lists adjacent prefixes of a set as one range.
+  const [first, last] = ((value as { range?: string[] } | null)?.range ?? []).map(parseAddress)
+  if (first && last) return matchesAddressRange({ first: first.value, last: last.value }, address)
   const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
   return matchesRuleAddress(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }

@@ -5,14 +5,8 @@
  * `drop` only if all cases agree, and `unknown` otherwise.
  */
 
-import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
-import {
-  contains,
-  overlaps,
-  type Prefix,
-  parseInterfaceAddress,
-  singleAddressPrefix,
-} from '../../core/ip/prefix.ts'
+import { type Address, address, type Family, parseAddress } from '../../core/ip/address.ts'
+import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 
 /**
@@ -221,9 +215,28 @@ export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boo
   const single = parseAddress(text)
   const rulePrefix = single ? singleAddressPrefix(single) : parseInterfaceAddress(text)?.prefix
   if (!rulePrefix) return undefined
-  const flowPrefix = 'length' in end ? end : singleAddressPrefix(end)
-  if (contains(rulePrefix, flowPrefix)) return true
-  return overlaps(rulePrefix, flowPrefix) ? undefined : false
+  return rulePrefix.family === end.family && matchesAddressRange(rulePrefix, end)
+}
+
+/** Whether the addresses of `end` lie in a range of their family. Undefined if only some of them do. */
+export function matchesAddressRange(
+  range: Pick<Prefix, 'first' | 'last'>,
+  end: FirewallFlow['from'],
+): boolean | undefined {
+  const { first, last } = 'length' in end ? end : singleAddressPrefix(end)
+  if (range.first <= first && last <= range.last) return true
+  return range.first <= last && first <= range.last ? undefined : false
+}
+
+/**
+ * Returns a connection between two machines that no rule is likely to name: their addresses are reserved for
+ * documentation, and the port is that of the discard service.
+ */
+export function sampleFlowOfStranger(family: Family): FirewallFlow {
+  const first = family === 4 ? 0xc000_0201n : (0x2001_0db8n << 96n) + 1n
+  const from = address(family, first)
+  const to = address(family, first + 1n)
+  return { family, from, to, iif: '', oif: '', port: 9, isReply: false }
 }
 
 export function threeValuedAnd(conditions: readonly (boolean | undefined)[]): boolean | undefined {

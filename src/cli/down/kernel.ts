@@ -64,16 +64,19 @@ export async function removeKernelState(
     await steps.perform('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
       runIp('link', 'set', 'dev', bridge, 'type', 'bridge', ...disableBridgeNetfilterArgs),
     )
-  await steps.perform('firewall', ['remove', "starling's rules"], () =>
-    removeOwnFirewallRules(name, ownTables).catch((thrown) => {
+  let reopened: readonly number[] = []
+  await steps.perform('firewall', ['remove', "starling's rules"], async () => {
+    reopened = await removeOwnFirewallRules(name, ownTables).catch((thrown) => {
       const parts = [
         'cannot remove the firewall rules',
         errorMessageOf(thrown),
         adviceIfNftCrashed(errorMessageOf(thrown)),
       ]
       throw new CommandError('not-removed', parts.filter(Boolean).join(': '))
-    }),
-  )
+    })
+  })
+  for (const family of reopened)
+    steps.print('firewall', `set the policy of IPv${family} FORWARD back to ACCEPT`)
 }
 
 const listLinks = async (): Promise<readonly { ifname: string; master?: string }[]> =>

@@ -150,6 +150,12 @@ export const hostEventDefinitions = {
             'find what sets it: grep -r forward /etc/sysctl.conf /etc/sysctl.d /etc/ufw',
           ),
   }),
+  'forward-policy-set': defineLogEvent<{ family: 4 | 6 }>({
+    meaning:
+      'starling switched forwarding on before Docker did, so it has [set the policy](../guides/firewall.md#hosts-with-docker) that Docker would have set.',
+    examples: [{ family: 4 }],
+    describe: ({ family }) => infoMessage(describeDropPolicy(family)),
+  }),
   'firewall-failed': defineProblem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
       '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
@@ -236,6 +242,9 @@ export const hostEventDefinitions = {
     check: '`df /var/lib/starling`',
   }),
 }
+
+export const describeDropPolicy = (family: 4 | 6): string =>
+  `set the policy of IPv${family} FORWARD to DROP in Docker's place, so that this host does not route for other machines`
 
 /**
  * A description of each group of firewall rules, for use in messages. Groups that are not listed get a generic

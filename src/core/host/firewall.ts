@@ -3,7 +3,6 @@
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import type { DesiredResources } from '../kernel/resources.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
@@ -11,7 +10,6 @@ import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { isStarlingBridgeName } from '../text/device-names.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
@@ -73,24 +71,6 @@ export function createMasqueradeResource(
       compute,
     )
   })
-}
-
-export function createAcceptRulesResource(
-  context: AgentContext,
-  router: Router,
-): KernelResource<DesiredResources['opening']> {
-  const { firewall, bridge, pools } = context.config
-  const relay = relayInterfaceNameOf(context)
-  const opening = {
-    bridge,
-    ...(relay && { relay }),
-    ...(!isStarlingBridgeName(bridge) && { pools: pools.map(({ prefix }) => prefix) }),
-    families: pools.map(({ prefix }) => prefix.family),
-  }
-  const isOn = firewall?.opensForwarding && bridge !== ''
-  return firewallResource(context, 'opening', () =>
-    isOn && router.mode !== 'purged' ? opening : undefined,
-  )
 }
 
 /**

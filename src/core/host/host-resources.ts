@@ -14,7 +14,6 @@ import { isDeepEqual } from '../step/equal.ts'
 import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
-  createAcceptRulesResource,
   createMasqueradeResource,
   createTunnelGuardResource,
   nftTableResource,
@@ -22,6 +21,7 @@ import {
 import { FirewallSurvey } from './firewall-survey.ts'
 import { IpForwardingResource } from './forwarding.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
+import { createAcceptRulesResource } from './opening.ts'
 import { checkPathCanBeProbed } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import type { Router, RouterDeps } from './router.ts'
@@ -89,7 +89,7 @@ export class HostKernelResources {
       transit: createForwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: createMasqueradeResource(context, shared),
-      opening: createAcceptRulesResource(context, router),
+      opening: createAcceptRulesResource(context, shared),
       guard: createTunnelGuardResource(context, shared),
       tunnel: createTunnelResource(context, shared),
       killSwitch: createKillSwitchResource(context, shared),

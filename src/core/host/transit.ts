@@ -3,6 +3,7 @@
  * this policy the host would also forward traffic that has nothing to do with containers.
  */
 
+import { isLinkLocal } from '../ip/address.ts'
 import { outermostPrefixes, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
@@ -45,15 +46,21 @@ export function createForwardPolicyResource(
       )
     })
   }
-  return firewallResource<DesiredForwardPolicy>(context, 'transit', () => {
+  const resource = firewallResource<DesiredForwardPolicy>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }
     const announced = extraPrefixes()
     const cluster = announced.length > 0 ? clusterSourcePrefixes() : []
     const traffic = { bridge, relay, opens, subnets: subnets(), announced, cluster }
-    return { pools, switchedOn, traffic }
+    return { pools, switchedOn, traffic, links: router.host.namesOfAddressedLinks() }
   })
+  return {
+    ...resource,
+    handleOutcome(_, { dropPoliciesSet = [] }) {
+      for (const family of dropPoliciesSet) context.note({ code: 'forward-policy-set', family })
+    },
+  }
 }
 
 /** Returns all source prefixes of cluster traffic: the routed prefixes, plus the other hosts' own addresses. */
@@ -63,5 +70,8 @@ export const sourcePrefixesOfClusterTraffic = (
 ): Prefix[] =>
   outermostPrefixes([
     ...routed,
-    ...others.flatMap(({ nextHops }) => nextHops.map(singleAddressPrefix)),
+    ...others
+      .flatMap(({ nextHops, paths }) => [...nextHops, ...(paths?.alternates ?? [])])
+      .filter((address) => address.family === 4 || !isLinkLocal(address))
+      .map(singleAddressPrefix),
   ])

@@ -89,3 +89,13 @@ export function outermostPrefixes(prefixes: readonly Prefix[]): Prefix[] {
   }
   return kept
 }
+
+/** Returns the fewest prefixes that cover all addresses of `outer` except those in `holes`. */
+export function excludePrefixes(outer: Prefix, holes: readonly Prefix[]): Prefix[] {
+  const inside = holes.filter((hole) => overlaps(hole, outer))
+  if (inside.length === 0) return [outer]
+  if (inside.some((hole) => contains(hole, outer))) return []
+  return [outer.first, outer.last].flatMap((value) =>
+    excludePrefixes(prefix(outer.family, value, outer.length + 1), inside),
+  )
+}

@@ -150,6 +150,12 @@ export class HostInterfaces {
     return this.#cachedRoutableAddresses
   }
 
+  /** Returns the sorted names of the interfaces that have a routable address, without the loopback interface. */
+  namesOfAddressedLinks(): string[] {
+    const names = this.routableAddresses().map(({ ifindex }) => this.nameOf(ifindex))
+    return [...new Set(names)].filter((name) => name !== 'lo').sort()
+  }
+
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
 
   /** Removes the link from the name index, unless another link has already taken its name. */
@@ -299,6 +305,16 @@ export class LocalNetworks {
       .addresses()
       .filter(({ address }) => !isLinkLocal(address))
       .map(({ address, length }) => networkOf(address, length))
+  }
+
+  /** The networks of all interfaces other than the container bridge. */
+  get networksBesideBridge(): Prefix[] {
+    const bridge = this.#bridge()?.ifindex
+    return this.#host
+      .routableAddresses()
+      .flatMap(({ ifindex, address, length }) =>
+        ifindex === bridge ? [] : networkOf(address, length),
+      )
   }
 
   /** True if `candidate` overlaps a network of this host's interfaces other than the container bridge. */

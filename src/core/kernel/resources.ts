@@ -57,6 +57,8 @@ export interface ResourceReconcileResult {
   readonly restored?: readonly string[]
   /** Set if the request removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
+  /** The address families in which the request has set the policy of FORWARD to DROP. */
+  readonly dropPoliciesSet?: readonly (4 | 6)[]
   readonly findings?: FirewallSurveyFindings
   /** True if the WireGuard device is provided by wireguard-go rather than by the kernel. */
   readonly isUserspace?: boolean
@@ -109,6 +111,8 @@ export interface DesiredForwardPolicy {
   readonly switchedOn: readonly (4 | 6)[]
   /** The cluster traffic that this host forwards, or undefined if there is none. */
   readonly traffic: ForwardedClusterTraffic | undefined
+  /** The names of the host's interfaces that have an address. A new one may be a bridge with guests. */
+  readonly links?: readonly string[]
 }
 
 /** The packets that this host forwards for the cluster. */
@@ -212,9 +216,15 @@ export interface RulesToAcceptForwardedTraffic {
   readonly relay?: string
   readonly bridge: string
   /**
-   * Limits the accept rules to traffic of these address pools, on hosts that run Docker. Set only for a bridge that
-   * the operator created, which may also carry other traffic.
+   * Limits the accept rules to traffic of these address pools. Set only for a bridge that the operator created, which
+   * may also carry other traffic.
    */
   readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]
+  /** The subnets in which this host's containers have addresses. */
+  readonly subnets: readonly Prefix[]
+  /** The sources that may reach the containers even if the operator's firewall denies routing. */
+  readonly cluster: readonly Prefix[]
+  /** The names of the host's interfaces that have an address or lead to other hosts. */
+  readonly links: readonly string[]
 }

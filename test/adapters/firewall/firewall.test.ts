@@ -72,7 +72,13 @@ const masquerade = (
 
 const opening = (...families: readonly (4 | 6)[]): HostFirewall => ({
   ...nothing,
-  opening: { bridge: 'starling0', families },
+  opening: {
+    bridge: 'starling0',
+    families,
+    subnets: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(parsePrefixOrThrow),
+    cluster: ['10.0.1.71/32', ...pools].map(parsePrefixOrThrow),
+    links: ['eth0', 'starling0'],
+  },
 })
 
 function sh(command: string): string {
@@ -376,7 +382,12 @@ function rule(): void {
     assert.equal(forward('ip6tables-nft'), `-P FORWARD DROP\n-A FORWARD ${jump}\n`)
     assert.equal(
       sh('iptables-nft -S STARLING'),
-      '-N STARLING\n-A STARLING -i starling0 -j ACCEPT\n-A STARLING -o starling0 -j ACCEPT\n',
+      `-N STARLING
+-A STARLING -i starling0 -j ACCEPT
+-A STARLING -o starling0 -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT
+-A STARLING -s 10.0.1.71/32 -o starling0 -j ACCEPT
+-A STARLING -s 172.16.0.0/12 -o starling0 -j ACCEPT
+`,
     )
     const written = sh('nft -a list ruleset')
     assert.deepEqual(await configure(opening(4, 6)), fine)
@@ -485,7 +496,9 @@ function rule(): void {
       await configure(opening(4))
       const opened = rules()
       sh(`cd ${directory}; ${restore}`)
-      assert.deepEqual(await configure(opening(4)), fine, restore)
+      // nft brings our conntrack match back in a form that iptables cannot read, so the chain is written again.
+      const restored = restore.startsWith('nft') ? ['opening'] : []
+      assert.deepEqual(await configure(opening(4)), { restored, failed: [] }, restore)
       assert.deepEqual(rules(), opened, restore)
       assert.equal(sh('iptables-nft -S | grep -c -- "-j STARLING"'), '1\n')
       sh(`cd ${directory}; ${restore}`)

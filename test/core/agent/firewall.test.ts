@@ -277,11 +277,17 @@ describe('masquerading', () => {
 })
 
 describe('opening the firewall', () => {
-  it('covers the bridge and the families of the pools', () => {
+  it('covers the bridge and the families of the pools, for the pool and the other hosts', () => {
     const { first } = pair({ firewall: opening })
     assert.deepEqual(wantedBy(first), {
       masquerade: undefined,
-      opening: { bridge: 'starling0', families: [4] },
+      opening: {
+        bridge: 'starling0',
+        families: [4],
+        subnets: [parsePrefixOrThrow('172.16.0.0/22')],
+        cluster: ['10.0.1.1/32', '172.16.0.0/12'].map(parsePrefixOrThrow),
+        links: ['eth0', 'starling0'],
+      },
     })
   })
 

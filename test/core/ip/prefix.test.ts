@@ -8,6 +8,7 @@ import {
   comparePrefixes,
   contains,
   containsAddress,
+  excludePrefixes,
   overlaps,
   parseInterfaceAddress,
   parsePrefix,
@@ -121,3 +122,20 @@ describe('a prefix', () => {
 
 const first = (p: { family: 4 | 6; first: bigint }) => address(p.family, p.first)
 const last = (p: { family: 4 | 6; last: bigint }) => address(p.family, p.last)
+
+describe('a prefix without some of its parts', () => {
+  it('has each of its other addresses once', () => {
+    const holes = fc.array(anyOverlappingPrefix, { maxLength: 4 })
+    fc.assert(
+      fc.property(anyOverlappingPrefix, holes, (outer, inside) => {
+        const rest = excludePrefixes(outer, inside)
+        for (const { family, first, last } of [outer, ...inside, ...rest]) {
+          for (const sample of [address(family, first), address(family, last)]) {
+            const isIn = (each: typeof outer) => containsAddress(each, sample)
+            assert.equal(rest.filter(isIn).length, isIn(outer) && !inside.some(isIn) ? 1 : 0)
+          }
+        }
+      }),
+    )
+  })
+})

@@ -1,9 +1,11 @@
 /** Reads and writes the `filter` table through the variant of iptables that Docker uses. */
 
 import type { Family } from '../../../core/ip/address.ts'
+import { hasDockerChains } from '../docker/bridges.ts'
 import {
   dumpIptablesVariants,
   type IptablesTable,
+  isUnreadableForIptables,
   parseIptablesTable,
 } from '../iptables-variants.ts'
 import {
@@ -12,12 +14,12 @@ import {
   ProgramError,
   runProgram,
 } from '../program.ts'
-import { hasDockerChains } from './pass-chain.ts'
 
 export interface FilterTable extends IptablesTable {
   readonly family: Family
   /** The variant of iptables that has this table. */
   readonly program: string
+  readonly saveOutput: string
 }
 
 export async function applyFilterTableChanges(
@@ -53,6 +55,7 @@ async function findDockersFilter(): Promise<FilterTable | undefined> {
     .map(({ family, program, saveOutput }) => ({
       family,
       program,
+      saveOutput,
       ...parseIptablesTable(saveOutput, 'filter'),
     }))
     .find(hasDockerChains)
@@ -61,7 +64,7 @@ async function findDockersFilter(): Promise<FilterTable | undefined> {
 async function readFilter(family: Family, program: string): Promise<FilterTable> {
   const saved = await runProgram([`${program}-save`, '-t', 'filter'])
   // Fail if iptables cannot read the table. If we treated it as empty, every run would add another copy of our rules.
-  if (/^# Table .* is incompatible/m.test(saved))
+  if (isUnreadableForIptables(saved))
     throw new ProgramError(`${program} cannot read the table filter, which has rules made by nft`)
-  return { family, program, ...parseIptablesTable(saved, 'filter') }
+  return { family, program, saveOutput: saved, ...parseIptablesTable(saved, 'filter') }
 }

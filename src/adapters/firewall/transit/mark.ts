@@ -22,12 +22,13 @@ export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
 /**
  * A sysctl that the kernel does not use. starling stores a marker in it, to remember how it has changed IP forwarding.
  *
- * The marker has the form `83XY`. X (for IPv4) and Y (for IPv6) are indexes into `forwardingChanges`.
+ * The marker has the form `83XY`. X (for IPv4) and Y (for IPv6) are indexes into `forwardingChanges`. It begins with 84
+ * once a program with guests is known to have started before Docker.
  */
 const markerSysctlPath = '/proc/sys/net/ipv4/conf/lo/tag'
 
 export function readSavedForwardingChange(family: Family): ForwardingChangeByAgent {
-  const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(markerSysctlPath))
+  const digits = /^8[34](\d)(\d)$/.exec(readFileOrEmpty(markerSysctlPath))
   return forwardingChanges[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
@@ -39,8 +40,17 @@ export function recordForwardingChange(family: Family, change: ForwardingChangeB
   const digitOf = (each: Family) =>
     forwardingChanges.indexOf(each === family ? change : readSavedForwardingChange(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
+  writeMarker(digits === '00' ? '0' : `${didGuestsComeFirst() ? 84 : 83}${digits}`)
+}
+
+export const didGuestsComeFirst = (): boolean => /^84\d\d$/.test(readFileOrEmpty(markerSysctlPath))
+
+export const recordThatGuestsCameFirst = (): void =>
+  writeMarker(readFileOrEmpty(markerSysctlPath).replace(/^83/, '84'))
+
+function writeMarker(marker: string): void {
   try {
-    writeFileSync(markerSysctlPath, digits === '00' ? '0' : `83${digits}`)
+    writeFileSync(markerSysctlPath, marker)
   } catch {
     // Ignore the error. In a container, /proc/sys is read-only, so the agent cannot have enabled forwarding and has no
     // change to record.

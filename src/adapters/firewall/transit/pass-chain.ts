@@ -16,12 +16,6 @@ export const isStarlingPassChain = (chain: string): boolean => /^STARLING(-\d+)?
 export const hasStarlingPassChain = (filter: IptablesTable): boolean =>
   filter.chains.keys().some(isStarlingPassChain)
 
-export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
-
-/** Finds Docker's bridges from its rules of the form `-o BRIDGE -j DOCKER`. */
-export const dockerBridgesIn = ({ rules }: IptablesTable): string[] =>
-  [...rules.values()].flat().flatMap((rule) => /^-o (\S+) -j DOCKER$/.exec(rule)?.[1] ?? [])
-
 interface PassChainContext {
   readonly chain: string
   readonly family: Family
@@ -49,8 +43,7 @@ export function rulesAcceptingClusterTraffic(
 ): PassChainRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = context
-  const inFamily = (prefixes: readonly Prefix[]) =>
-    prefixes.filter((one) => one.family === family && !embedsIpv4(one))
+  const inFamily = (prefixes: readonly Prefix[]) => prefixesForIptables(prefixes, family)
   const pools = inFamily(context.pools)
   const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
   const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
@@ -128,15 +121,17 @@ export function commandsToUpdatePassChain(
 }
 
 /**
- * True for IPv4-mapped and IPv4-compatible IPv6 prefixes. They get no rule: no real packet has such an address, and
- * iptables prints it in a different notation, which would look like a changed rule.
+ * Returns the prefixes of one family, without IPv4-mapped and IPv4-compatible ones. No real packet has such an address,
+ * and iptables prints it in a different notation, which would look like a changed rule.
  */
-const embedsIpv4 = ({ family, first }: Prefix): boolean =>
-  family === 6 && first > 0n && first < 1n << 48n
+export const prefixesForIptables = (prefixes: readonly Prefix[], wanted: Family): Prefix[] =>
+  prefixes.filter(
+    ({ family, first }) => family === wanted && !(family === 6 && first > 0n && first < 1n << 48n),
+  )
 
 const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
   prefixes.map((prefix) => `${formatAddressMatch(option, prefix)}-j ${target}`)
 
 /** Formats an address match. A /0 prefix is omitted, as it is in the output of `iptables-save`. */
-const formatAddressMatch = (option: string, { length, text }: Prefix): string =>
+export const formatAddressMatch = (option: string, { length, text }: Prefix): string =>
   length === 0 ? '' : `${option} ${text} `

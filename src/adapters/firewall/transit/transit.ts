@@ -8,8 +8,12 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { DesiredForwardPolicy } from '../../../core/kernel/resources.ts'
+import { dockerBridgesInIptables, hasDockerChains } from '../docker/bridges.ts'
+import { doesUfwDenyRouting } from '../frontends/ufw.ts'
+import { hasOperatorsFirewall } from '../opening/strangers.ts'
 import { type FirewallCommandRunner, runProgram } from '../program.ts'
 import { applyFilterTableChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
+import { cameBeforeDocker, findGuestBridges } from './guest-bridges.ts'
 import {
   isBridgeNetfilterLoaded,
   isConfiguredAsRouter,
@@ -19,17 +23,17 @@ import {
   wouldDockerSetDropPolicy,
 } from './host-settings.ts'
 import {
+  didGuestsComeFirst,
   hasAgentEnabledIpv6Forwarding,
   isForwardingOff,
   readSavedForwardingChange,
   recordForwardingChange,
+  recordThatGuestsCameFirst,
   switchForwardingOff,
 } from './mark.ts'
 import {
   commandsToUpdatePassChain,
-  dockerBridgesIn,
   emptyPassChainRules,
-  hasDockerChains,
   hasStarlingPassChain,
   isStarlingPassChain,
   rulesAcceptingBridgeTraffic,
@@ -69,31 +73,31 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError on
-   * failure.
+   * Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Returns the families in which it
+   * has set the policy to DROP. Rejects with a ProgramError on failure.
    */
-  async reconcile(forwardPolicy: DesiredForwardPolicy): Promise<void> {
+  async reconcile(forwardPolicy: DesiredForwardPolicy): Promise<Family[]> {
     const undecidedFamilies = families.filter((family) => isPolicyUndecided(family, forwardPolicy))
     for (const family of undecidedFamilies) this.#recordChange(family, 'switched-on')
     const isLimited = didAgentSetAnyDropPolicy()
-    if (!isLimited && !this.#options.expectsDocker && !isDockerPossiblyRunning()) return
+    if (!isLimited && !this.#options.expectsDocker && !isDockerPossiblyRunning()) return []
     const isNeeded =
       isLimited ||
       this.hasChain ||
       mustAcceptAnnounced(forwardPolicy) ||
       undecidedFamilies.some((family) => !this.#isReadOnly(family))
     if (isNeeded) return this.#update(forwardPolicy, undecidedFamilies)
-    if (this.#hasChain !== 'unknown') return
+    if (this.#hasChain !== 'unknown') return []
     this.#hasChain = false
     // This host needs no forwarding rules from us, so the update only removes those that an earlier run left behind.
     // Ignore errors, because a host without a working iptables has nothing to remove.
-    await this.#update(forwardPolicy, undecidedFamilies).catch(() => undefined)
+    return this.#update(forwardPolicy, undecidedFamilies).catch(() => [])
   }
 
   async #update(
     forwardPolicy: DesiredForwardPolicy,
     undecidedFamilies: readonly Family[],
-  ): Promise<void> {
+  ): Promise<Family[]> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = forwardPolicy
     const chain = starlingPassChainName(name)
@@ -101,44 +105,66 @@ export class ForwardPolicyInstaller {
       readSavedForwardingChange(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
-    const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
-      (link) => link !== traffic?.bridge,
-    )
+    const dockerBridges = dockerBridgesIn(filters).filter((link) => link !== traffic?.bridge)
+    let guestBridges: string[] | undefined
+    const dropPoliciesSet: Family[] = []
     let hasChain = false
     for (const filter of filters) {
       const { family } = filter
       const isDue = hasDocker && undecidedFamilies.includes(family) && !this.#isReadOnly(family)
-      const isLimited =
-        readSavedForwardingChange(family) === 'limited' || (isDue && shouldSetDropPolicy(filter))
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
       const wasReset =
-        isLimited && !isDue && hasAcceptPolicy(filter) && !hasStarlingPassChain(filter)
+        readSavedForwardingChange(family) === 'limited' &&
+        hasAcceptPolicy(filter) &&
+        !hasStarlingPassChain(filter)
       // After a firewall reload, wait for Docker to restore its rules before setting the FORWARD policy back to DROP.
       // Without Docker's rules, DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
-      const passes = traffic && (isLimited || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
+      const isLimited =
+        isDue || wasReset
+          ? shouldSetDropPolicy(filter)
+          : readSavedForwardingChange(family) === 'limited'
+      // Once ufw denies routing, the policy is the operator's, and we make no exceptions from it.
+      const isOurPolicy = isLimited && !doesUfwDenyRouting(filter)
+      const passes = traffic && (isOurPolicy || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
       const own = passes
         ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
         : emptyPassChainRules
+      if (isOurPolicy)
+        guestBridges ??= await this.#findGuestBridges(filters, dockerBridges, traffic?.bridge ?? '')
       const pass = [
-        ...(isLimited ? rulesForUnrelatedTraffic(filter, dockerBridges) : []),
+        ...(isOurPolicy ? rulesForUnrelatedTraffic(filter, dockerBridges, guestBridges ?? []) : []),
         ...own.pass,
       ]
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
           : commandsToUpdatePassChain(filter, chain, { ...own, pass })
-      const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
+      const drops = isLimited && hasAcceptPolicy(filter) && (isDue || (wasReset && pass.length > 0))
       await applyFilterTableChanges(
         filter,
         drops ? [...changes, '-P FORWARD DROP'] : changes,
         write,
       )
-      if (isDue) this.#recordChange(family, isLimited ? 'limited' : 'left-alone')
+      if (drops) dropPoliciesSet.push(family)
+      if (isDue || wasReset) this.#recordChange(family, isLimited ? 'limited' : 'left-alone')
       hasChain ||= pass.length > 0
     }
     this.#hasChain = hasChain
+    return dropPoliciesSet
+  }
+
+  /** Finds the bridges with guests, and records if one of them is older than Docker's. */
+  async #findGuestBridges(
+    [ipv4]: readonly FilterTable[],
+    dockerBridges: readonly string[],
+    ownBridge: string,
+  ): Promise<string[]> {
+    const found = await findGuestBridges([...dockerBridges, ownBridge], ipv4?.program ?? 'iptables')
+    if (!this.#options.write && found.some((link) => cameBeforeDocker(link, dockerBridges)))
+      recordThatGuestsCameFirst()
+    return found
   }
 
   #recordChange(...args: Parameters<typeof recordForwardingChange>): void {
@@ -185,10 +211,10 @@ export const didAgentSetIpv6DropPolicy = (): boolean => readSavedForwardingChang
 
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
- * forwarding stays on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError on
- * failure.
+ * forwarding stays on and the policy stays DROP, unless Docker alone would have left it at ACCEPT. Returns the families
+ * in which it has set the policy back to ACCEPT. Rejects with a ProgramError on failure.
  */
-export async function removeForwardPolicyRules(name: string): Promise<void> {
+export async function removeForwardPolicyRules(name: string): Promise<Family[]> {
   const chain = starlingPassChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
@@ -196,37 +222,59 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
     if (didAgentSetAnyDropPolicy()) throw thrown
     return []
   })
+  const reopened: Family[] = []
   for (const filter of filters) {
+    const { family, saveOutput } = filter
     const hasOtherAgent = filter.chains
       .keys()
       .some((each) => each !== chain && isStarlingPassChain(each))
+    const undoes = readSavedForwardingChange(family) === 'limited' && !hasOtherAgent
+    const isAcceptRight =
+      undoes && (family === 4 ? didGuestsComeFirst() : await undoIpv6(filter, filters))
+    // A firewall that was enabled later wants the policy too.
+    const reopens =
+      isAcceptRight && !hasAcceptPolicy(filter) && !hasOperatorsFirewall(saveOutput, family)
+    const changes = commandsToUpdatePassChain(filter, chain, emptyPassChainRules)
     await applyFilterTableChanges(
       filter,
-      commandsToUpdatePassChain(filter, chain, emptyPassChainRules),
+      reopens ? [...changes, '-P FORWARD ACCEPT'] : changes,
       runProgram,
     )
-    if (filter.family === 6 && didAgentSetIpv6DropPolicy() && !hasOtherAgent)
-      await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
+    if (reopens) reopened.push(family)
+    if (undoes && (family === 6 || reopens)) recordForwardingChange(family, 'none')
   }
+  return reopened
 }
 
 /**
- * Disables IPv6 forwarding and resets the FORWARD policy to ACCEPT. Either step is skipped if another program relies on
- * the current setting.
+ * Disables IPv6 forwarding, unless another program relies on it. Returns true if the policy of FORWARD would be ACCEPT
+ * without starling.
  */
-async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): Promise<void> {
+async function undoIpv6(filter: FilterTable, filters: readonly FilterTable[]): Promise<boolean> {
+  const dockerBridges = dockerBridgesIn(filters)
+  const guestBridges = await findGuestBridges(dockerBridges, filters[0]?.program ?? 'iptables')
   const links = linksWithGlobalIpv6Address()
   const acceptedLinks = [...filter.rules]
     .flatMap(([chain, rules]) => (/^STARLING|INP|OUT/i.test(chain) ? [] : rules))
     .flatMap((rule) => /-i (\S+) .*-j ACCEPT$/.exec(rule)?.[1] ?? [])
   const isUsed = (names: readonly string[]) => names.some((name) => links.includes(name))
-  const wouldBeOpen = isConfiguredAsRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
+  const wouldBeOpen =
+    isConfiguredAsRouter(6) ||
+    isUsed(guestBridges) ||
+    (isUsed(dockerBridges) && !hasDockerChains(filter))
   const isNeeded = wouldBeOpen || isUsed(acceptedLinks)
   if (!isNeeded) switchForwardingOff(6)
-  if (wouldBeOpen || !isNeeded)
-    await applyFilterTableChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
-  recordForwardingChange(6, 'none')
+  return wouldBeOpen || !isNeeded
 }
+
+/** Returns the bridges of Docker's networks, except internal ones. */
+const dockerBridgesIn = (filters: readonly FilterTable[]): string[] => [
+  ...new Set(
+    filters
+      .flatMap(dockerBridgesInIptables)
+      .flatMap(({ name, isInternal }) => (isInternal ? [] : name)),
+  ),
+]
 
 const didAgentSetAnyDropPolicy = (): boolean =>
   families.some((family) => readSavedForwardingChange(family) === 'limited')
@@ -270,12 +318,20 @@ const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
- * Returns rules that keep our IPv6 DROP policy from breaking other programs. The rules accept bridged frames, and the
- * traffic of Docker networks that have no ip6tables rules of their own.
+ * Returns rules that keep our DROP policy from breaking other programs.
+ *
+ * With IPv4, Docker would have set the same policy, unless a program with guests switched forwarding on first. With
+ * IPv6, the rules also accept bridged frames, and the traffic of Docker networks that have no ip6tables rules.
  */
-function rulesForUnrelatedTraffic(filter: FilterTable, dockerBridges: readonly string[]): string[] {
-  if (filter.family === 4) return []
+function rulesForUnrelatedTraffic(
+  filter: FilterTable,
+  dockerBridges: readonly string[],
+  guestBridges: readonly string[],
+): string[] {
+  const guests = guestBridges.flatMap((link) => rulesAcceptingBridgeTraffic(link))
+  if (filter.family === 4) return didGuestsComeFirst() ? guests : []
   return [
+    ...guests,
     // Add this rule only if br_netfilter is already loaded, because `-m physdev` would load that module as a side
     // effect.
     ...(isBridgeNetfilterLoaded() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),

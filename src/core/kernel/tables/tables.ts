@@ -1,6 +1,7 @@
 /** The core agent's nftables tables. Tables that belong to optional features are not included. */
 
 import { trafficActivityTable } from './activity.ts'
+import { dockerNetworksTable } from './docker-networks.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from './guard.ts'
 import { type DesiredKillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from './masquerade.ts'
@@ -11,6 +12,7 @@ export const baseNftTables: readonly NftTableDefinition[] = [
   tunnelGuardTable,
   killSwitchTable,
   trafficActivityTable,
+  dockerNetworksTable,
 ]
 
 /**

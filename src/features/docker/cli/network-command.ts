@@ -206,6 +206,8 @@ export function pairActualAndWantedProperties(
     ['subnet', formatSortedList(actual.subnets), formatSortedList(wanted.subnets)],
     ['address family', familiesOf(actual), familiesOf(wanted)],
     ...[...wanted.options]
+      // A network from before Docker 28 lacks the gateway mode. The agent makes up for that, or reports it.
+      .filter(([key]) => !key.includes('gateway_mode') || actual.options.has(key))
       // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
       .filter(([key]) => key !== mtuOption || mtuIn(actual) > mtuIn(wanted))
       .map(([key, value]) => [`option ${key}`, actual.options.get(key), value] as const),

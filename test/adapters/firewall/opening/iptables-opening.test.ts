@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import {
   iptablesChainOfAgent,
   scriptToAddAcceptRules,
-} from '../../../src/adapters/firewall/filter.ts'
+} from '../../../../src/adapters/firewall/opening/iptables-opening.ts'
 
 const ours = iptablesChainOfAgent('starling')
 
@@ -21,10 +21,25 @@ for (const [targets, inserted] of [
       ['FORWARD', forward],
       [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
     ])
-    const lines = scriptToAddAcceptRules({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
-      bridge: 'b',
-      families: [4],
-    })
+    const lines = scriptToAddAcceptRules(
+      {
+        chains: new Map([
+          ['DOCKER-USER', '-'],
+          [ours.chain, '-'],
+        ]),
+        rules,
+      },
+      ours,
+      {
+        bridge: 'b',
+        families: [4],
+        family: 4,
+        subnets: [],
+        cluster: [],
+        links: [],
+        strangers: { type: 'accept' },
+      },
+    )
     assert.equal(/^-I (\S+ \d+)/m.exec(lines)?.[1], inserted)
   })
 }

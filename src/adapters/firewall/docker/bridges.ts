@@ -1,0 +1,49 @@
+/** Recognizes Docker's chains and bridges in the host's firewall rules. */
+
+import type { IptablesTable } from '../iptables-variants.ts'
+import type { FirewallRule } from '../verdict.ts'
+
+/** The table in which Docker keeps its rules if it runs with `--firewall-backend=nftables`. */
+export const dockerNftTableName = 'docker-bridges'
+
+export interface DockerBridge {
+  readonly name: string
+  /** True for a network that was created with `--internal`. */
+  readonly isInternal: boolean
+}
+
+export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
+
+/** True for the names that Docker gives to bridges. Such a bridge is Docker's even before it has rules. */
+export const isNamedByDocker = (link: string): boolean =>
+  /^(docker0|docker_gwbridge|br-[0-9a-f]{12})$/.test(link)
+
+/** Finds the bridges of Docker's networks in the `filter` table of iptables. */
+export function dockerBridgesInIptables({ rules }: IptablesTable): DockerBridge[] {
+  const bridgesIn = (chains: readonly string[], pattern: RegExp) =>
+    chains
+      .flatMap((chain) => rules.get(chain) ?? [])
+      .flatMap((rule) => pattern.exec(rule)?.[1] ?? [])
+  const external = [
+    ...bridgesIn(['FORWARD', 'DOCKER-BRIDGE'], /^-o (\S+) -j DOCKER$/),
+    // Docker 28.0.0 has those jumps in an ipset.
+    ...bridgesIn(['DOCKER'], /^! -i \S+ -o (\S+) -j (?:DROP|ACCEPT)$/),
+  ]
+  const internal = bridgesIn(
+    ['DOCKER-ISOLATION-STAGE-1', 'DOCKER-INTERNAL'],
+    /(?<!! )-o (\S+) -j DROP$/,
+  )
+  return [...new Set([...external, ...internal])].map((name) => ({
+    name,
+    isInternal: internal.includes(name),
+  }))
+}
+
+/** Finds the bridges of Docker's networks among the chains of its nftables table. */
+export const dockerBridgesInNftables = (
+  chains: ReadonlyMap<string, readonly FirewallRule[]>,
+): DockerBridge[] =>
+  [...chains].flatMap(([chain, rules]) => {
+    const name = /^filter-forward-out__(.+)/.exec(chain)?.[1]
+    return name ? { name, isInternal: rules.some(({ action }) => action.type === 'drop') } : []
+  })
