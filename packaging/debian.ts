@@ -102,6 +102,8 @@ async function addService(root: string, project: string): Promise<void> {
   await place(root, 'usr/lib/systemd/network/00-starling.network', join(project, 'deploy/systemd'))
   const manager = join(project, 'deploy/networkmanager')
   await place(root, 'usr/lib/NetworkManager/conf.d/starling.conf', manager)
+  await place(root, 'usr/lib/firewalld/services/starling.xml', join(project, 'deploy/firewalld'))
+  await place(root, 'etc/ufw/applications.d/starling', join(project, 'deploy/ufw'))
   await place(root, 'etc/default/starling', join(project, 'packaging/debian/default'))
 }
 
@@ -184,7 +186,7 @@ async function addControl(
     ['Description', `${synopsis}\n${detail.trimEnd().replace(/^/gm, ' ')}`],
   ]
   await writeFile(at('control'), control.map(([name, value]) => `${name}: ${value}\n`).join(''))
-  await writeFile(at('conffiles'), '/etc/default/starling\n')
+  await writeFile(at('conffiles'), '/etc/default/starling\n/etc/ufw/applications.d/starling\n')
   for (const script of ['preinst', 'postinst', 'prerm', 'postrm']) {
     await copyFile(join(project, 'packaging/debian', script), at(script))
     await chmod(at(script), 0o755)

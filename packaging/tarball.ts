@@ -27,6 +27,8 @@ const systemFiles = {
   'etc/sysctl.d/50-starling.conf': 'deploy/systemd',
   'etc/systemd/network/00-starling.network': 'deploy/systemd',
   'etc/NetworkManager/conf.d/starling.conf': 'deploy/networkmanager',
+  'etc/firewalld/services/starling.xml': 'deploy/firewalld',
+  'etc/ufw/applications.d/starling': 'deploy/ufw',
   'etc/default/starling': 'packaging/debian/default',
 } as const
 

@@ -84,6 +84,7 @@ export async function createProgram(
     .description('Set this host up: settings, key, service and container runtimes.')
     .option('--join <invitation>', 'join the cluster whose host printed this (STARLING_JOIN)')
     .option('--join-file <path>', 'read the invitation from a file')
+    .option('--open-firewall', 'open what starling needs in ufw or firewalld')
     .option('--timeout <seconds>', 'how long to wait for a tested path (default: 60)')
     .option('--dry-run', 'print what it would do, and change nothing')
     .option('--json', 'print JSON')

@@ -96,6 +96,7 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
       collectRepeatedOption,
     )
     .option('--timeout <seconds>', 'how long to wait for a tested path', parseSecondsOption, 60)
+    .option('--open-firewall', 'open what the new settings need in ufw or firewalld')
     .option('--dry-run', dryRunText)
     .action(run(() => import('./set/set.ts'), 'changeSettings'))
   addKeyCommands({ program, run })

@@ -5,6 +5,7 @@ import type { FeatureWithNftTables } from '../adapters/firewall/own-tables.ts'
 import type { ApiClient } from '../api/client.ts'
 import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { SettingFields } from '../config/field.ts'
+import type { FeatureWithFirewallNeeds } from '../config/firewall-needs.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
 import type { FeatureMessageCodes } from '../messages/catalogue.ts'
@@ -15,6 +16,7 @@ import type { ContainerRuntime } from './runtime.ts'
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureMessageCodes,
+    FeatureWithFirewallNeeds,
     FeatureWithNftTables {
   api?(): Promise<{ readonly protoDefinition: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>

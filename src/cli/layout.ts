@@ -76,6 +76,16 @@ export function wrapText(firstLinePrefix: string, text: string): string[] {
   return lines.map((each, index) => `${index === 0 ? firstLinePrefix : indent}${each}`)
 }
 
+/** Wraps the advice for a problem. Commands for a firewall get a line each, so that they can be pasted. */
+export function wrapFix(firstLinePrefix: string, fix: string): string[] {
+  if (!/^(ufw|firewall-cmd|ip6?tables\S*|printf|sed) /.test(fix))
+    return wrapText(firstLinePrefix, fix)
+  const indent = ' '.repeat(firstLinePrefix.length)
+  return toPrintable(fix)
+    .split('; ')
+    .map((command, index) => `${index === 0 ? firstLinePrefix : indent}${command}`)
+}
+
 export const severityColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
 export const formatStatusSummary = ({ tone, label, text }: StatusSummary): string[] =>

@@ -9,7 +9,7 @@ import { wrapHelpParagraph } from './help-layout.ts'
 
 /** The settings that each command's help shows. The other settings are hidden, but still accepted. */
 const visibleSettingsByCommand: ReadonlyMap<string, readonly string[]> = new Map([
-  ['up', ['name', 'pool', 'encrypt', 'isolate', 'interface', 'publicAddress']],
+  ['up', ['pool', 'encrypt', 'isolate', 'interface', 'publicAddress']],
   ['down', ['socket']],
   ['config', ['socket']],
   ['doctor', ['seed', 'pool', 'interface', 'socket']],

@@ -18,7 +18,7 @@ import {
   loadContainerRuntimes,
   loadFeatureCommands,
 } from './feature.ts'
-import { colourize, formatLabelledRows, formatStatusSummary, wrapText } from './layout.ts'
+import { colourize, formatLabelledRows, formatStatusSummary, wrapFix, wrapText } from './layout.ts'
 import { formatFormerSubnetUsage, formatSubnetUsage } from './lease-text.ts'
 import {
   type CommonOptions,
@@ -69,7 +69,7 @@ function problemText({ level, message, code, mend: fix, depth }: NestedProblem):
   const colour = level === 'error' ? 'red' : 'yellow'
   // Append the problem's code, so that the user can run `starling help CODE` to learn how to find the cause.
   const lines = wrapText(`  ${colourize(colour, mark.padEnd(8))} ${under}`, `${message} [${code}]`)
-  if (fix !== '' && depth === 0) lines.push(...wrapText(`${' '.repeat(11)}-> `, fix))
+  if (fix !== '' && depth === 0) lines.push(...wrapFix(`${' '.repeat(11)}-> `, fix))
   return lines
 }
 

@@ -1,5 +1,6 @@
 /** Runs the steps of a setup command, such as `starling up`, and reports each step to the user. */
 
+import { toPrintable } from '../core/text/printable.ts'
 import { formatLabelledRows } from './layout.ts'
 
 interface Step {
@@ -24,6 +25,8 @@ const pastTense = {
 
 export class StepReporter {
   readonly reported: Step[] = []
+  /** The shell commands that have been printed for the operator to run. */
+  readonly commands: string[] = []
   readonly isDryRun: boolean
   readonly #isJson: boolean
 
@@ -45,6 +48,13 @@ export class StepReporter {
   print(subject: string, text: string): void {
     this.reported.push({ subject, text })
     if (!this.#isJson) console.log(formatLabelledRows([[subject, text]]).join('\n'))
+  }
+
+  /** Prints shell commands for the operator. They are never wrapped, so that they can be pasted. */
+  printCommands(commands: readonly string[]): void {
+    this.commands.push(...commands)
+    if (!this.#isJson)
+      console.log(`\n${commands.map((line) => `    ${toPrintable(line)}\n`).join('')}`)
   }
 
   /** Performs a step and prints it. In a dry run, only prints what would be done. */

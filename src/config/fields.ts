@@ -189,7 +189,8 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   }),
   openForward: defineBooleanSetting({
     about: 'Lets packets to and from the bridge pass where other firewall rules drop them.',
-    tradeOffs: 'Needs iptables and nft. Packets that somebody drops on purpose pass, too.',
+    tradeOffs:
+      "Needs iptables and nft. The cluster's packets pass even where somebody drops them on purpose.",
     valueForNewHost: 'true',
   }),
   tunnel: defineScalarSetting(oneOf('cross-subnet', 'never', 'always'), {

@@ -7,6 +7,7 @@ import type { HealthReportCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { FirewallNeed } from './kernel/firewall-needs.ts'
 import type { NftTableDefinition } from './kernel/tables/table.ts'
 import type { StringHasher } from './lists/pages.ts'
 import type {
@@ -69,6 +70,8 @@ export interface CoreConfig {
   readonly isDiscoveryEnabled?: boolean
   /** The nftables tables of all features, whether enabled or not. */
   readonly featureTables?: readonly NftTableDefinition[]
+  /** The traffic that the host's firewall must admit. */
+  readonly firewallNeeds?: readonly FirewallNeed[]
   /** True if an orchestrator supplies the list of hosts, through `hosts-listed` events. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming

@@ -30,6 +30,7 @@ import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
 import { stringifySetting } from '../config/config.ts'
 import { poolsWithUndersizedSubnets } from '../config/derived.ts'
+import { listFirewallNeeds } from '../config/firewall-needs.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnNodeState } from '../core/effect.ts'
@@ -53,6 +54,7 @@ import { deriveWireguardKey } from '../wire/wireguard-key.ts'
 import { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
 import type { AgentExitCodeOrSignal, DaemonContext, RunningFeature } from './hooks.ts'
+import { watchHost } from './host-checks.ts'
 import {
   buildAgentConfig,
   buildLibp2pOptions,
@@ -171,7 +173,9 @@ class Daemon {
       listen: (handlers) => new NftablesListener(handlers),
     })
     this.#probes = new UdpProbeSender(config.port, this.#deliver)
-    const agent = new Agent(buildAgentConfig(deps), snapshot, Math.random, systemClock.now())
+    const firewallNeeds = listFirewallNeeds(deps.settings.map(stringifySetting), deps.features.all)
+    const agentConfig = { ...buildAgentConfig(deps), firewallNeeds }
+    const agent = new Agent(agentConfig, snapshot, Math.random, systemClock.now())
     const options = buildLibp2pOptions(deps, agent, this.#traffic)
     this.#transport = createLibp2pTransport(options)
     this.#discovery = createDiscovery(deps, options)
@@ -284,6 +288,7 @@ class Daemon {
           reason: `/${pool.subnetLength}`,
           active: true,
         })
+      running.push(watchHost(context))
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       return await ended
     } finally {

@@ -4,6 +4,7 @@ import { type FeatureWithNftTables, listOwnNftTables } from '../adapters/firewal
 import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
+import type { FeatureWithFirewallNeeds } from '../config/firewall-needs.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FeatureStateMachineFactory, ProblemDetector } from '../core/feature-state-machine.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
@@ -14,6 +15,7 @@ import type { AgentHooks } from './hooks.ts'
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureMessageCodes,
+    FeatureWithFirewallNeeds,
     FeatureWithNftTables {
   /**
    * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature
@@ -40,6 +42,7 @@ export interface LoadedFeatures {
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
+  readonly all: readonly FeatureWithFirewallNeeds[]
   readonly describe: LogNoteFormatter
 }
 
@@ -56,6 +59,7 @@ export async function loadFeatures(
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
     ownTables: listOwnNftTables(features),
+    all: features,
     describe: buildMessageCatalogue(features).describe,
   }
 }

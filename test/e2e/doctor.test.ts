@@ -16,8 +16,10 @@ import { projectRoot } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
 import {
   copyProgramWithFakeVersion,
+  fetchProblems,
   runShellCommand,
   subnetOf,
+  until,
   waitForConvergence,
   withLab,
 } from './lab.ts'
@@ -130,7 +132,8 @@ test('without an agent, each line describes the real host, whatever is wrong wit
         'ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up',
         'iptables -P FORWARD DROP; iptables -N DOCKER',
         'iptables -t raw -A PREROUTING -d 172.16.0.9/32 ! -i starling0 -j DROP',
-        'iptables -A DOCKER ! -i starling0 -o starling0 -j DROP',
+        'iptables -A DOCKER ! -i starling0 -o starling0 -j DROP; iptables -A FORWARD -j DOCKER',
+        'iptables -P INPUT DROP',
         'nft "table inet guard { chain forward { type filter hook forward priority 0; policy drop; }; }"',
         // firewalld writes this if only the bridge is in the zone `trusted`.
         `nft '${firewalldTable({ interface: 'starling0' })}'`,
@@ -177,10 +180,14 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       'next-hop': ['warn', /on no network of this host: 192.0.2.9/],
       'forward-policy': ['fail', /iptables-nft.* -> .*--open-forward/],
       'forward-chain': ['fail', /nft insert rule inet guard forward iifname starling0 accept/],
-      'docker-raw': ['fail', /-d 172.16.0.9\/32 .*starling docker network/],
-      'docker-filter': ['fail', /-o starling0 -j DROP.*gateway_mode_ipv4=nat-unprotected/],
+      'docker-raw': ['fail', /-d 172.16.0.9\/32 .*starling set openForward=true/],
+      'docker-filter': ['fail', /-o starling0 -j DROP.*starling set openForward=true/],
       'docker-nft': ['fail', /filter-forward-in__starling0/],
-      firewalld: ['fail', /packets to containers .*firewall-cmd .*--add-source=172\.16\.0\.0\/12/],
+      firewalld: [
+        'fail',
+        /packets to containers .*firewall-cmd .*source address=172\.16\.0\.0\/12/,
+      ],
+      ports: ['fail', /TCP port 7871.* -> iptables -A INPUT -p tcp --dport 7871 -j ACCEPT/],
       'bridge-filter': ['warn', /containers of one host do not reach each other/],
       'cni-network': ['warn', /00-other.conf comes before/],
       'cni-plugins': ['fail', /no CNI plugin bridge/],
@@ -189,10 +196,10 @@ test('without an agent, each line describes the real host, whatever is wrong wit
 
     // The advice in these lines fixes the problem.
     for (const { code, mend: fix } of everything.lines) {
-      if (code === 'forward-chain')
+      if (code === 'forward-chain' || code === 'ports')
         await runShellCommand(host, fix.replace('start the agent with --open-forward; or ', ''))
     }
-    // This is firewalld's table after the advised fix.
+    // This is firewalld's table once it trusts the pool.
     await runShellCommand(host, 'nft delete table inet firewalld')
     await runShellCommand(host, `nft '${firewalldTable({ source: '172.16.0.0/12' })}'`)
     await runShellCommand(
@@ -225,6 +232,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       'pool-overlap': ['warn', /56.2 % of it/],
       'forward-chain': ['ok', /./],
       firewalld: ['ok', /lets/],
+      ports: ['ok', /./],
       'docker-raw': ['ok', /./],
       'docker-filter': ['ok', /./],
       'docker-nft': ['ok', /./],
@@ -309,8 +317,12 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     })
     onSwitch(`delete ${fabric}`)
 
-    await runShellCommand(h1, `ip route add unreachable ${gateway}/32`)
+    await h1.cli('ip', 'allocate', 'c1')
     await runShellCommand(h1, 'echo 2 > /proc/sys/net/ipv6/conf/starling0/accept_ra')
+    await until('status reports what the doctor calls a failure', async () =>
+      /router-advertisements fails/.test((await fetchProblems(h1)).get('check-failed') ?? ''),
+    )
+    await runShellCommand(h1, `ip route add unreachable ${gateway}/32`)
     assert.equal((await h1.cli('purge')).exitCode, 0)
     reports(await doctor(h1), {
       'router-advertisements': ['fail', /can give this host a default route .*accept_ra=0/],

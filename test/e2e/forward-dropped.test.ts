@@ -43,7 +43,7 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
     assert.doesNotMatch(JSON.stringify(host.logLines.slice(after)), /forward-dropped/)
   }))
 
-test('behind a router the tunnel device counts, and without other hosts nothing does', () =>
+test('behind a router the tunnel device counts, and without other hosts only the way out does', () =>
   withLab('dropped-tunnel', async (lab) => {
     const [near, far] = await startHostPair(lab)
     const { host } = near
@@ -55,5 +55,9 @@ test('behind a router the tunnel device counts, and without other hosts nothing 
     await runShellCommand(host, 'iptables -t mangle -P FORWARD DROP')
     assert.doesNotMatch(await reported(near), /--open-forward/)
     await far.host.cli('leave')
-    await until('it is alone', async () => !(await fetchProblems(host)).has('forward-dropped'))
+    const reportedLink = async () =>
+      /and (\S+):/.exec((await fetchProblems(host)).get('forward-dropped') ?? '')?.[1]
+    await until('it is alone', async () => (await reportedLink()) === 'eth0')
+    await runShellCommand(host, 'iptables -t mangle -A FORWARD -i starling0 -j ACCEPT')
+    await until('the problem ends', async () => (await reportedLink()) === undefined)
   }))

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { LoopDeviceDisk } from './disk.ts'
 import {
+  fetchProblems,
   routeDestinations,
   startHosts,
   subnetOf,
@@ -38,6 +39,7 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
           (await routeDestinations(host)).includes(theirs),
         )
         assert.equal(await subnetOf(host), subnet)
+        assert.match((await fetchProblems(host)).get('check-failed') ?? '', /state-space fails/)
         await disk.fill()
         const announced = await host.cli('announce', `10.70.${start}.0/24`)
         assert.equal(announced.exitCode, 0, announced.stderr)

@@ -6,7 +6,7 @@ import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { docker29WithIptables, docker29WithNftables, dockerNetworks } from './docker-29.ts'
-import { isHealthy, runShellCommand, until, withLab } from './lab.ts'
+import { fetchProblems, isHealthy, runShellCommand, until, withLab } from './lab.ts'
 import { canPing, dualStackPoolFlags, startHostPair } from './pair.ts'
 
 /** Makes a lab host itself send and answer echoes. */
@@ -45,7 +45,7 @@ const reaches = async (from: Container, to: Container | string): Promise<boolean
 const published = { starling: '192.0.2.1', other: '192.0.2.2' } as const
 
 test('openForward admits the cluster, and opens nothing else', (t) =>
-  withLab('open-forward', async (lab) => {
+  withLab('admitted', async (lab) => {
     const [near, far] = await startHostPair(lab, { lan: 1, options: ['--open-forward'] })
     const { host } = near
     const sh = (script: string) => runShellCommand(host, script)
@@ -122,6 +122,7 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
         await t.test(`${rulesOf.name}, ${age}`, async () => {
           await resetTo(rulesOf({ container: web.address, isUnprotected }))
           await until('all is well', () => isHealthy(host))
+          assert.doesNotMatch((await host.cli('doctor')).stdout, /fail +(docker|forward)-/)
           await assertReached({
             'from an ordinary network': [other, web, false],
             'to an ordinary network': [web, other, false],
@@ -141,10 +142,21 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
       await host.stopAgent()
       const late = await addBridge(lab, host, 'late0', '192.168.204')
       await assertReached({ from: [late, web, false], to: [web, late, false] })
-      await host.startAgent(dualStackPoolFlags)
-      await until(
-        'without openForward, nothing of it is left',
-        async () => !/starling-(docker|opening)|STARLING/.test(await sh('nft list ruleset')),
-      )
     })
+
+    await t.test(
+      "without openForward nothing is left, and status names Docker's rule",
+      async () => {
+        await host.startAgent(dualStackPoolFlags)
+        await until(
+          'the rules are gone',
+          async () => !/starling-(docker|opening)|STARLING/.test(await sh('nft list ruleset')),
+        )
+        assert.equal(await canPing(far, near), false)
+        await until('it is reported', async () =>
+          (await fetchProblems(host)).has('docker-drops-routed'),
+        )
+        assert.match((await host.cli('status')).stdout, /-> starling set openForward=true/)
+      },
+    )
   }))

@@ -5,25 +5,18 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
-import {
-  type RulesetReader,
-  readForeignBaseChains,
-  readNftBaseChains,
-} from '../firewall/forwarded.ts'
+import { readForeignBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
 import {
   dumpIptablesVariants,
   type IptablesVariantDump,
   tablesManagedByIptables,
 } from '../firewall/iptables-variants.ts'
-import {
-  evaluateNftChain,
-  type NftBaseChain,
-  type NftBaseChainInfo,
-} from '../firewall/nft-chains.ts'
-import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
+import { evaluateNftChain, type NftBaseChainInfo } from '../firewall/nft-chains.ts'
+import { ProgramError } from '../firewall/program.ts'
 import { familiesWhereAgentEnabledForwarding } from '../firewall/transit/transit.ts'
 import { evaluateChains, isOnForwardingPath, sampleFlowOfStranger } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
+import { listRules } from './firewall.ts'
 
 export interface ForwardingChain {
   readonly family: string
@@ -31,8 +24,6 @@ export interface ForwardingChain {
   readonly name: string
   readonly hook: NftBaseChainInfo['hook']
   readonly policy: 'accept' | 'drop'
-  /** All chains in the same table. */
-  readonly tableChains: NftBaseChain['tableChains']
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
 
@@ -65,7 +56,6 @@ export async function evaluateForwardChains(
           name,
           hook,
           policy: chain.policy,
-          tableChains: chain.tableChains,
           verdicts,
         }
       }),
@@ -100,12 +90,6 @@ export async function findFamiliesWithOpenForwarding(
   }
   return unrestricted
 }
-
-/** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
-const listRules: RulesetReader = async (words) =>
-  words[0] === 'nft'
-    ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
-    : runProgram(words)
 
 export function makeSamplePacketsForPool(
   { family, first, last }: Prefix,

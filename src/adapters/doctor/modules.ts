@@ -25,6 +25,7 @@ const configOptionByModule = {
   nft_meta_bridge: 'NFT_BRIDGE_META',
   nft_compat: 'NFT_COMPAT',
   xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
+  xt_conntrack: 'NETFILTER_XT_MATCH_CONNTRACK',
 } as const
 
 export type KernelModule = keyof typeof configOptionByModule

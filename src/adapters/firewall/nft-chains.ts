@@ -95,7 +95,13 @@ export function parseNftTable(
     const policy = chain.policy === 'drop' ? 'drop' : 'accept'
     const isOpenable = base.hook === 'forward' && !isLocked
     const own = rules.get(base.name) ?? []
-    return [{ base, name, hook: base.hook, isOpenable, policy, rules: own, tableChains }]
+    const origin = {
+      type: 'nft',
+      family: base.family,
+      table: base.table,
+      chain: base.name,
+    } as const
+    return [{ base, name, origin, hook: base.hook, isOpenable, policy, rules: own, tableChains }]
   })
   return { chains: rules, baseChains, isLocked }
 }
@@ -236,9 +242,9 @@ function matchesValue(
   if (meta && (key === 'nfproto' || key === 'protocol')) {
     return isLiteral(value) ? value === familyKeywords[packet.family][key] : undefined
   }
-  // `ct status snat` and `ct status dnat` never match, because traffic between the cluster's containers does not go
-  // through NAT.
-  if (ct && key === 'status') return isLiteral(value) && /^[sd]nat$/.test(value) ? false : undefined
+  // `ct status snat` never matches, because traffic between the cluster's containers keeps its source.
+  if (ct && key === 'status' && value === 'dnat') return packet.isDnat === true
+  if (ct && key === 'status') return value === 'snat' ? false : undefined
   if (ct && key === 'state') {
     return isLiteral(value) ? value === conntrackStateOf(packet) : undefined
   }

@@ -5,16 +5,19 @@
 
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
+import type { FirewallRefusalsByKind } from '../../core/kernel/firewall-needs.ts'
 import type {
   BlockingFirewallRule,
-  ContainerToHostFlow,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
-  TunnelPortAndFamily,
 } from '../../core/kernel/resources.ts'
+import { findProtectingRules } from './docker/protection.ts'
+import { formatStep, planOpenings } from './frontends/frontends.ts'
 import type { HostFirewallRulesCache } from './host-rules.ts'
+import { findRefusals } from './refusals.ts'
 import {
   type BaseChain,
+  type ChainsByFamily,
   evaluateChains,
   type FirewallChain,
   type FirewallFlow,
@@ -23,64 +26,87 @@ import {
 
 export async function surveyHostFirewall(
   rules: HostFirewallRulesCache,
-  surveyRequest: FirewallSurveyRequest,
+  request: FirewallSurveyRequest,
 ): Promise<FirewallSurveyFindings> {
-  const { pools, bridge, links, outer, relay, inbound = [] } = surveyRequest
+  const { site, outer } = request
+  const chainsByFamily = new Map<Family, readonly BaseChain[]>()
+  for (const { family } of [
+    ...site.pools,
+    ...outer,
+    ...(site.uplink ? [site.uplink.address] : []),
+  ]) {
+    const chains = await rules.chains(family)
+    if (chains) chainsByFamily.set(family, chains)
+  }
+  const findings = analyseFirewall(chainsByFamily, request)
+  return rules.isCurrent ? findings : { ...findings, untracked: [] }
+}
+
+/** A family whose rules could not be read is missing from `chainsByFamily`. */
+export function analyseFirewall(
+  chainsByFamily: ChainsByFamily,
+  request: FirewallSurveyRequest,
+): FirewallSurveyFindings {
+  const { site, links, outer, relay, isAlone = false } = request
+  const { pools, subnets, bridge } = site
   let blockage: BlockingFirewallRule | undefined
   for (const pool of pools) {
-    const chains = (await rules.chains(pool.family)) ?? []
+    const chains = chainsByFamily.get(pool.family) ?? []
     for (const link of links)
-      blockage ??= findRuleBlockingForwarding(chains, { pool, bridge, link })
+      blockage ??= findRuleBlockingForwarding(chains, { pool, bridge, link, isAlone })
     const ofRelay =
       relay && findRuleBlockingForwarding(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
-  const untracked: TunnelPortAndFamily[] = []
-  for (const { family, port } of outer) {
-    const chains = await rules.chains(family)
-    if (chains && !isConntrackNeededForTunnel(chains, family, port))
-      untracked.push({ family, port })
-  }
-  let inboundBlockage: FirewallSurveyFindings['inboundBlockage']
-  for (const flow of inbound)
-    inboundBlockage ??= findRuleBlockingInbound((await rules.chains(flow.to.family)) ?? [], flow)
   return {
     blockage,
-    untracked: rules.isCurrent ? untracked : [],
-    ...(inboundBlockage && { inboundBlockage }),
+    untracked: outer.filter(({ family, port }) => {
+      const chains = chainsByFamily.get(family)
+      return chains && !isConntrackNeededForTunnel(chains, family, port)
+    }),
+    refusals: findCertainRefusals(chainsByFamily, request),
+    dockerRules: subnets.flatMap((subnet) =>
+      findProtectingRules(chainsByFamily.get(subnet.family) ?? [], { bridge, subnet }),
+    ),
   }
 }
 
-export function findRuleBlockingInbound(
-  chains: readonly BaseChain[],
-  { bridge, from, to, port }: ContainerToHostFlow,
-): FirewallSurveyFindings['inboundBlockage'] {
-  const { family } = to
-  const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
-  const flow = {
-    family,
-    from,
-    to,
-    iif: bridge,
-    port,
-    isReply: false,
-    destinationKind: 'to this host',
-  } as const
-  const drop = (['udp', 'tcp'] as const)
-    .map((protocol) => evaluateChains(arriving, { ...flow, protocol }))
-    .find(({ verdict }) => verdict === 'drop')
-  return drop && { family, bridge, rule: drop.by }
+function findCertainRefusals(
+  chainsByFamily: ChainsByFamily,
+  { needs, site }: FirewallSurveyRequest,
+): FirewallRefusalsByKind {
+  const certain = findRefusals(chainsByFamily, needs, site).filter(({ isCertain }) => isCertain)
+  const byKind: FirewallRefusalsByKind = {}
+  for (const { need, flow, rule } of certain) {
+    if (byKind[need.kind]) continue
+    const own = certain.filter((each) => each.need.kind === need.kind)
+    byKind[need.kind] = {
+      needs: [...new Set(own.map((each) => each.need))],
+      family: flow.family,
+      rule,
+      commands: planOpenings(own, site).flatMap(({ steps }) => steps.map(formatStep)),
+    }
+  }
+  return byKind
+}
+
+interface Passage {
+  readonly pool: Prefix
+  readonly bridge: string
+  readonly link: string
+  readonly isAlone?: boolean
 }
 
 /**
  * Finds a chain that accidentally drops all new connections in one direction, either to or from containers.
  *
  * If the chain filters the other direction by port or address, the drop looks deliberate and is not reported. Only TCP
- * and UDP are tested, because ufw lets pings through by default.
+ * and UDP are tested, because ufw lets pings through by default. While the host is alone, only connections from its
+ * containers matter.
  */
 export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],
-  { pool, bridge, link }: { readonly pool: Prefix; readonly bridge: string; readonly link: string },
+  { pool, bridge, link, isAlone }: Passage,
 ): BlockingFirewallRule | undefined {
   const flow = { family: pool.family, from: pool, to: pool, isReply: false }
   const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
@@ -96,7 +122,9 @@ export function findRuleBlockingForwarding(
     const chain = omitRules(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
     const bare = omitRules(chain, 'CNI-FORWARD', / -j ACCEPT$/)
     const arriving = verdictOf(bare, back)
-    const drop = [verdictOf(chain, out), arriving].find((each) => each?.verdict === 'drop')
+    const drop = [verdictOf(chain, out), isAlone ? undefined : arriving].find(
+      (each) => each?.verdict === 'drop',
+    )
     if (drop && arriving && verdictOf(bare, out)) {
       return { family: pool.family, link, rule: drop.by, isOpenable: chain.isOpenable }
     }

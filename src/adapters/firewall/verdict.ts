@@ -21,6 +21,8 @@ export interface FirewallFlow {
   readonly oif?: string
   readonly isReply: boolean
   readonly isUntracked?: boolean
+  /** True if a DNAT rule has redirected the connection. */
+  readonly isDnat?: boolean
   /**
    * The packets' destination. If absent, they are transit traffic, which this host forwards between two other
    * machines.
@@ -60,11 +62,19 @@ export const isOnForwardingPath = ({ hook }: { readonly hook: NetfilterHook }): 
 /** A chain that is attached to a netfilter hook, together with the other chains of its table. */
 export interface BaseChain extends FirewallChain {
   readonly hook: NetfilterHook
+  /** The names by which a command addresses the chain. */
+  readonly origin: { readonly table: string; readonly chain: string } & (
+    | { readonly type: 'iptables'; readonly isLegacy: boolean }
+    | { readonly type: 'nft'; readonly family: string }
+  )
   /** True if `--open-forward` can override this chain's drops. */
   readonly isOpenable: boolean
   readonly policy: 'accept' | 'drop'
   readonly tableChains: ReadonlyMap<string, FirewallChain>
 }
+
+/** The base chains of other programs, from iptables and nftables. */
+export type ChainsByFamily = ReadonlyMap<Family, readonly BaseChain[]>
 
 interface Outcome {
   readonly type: 'accept' | 'drop' | 'return'

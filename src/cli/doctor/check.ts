@@ -14,6 +14,7 @@ import type { FsyncResult, StateDirectorySpace } from '../../adapters/doctor/sta
 import type { IptablesVariantDump } from '../../adapters/firewall/iptables-variants.ts'
 import type { TcpProbeResult } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
+import type { FirewallSurveyFindings } from '../../core/kernel/resources.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
 /** The result of a check. `unknown` means that the check could not run, which is neither a pass nor a failure. */
@@ -85,6 +86,8 @@ export interface DoctorFacts {
   readonly docker: HostFact<DockerFacts>
   readonly iptables: HostFact<readonly IptablesVariantDump[]>
   readonly forwarding: HostFact<readonly ForwardingChain[]>
+  /** The result of the analysis that the agent makes too. */
+  readonly firewall: HostFact<FirewallSurveyFindings>
   /**
    * The address families in which this host forwards anyone's packets: starling has enabled forwarding, and no
    * firewall restricts it.

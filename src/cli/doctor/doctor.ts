@@ -5,7 +5,6 @@ import { extractOption } from '../../config/flags.ts'
 import { loadConfigOrPrintProblems } from '../config.ts'
 import { type CliFeatures, loadFeatureChecks } from '../feature.ts'
 import { exitCode, parseJsonFlag, printResult, reportFailure } from '../session.ts'
-import { parseDoctorSettings } from './check.ts'
 import { collectDoctorChecks, runChecks, worstVerdict } from './checks.ts'
 import { gatherFacts } from './gather.ts'
 import { formatReport } from './report.ts'
@@ -38,12 +37,7 @@ export async function doctorCommand(
     bundle === undefined ? undefined : bundleModule?.checkBundlePathIsFree(bundle)
   if (bundlePathError) return reportFailure(outputFlags, 'bundle-unwritable', bundlePathError)
   const settings = loaded.settings.map(stringifySetting)
-  const facts = await gatherFacts(
-    loaded.config.socket,
-    parseDoctorSettings(settings),
-    all,
-    features,
-  )
+  const facts = await gatherFacts(loaded.config.socket, settings, all, features)
   const lines = runChecks(facts, collectDoctorChecks(await loadFeatureChecks(features)))
   const verdict = worstVerdict(lines)
   const { reachability } = facts

@@ -7,7 +7,8 @@ import {
   parseIptablesTable,
 } from '../../adapters/firewall/iptables-variants.ts'
 import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
-import { overlaps } from '../../core/ip/prefix.ts'
+import { commandsOr } from '../../core/codes/host.ts'
+import { describeFirewallNeed } from '../../core/kernel/firewall-needs.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import {
   unrestrictedForwardingAdvice,
@@ -61,7 +62,7 @@ const bridgeChecks = defineFirewallChecks([
   {
     code: 'firewalld',
     failureDescription: 'firewalld rejects packets from or to containers.',
-    fix: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
+    fix: 'Run the commands in the line, or `starling up --open-firewall`.',
     evaluate: (facts) =>
       evaluateFactIfKnown(facts.forwarding, 'firewalld', (chains) => {
         const own = chains.filter(({ table }) => table === 'firewalld')
@@ -71,9 +72,9 @@ const bridgeChecks = defineFirewallChecks([
           verdicts.some((each) => each.direction === direction && each.verdict === 'drop'),
         )
         if (directions.length === 0) return okFinding("firewalld lets containers' packets through")
-        return failureFinding(
+        return dropFindingFor(facts)(
           `firewalld rejects packets ${directions.join(' and ')} containers`,
-          firewalldFixCommands(facts),
+          firewalldAdvice(facts),
         )
       }),
   },
@@ -87,6 +88,24 @@ const bridgeChecks = defineFirewallChecks([
 ])
 
 export const firewallChecks: readonly DoctorCheck[] = [
+  {
+    code: 'ports',
+    failureDescription:
+      "The firewall refuses new connections to the agent's ports, from other hosts or from containers.",
+    fix: 'Run the commands in the line, or `starling up --open-firewall`.',
+    evaluate: ({ firewall }) =>
+      evaluateFactIfKnown(firewall, "the agent's ports", ({ refusals }) => {
+        const findings = [refusals.port ?? [], refusals['gateway-port'] ?? []]
+          .flat()
+          .map(({ needs, rule, commands }) =>
+            failureFinding(
+              `the firewall refuses ${needs.map(describeFirewallNeed).join(' and ')}: ${rule}`,
+              commandsOr(commands, 'remove that rule, or accept these ports before it'),
+            ),
+          )
+        return findings.length > 0 ? findings : okFinding("no rule refuses the agent's ports")
+      }),
+  },
   ...bridgeChecks,
   {
     code: 'forward-unlimited',
@@ -114,7 +133,7 @@ function checkChain(chain: ForwardingChain, facts: DoctorFacts): OneOrMoreFindin
   const { family, table, name, policy, verdicts } = chain
   const which = `chain ${name} of table ${family} ${table}`
   if (verdicts.some(({ verdict }) => verdict === 'drop'))
-    return failureFinding(`${which} drops forwarded packets`, nftChainAdvice(chain, facts))
+    return dropFindingFor(facts)(`${which} drops forwarded packets`, nftChainAdvice(chain, facts))
   const uncertain = verdicts.find(({ verdict }) => verdict === 'unknown')
   if (!uncertain || policy !== 'drop') return []
   return inconclusiveFinding(
@@ -141,37 +160,17 @@ function nftChainAdvice(
   )
 }
 
-/**
- * Returns the firewall-cmd commands that allow container traffic. The commands normally add the containers' address
- * pool to the `trusted` zone. If the pool overlaps the LAN, they open only the bridge, because trusting the pool would
- * expose the whole host to the LAN.
- */
-function firewalldFixCommands({ setup, routes, uplink }: DoctorFacts): string {
-  const isLanInside = routes.routes.some(
-    ({ link, isOnLink, prefix }) =>
-      link === uplink && isOnLink && setup.pools.some((pool) => overlaps(pool, prefix)),
-  )
-  const opening = isLanInside
-    ? [
-        // Put the bridge in the `docker` zone, because Docker rejects a bridge that is in any other zone.
-        '--info-zone=docker || firewall-cmd --permanent --new-zone=docker',
-        '--zone=docker --set-target=ACCEPT',
-        `--zone=docker --change-interface=${setup.bridge}`,
-        '--new-policy=starling',
-        '--policy=starling --set-target=ACCEPT',
-        '--policy=starling --add-ingress-zone=ANY',
-        '--policy=starling --add-egress-zone=docker',
-      ]
-    : [`--zone=trusted ${setup.pools.map(({ text }) => `--add-source=${text}`).join(' ')}`]
-  const ports = [`${setup.port}/tcp`, ...(setup.isTunnelEnabled ? [`${setup.tunnelPort}/udp`] : [])]
-  if (setup.wireguardPort) ports.push(`${setup.wireguardPort}/udp`)
-  return [
-    ...[...opening, ports.map((port) => `--add-port=${port}`).join(' ')].map(
-      (what) => `firewall-cmd --permanent ${what}`,
-    ),
-    'firewall-cmd --reload',
-  ].join(' && ')
+function firewalldAdvice({ firewall }: DoctorFacts): string {
+  const { commands = [] } = (firewall.isKnown && firewall.value.refusals.forwarding) || {}
+  return commandsOr(commands, 'start the agent with --open-forward')
 }
+
+/**
+ * Beside a running agent, dropped packets are a failure only if `status` reports them too. The others are those that
+ * the operator filters on purpose, and those from other hosts while there are none.
+ */
+const dropFindingFor = ({ agent, firewall }: DoctorFacts): typeof failureFinding =>
+  agent && firewall.isKnown && !firewall.value.blockage ? warningFinding : failureFinding
 
 function checkPolicies(all: readonly IptablesVariantDump[], facts: DoctorFacts): OneOrMoreFindings {
   const { setup } = facts
@@ -181,7 +180,7 @@ function checkPolicies(all: readonly IptablesVariantDump[], facts: DoctorFacts):
     const accepts = ['-i', '-o'].map(
       (direction) => `iptables -I FORWARD ${direction} ${setup.bridge} -j ACCEPT`,
     )
-    return failureFinding(
+    return dropFindingFor(facts)(
       `FORWARD drops packets that no rule accepts (${formatShortList(programs)})`,
       openForwardAdvice(facts, accepts.join('; ')),
     )

@@ -34,6 +34,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
+import type { SettingInfo } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { type CliFeatures, loadFeatureChecks, loadFeatureProtos } from '../feature.ts'
 import { fetchStatus, queryTimeoutMs } from '../session.ts'
@@ -44,19 +45,21 @@ import {
   parseDoctorSettings,
   type SeedFacts,
 } from './check.ts'
+import { surveyFirewall } from './firewall-survey.ts'
 import { dismissFalseProbeFailures, probeGateways } from './reachability.ts'
 
 /** Collects all facts. Uses the running agent's settings, or `fallbackSettings` if no agent responds. */
 export async function gatherFacts(
   socket: string,
-  fallbackSettings: DoctorSettings,
+  fallbackSettings: readonly SettingInfo[],
   probeAllGateways: boolean,
   features: CliFeatures,
 ): Promise<DoctorFacts> {
   const featureChecks = await loadFeatureChecks(features)
   const agent = await fetchAgentFacts(socket, features)
   const runningAgent = typeof agent === 'string' ? undefined : agent
-  const setup = runningAgent ? parseDoctorSettings(runningAgent.settings) : fallbackSettings
+  const settings = runningAgent?.settings ?? fallbackSettings
+  const setup = parseDoctorSettings(settings)
   // Skip network probes if the agent runs in another network namespace, because our probes might reach different hosts
   // than the agent does.
   const isInOtherNamespace = runningAgent?.isInThisNamespace === false
@@ -113,6 +116,13 @@ export async function gatherFacts(
     docker,
     iptables,
     forwarding,
+    firewall: await surveyFirewall({
+      settings,
+      features,
+      agent: runningAgent,
+      uplink,
+      seedAddresses,
+    }),
     seeds,
     unlimited: await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
     reachability:

@@ -6,6 +6,7 @@ import {
   evaluateFactIfKnown,
   failureFinding,
   inconclusiveFinding,
+  type OneOrMoreFindings,
   okFinding,
   warningFinding,
 } from './check.ts'
@@ -34,21 +35,15 @@ export const hostChecks: readonly DoctorCheck[] = [
     failureDescription:
       'Less than 32 MiB free is a warning; with less than 1 MiB the agent cannot store claims and leases.',
     fix: 'Free space on that file system, or name another directory with --state-dir.',
-    evaluate: ({ state }) =>
-      evaluateFactIfKnown(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
-        const fix = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
-        if (freeFiles === 0) return failureFinding(`no more files can be created in ${path}`, fix)
-        const text = `${formatByteSize(freeBytes)} are free in ${path}`
-        if (freeBytes < mebibyte) return failureFinding(text, fix)
-        return [freeBytes < 32 * mebibyte ? warningFinding(text, fix) : okFinding(text)]
-      }),
+    evaluate: checkStateSpace,
   },
   {
     code: 'state-write',
     failureDescription:
       'The agent grants an address once it is on the disk. A write of 100 ms is a warning, one of 2 s a failure.',
     fix: 'Check the disk, or name a faster one with --state-dir.',
-    evaluate: checkStateWrite,
+    evaluate: ({ setup, state, write }) =>
+      checkStateWrite(state.isKnown ? state.value.path : setup.stateDir, write),
   },
 ]
 
@@ -59,8 +54,17 @@ const formatByteSize = (bytes: number): string =>
     ? `${Math.floor(bytes / 1_024 / mebibyte)} GiB`
     : `${Math.floor(bytes / mebibyte)} MiB`
 
-function checkStateWrite({ setup, state, write }: DoctorFacts) {
-  const path = state.isKnown ? state.value.path : setup.stateDir
+export function checkStateSpace({ state }: Pick<DoctorFacts, 'state'>): OneOrMoreFindings {
+  return evaluateFactIfKnown(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
+    const fix = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
+    if (freeFiles === 0) return failureFinding(`no more files can be created in ${path}`, fix)
+    const text = `${formatByteSize(freeBytes)} are free in ${path}`
+    if (freeBytes < mebibyte) return failureFinding(text, fix)
+    return freeBytes < 32 * mebibyte ? warningFinding(text, fix) : okFinding(text)
+  })
+}
+
+export function checkStateWrite(path: string, write: DoctorFacts['write']): OneOrMoreFindings {
   const advice = `check the disk (dmesg; findmnt -T ${path}), or name another directory with --state-dir`
   if ('ms' in write) {
     const text = `a write to ${path} is durable after ${Math.max(0.1, write.ms).toFixed(1)} ms`

@@ -57,10 +57,10 @@ function moduleRequirementsOf({
       modules: [...natModules, 'nft_masq'],
       consequence: consequencesOfMissingModules.masquerade,
     },
-    // A host may work without these two modules. Legacy iptables does not need nft_compat. If the firewall already
-    // passes container traffic, neither module is needed.
+    // A host may work without these modules. Legacy iptables does not need nft_compat. If the firewall already
+    // passes container traffic, none of them is needed.
     opensForwarding && {
-      modules: ['nft_compat', 'xt_comment'],
+      modules: ['nft_compat', 'xt_comment', 'xt_conntrack'],
       consequence: consequencesOfMissingModules.opening,
       isOptional: true,
     },
@@ -84,6 +84,20 @@ function moduleRequirementsOf({
     },
   ]
   return needs.filter((need) => need !== false)
+}
+
+/** Checks the module that only container runtimes use. The agent notices by itself if one of the others is missing. */
+export function checkModulesForContainers({
+  setup,
+  kernel,
+}: Pick<DoctorFacts, 'setup' | 'kernel'>): OneOrMoreFindings {
+  const { veth } = kernel.modules
+  if (setup.bridge === '' || veth === 'there' || veth === 'unknown') return []
+  const missing = { release: kernel.release, modules: ['veth'] }
+  return failureFinding(
+    `${formatMissingModules(missing)}, so ${consequencesOfMissingModules.bridge}`,
+    adviceForModuleAvailability(missing, [veth]),
+  )
 }
 
 function checkKernelModules({

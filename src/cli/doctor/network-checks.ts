@@ -7,8 +7,10 @@ import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import {
   type AgentFacts,
+  type CheckFinding,
   type DoctorCheck,
   type DoctorFacts,
+  type DoctorSettings,
   evaluateFactIfKnown,
   failureFinding,
   inconclusiveFinding,
@@ -47,7 +49,11 @@ export const networkChecks: readonly DoctorCheck[] = [
     failureDescription:
       'The host accepts router advertisements on the bridge, so a container can become its default route and read its traffic. The agent switches this off, unless /proc/sys is read-only or the bridge carries the LAN.',
     fix: 'sysctl -w net.ipv6.conf.starling0.accept_ra=0',
-    evaluate: checkRouterAdvertisements,
+    evaluate: (facts) =>
+      checkRouterAdvertisements({
+        ...facts,
+        containers: facts.agent?.status.subnets.reduce((sum, { used }) => sum + used, 0),
+      }),
   },
   {
     code: 'rp-filter',
@@ -160,12 +166,15 @@ function checkForwarding(facts: DoctorFacts, settings: readonly string[]): OneOr
   return okFinding(`on: ${formatShortList(settings.map(netSysctlName))}`)
 }
 
-function checkRouterAdvertisements({
+/** `containers` is the number of addresses in use, or undefined if no agent runs. */
+export function checkRouterAdvertisements({
   sysctls,
   setup,
   uplink,
-  agent,
-}: DoctorFacts): OneOrMoreFindings {
+  containers,
+}: Pick<DoctorFacts, 'sysctls' | 'setup' | 'uplink'> & {
+  readonly containers: number | undefined
+}): OneOrMoreFindings {
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
@@ -183,8 +192,10 @@ function checkRouterAdvertisements({
       'give the containers a bridge of their own: --bridge starling0',
     )
   }
-  if (!agent) return okFinding(`${bridge} accepts router advertisements until the agent starts`)
-  return failureFinding(
+  if (containers === undefined)
+    return okFinding(`${bridge} accepts router advertisements until the agent starts`)
+  // The CNI plugin `bridge` sets the sysctl when it attaches the first container.
+  return (containers > 0 ? failureFinding : warningFinding)(
     `a container on ${bridge} can give this host a default route (${netSysctlName(setting)} is ${value})`,
     `sysctl -w ${netSysctlName(setting)}=0 (on the host)`,
   )
@@ -281,6 +292,12 @@ function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): OneO
       )
 }
 
+/** `mtu` is 0 if unknown. */
+export const checkIpv6Mtu = ({ pools }: DoctorSettings, uplink: string, mtu = 0): CheckFinding[] =>
+  mtu > 0 && mtu < 1_280 && pools.some(({ family }) => family === 6)
+    ? [failureFinding(`${uplink} takes ${mtu} bytes`, `ip link set dev ${uplink} mtu 1500`)]
+    : []
+
 function checkMtu(facts: DoctorFacts): OneOrMoreFindings {
   const { links, uplink, setup } = facts
   const uplinkMtu = links.get(uplink)
@@ -291,12 +308,8 @@ function checkMtu(facts: DoctorFacts): OneOrMoreFindings {
       'name it: --interface',
     )
   }
-  if (uplinkMtu < 1_280 && poolFamilies(facts).includes(6)) {
-    return failureFinding(
-      `${uplink} takes ${uplinkMtu} bytes`,
-      `ip link set dev ${uplink} mtu 1500`,
-    )
-  }
+  const [tooSmall] = checkIpv6Mtu(setup, uplink, uplinkMtu)
+  if (tooSmall) return tooSmall
   if (bridgeMtu !== undefined && bridgeMtu > uplinkMtu) {
     return warningFinding(
       `${setup.bridge} takes ${bridgeMtu} bytes, and ${uplink} ${uplinkMtu}`,

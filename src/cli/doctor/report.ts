@@ -1,6 +1,6 @@
 /** Formats the doctor's findings by group. The verdict comes last, where it stays on the screen. */
 
-import { colourize, formatTable, type TableColumn, wrapText } from '../layout.ts'
+import { colourize, formatTable, type TableColumn, wrapFix, wrapText } from '../layout.ts'
 import type { CheckVerdict, GatewayProbe, GatewayReachability, ReportLine } from './check.ts'
 import { allCheckGroups, worstVerdict } from './checks.ts'
 
@@ -27,7 +27,7 @@ const margin = ' '.repeat(2 + 8 + 1 + codeWidth + 1)
 
 function formatReportLine({ verdict, code, message, mend: fix }: ReportLine): string[] {
   const head = `  ${colourize(colours[verdict], verdict.padEnd(8))} ${colourize('dim', code.padEnd(codeWidth))} `
-  return [...wrapText(head, message), ...(fix === '' ? [] : wrapText(`${margin}-> `, fix))]
+  return [...wrapText(head, message), ...(fix === '' ? [] : wrapFix(`${margin}-> `, fix))]
 }
 
 function reachabilityText(reachability: GatewayReachability | undefined): string[] {

@@ -8,6 +8,7 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
+import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
@@ -58,6 +59,7 @@ async function takeDown(
     await steps.perform('service', ['disable', 'starling.service'], disableService)
   for (const each of leftovers) await each.removeAfterAgentExit?.(steps)
   await removeKernelState(installation.config, listOwnNftTables(features), steps)
+  await closeOpenedFirewallRules(installation.config, steps)
   // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
   // forwarding on, because another program may rely on it.
   const unrestrictedFamilies =

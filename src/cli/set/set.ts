@@ -10,6 +10,7 @@ import { formatCountedNoun } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import { loadContainerRuntimes } from '../feature.ts'
+import { adviseOnFirewall } from '../firewall/advice.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
   findSettingsFile,
@@ -32,6 +33,7 @@ import { parseSettingEdits, planSettingEdits, type SettingsChangePlan } from './
 export interface SetCommandOptions extends CommonOptions {
   readonly unset?: readonly string[]
   readonly dryRun?: true
+  readonly openFirewall?: true
   /** How long to wait for the restarted agent, in seconds. */
   readonly timeout: number
 }
@@ -54,6 +56,8 @@ export async function changeSettings(
       steps: steps.reported,
       /** True if systemd does not manage the agent, so you must restart it yourself. */
       needsRestart,
+      /** The shell commands that the host's firewall still needs. */
+      firewallCommands: steps.commands,
     })
   return code
 }
@@ -75,6 +79,10 @@ async function applyEditsAndRestart(
       replaceFileKeepingPermissions(file.path, newContents),
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
+  await adviseOnFirewall(
+    { loaded: plan, features: options.features, mayOpen: options.openFirewall === true },
+    steps,
+  )
 
   const isService = file.isReadByService && (await isServiceActiveOrEnabled())
   const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)

@@ -108,6 +108,7 @@ export async function fetchNodes(socket: string): Promise<readonly PeerInfo[]> {
 const connectivityProblemCodes: ReadonlySet<string> = new Set<ProblemCode>([
   'joined-alone',
   'forward-dropped',
+  'docker-drops-routed',
   'forwarding-off',
   'firewall-failed',
   'bridge-failed',
@@ -121,8 +122,19 @@ export function isNetworkUp({
   paths,
   routes,
 }: StatusResponse): boolean {
-  if (!convergence.converged || problems.some(({ code }) => connectivityProblemCodes.has(code)))
-    return false
+  // The first host gets its networks even behind a closed firewall, whose commands the operator can run later.
+  const blockers = problems.filter(
+    ({ code }) => connectivityProblemCodes.has(code) && (nodes > 1 || code !== 'forward-dropped'),
+  )
+  // Other paths may be silent. Their routes are not in use, which keeps the node from converging.
+  const isOnePathEnough =
+    convergence.claimed &&
+    convergence.digestsEqual &&
+    convergence.pathsTested &&
+    paths.works > 0 &&
+    paths.silent > 0 &&
+    routes.missing + routes.alien + routes.failed === 0
+  if (!(convergence.converged || isOnePathEnough) || blockers.length > 0) return false
   // With no routes installed, containers on other hosts are unreachable, so only a single-node cluster counts as up.
   if (routes.installed === 0) return nodes === 1
   // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
@@ -141,9 +153,17 @@ export function printNetworkStatus(status: StatusResponse, steps: StepReporter):
     'network',
     isNetworkUp(status) ? formatConnectivitySummary(status) : summarizeStatus(status).text,
   )
-  for (const { message, code, mend: fix } of status.problems.slice(0, 3))
-    steps.print('warning', `${message} [${code}] -> ${fix}`)
+  const isPrinted = (fix: string) => fix.split('; ').every((part) => steps.commands.includes(part))
+  for (const { message, code, mend: fix } of status.problems.slice(0, problemsShownMax))
+    steps.print(
+      'warning',
+      `${message} [${code}] -> ${isPrinted(fix) ? 'run the commands above' : fix}`,
+    )
+  const more = status.problems.length - problemsShownMax
+  if (more > 0) steps.print('warning', `and ${more} more: starling status shows them`)
 }
+
+const problemsShownMax = 3
 
 function formatConnectivitySummary({ name, claims, nodes, paths }: StatusResponse): string {
   const all = formatCountedNoun(paths.works + paths.silent + paths.untested, 'path')

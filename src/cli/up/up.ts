@@ -16,6 +16,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
+import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import {
@@ -43,12 +44,17 @@ import {
 } from './service.ts'
 import { installTarball, isRunningFromTarball } from './tarball.ts'
 
-const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
+const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout', openFirewallFlag]
+
+const defaultTimeoutMs = 60_000
+/** A firewall that is known to be in the way is the likely cause, and waiting longer would not change it. */
+const timeoutMsBehindFirewall = 15_000
 
 export async function upCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
   const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
+  const flag = args.includes(openFirewallFlag) ? ` ${openFirewallFlag}` : ''
   if (parseJsonFlag(args).json) {
     printJson({
       steps: steps.reported,
@@ -58,6 +64,8 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
       agentCommand,
       /** Instructions for making Docker use the agent's resolver. Empty without Docker or `dns`. */
       dockerDns,
+      /** The shell commands that the host's firewall still needs. */
+      firewallCommands: steps.commands,
     })
     return code
   }
@@ -68,7 +76,7 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
     )
   if (invitation && !options.invitation)
     console.log(
-      `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    starling up --join ${invitation}`,
+      `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    starling up --join ${invitation}${flag}`,
     )
   return code
 }
@@ -78,15 +86,16 @@ interface Options {
   readonly schema: SettingsSchema
   readonly args: readonly string[]
   readonly invitation: RawSettingValues | undefined
-  readonly timeoutMs: number
+  /** Undefined without `--timeout`. */
+  readonly timeoutMs: number | undefined
 }
 
 async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
   const schema = settingsSchemaOf(features)
   const joinOption = extractOption(args, '--join')
   const joinFileOption = extractOption(joinOption.rest, '--join-file')
-  const { value: seconds = '60', rest } = extractOption(joinFileOption.rest, '--timeout')
-  if (!/^[0-9]{1,4}$/.test(seconds))
+  const { value: seconds, rest } = extractOption(joinFileOption.rest, '--timeout')
+  if (seconds !== undefined && !/^[0-9]{1,4}$/.test(seconds))
     throw new CommandError('usage', '--timeout needs a whole number of seconds')
   if (joinOption.value !== undefined && joinFileOption.value !== undefined)
     throw new CommandError('usage', 'give --join or --join-file, not both')
@@ -107,7 +116,8 @@ async function readOptions(args: readonly string[], features: CliFeatures): Prom
       : await read(joinFileOption.value)
   const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
-  return { features, schema, args: rest, invitation, timeoutMs: Number(seconds) * 1_000 }
+  const timeoutMs = seconds === undefined ? undefined : Number(seconds) * 1_000
+  return { features, schema, args: rest, invitation, timeoutMs }
 }
 
 async function bringUp(
@@ -132,6 +142,10 @@ async function bringUp(
   if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
+  await adviseOnFirewall(
+    { loaded: plan, features: options.features, mayOpen: options.args.includes(openFirewallFlag) },
+    steps,
+  )
   if (service && plan.path && !service[configFileEnvVarName])
     await steps.perform(
       'service',
@@ -241,7 +255,9 @@ async function waitForWorkingNetwork(
   { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
   steps: StepReporter,
 ): Promise<StatusResponse> {
-  const status = await pollStatusUntilNetworkIsUp(plan.config.socket, timeoutMs, features)
+  const needsFirewall = steps.commands.length > 0
+  const waitMs = timeoutMs ?? (needsFirewall ? timeoutMsBehindFirewall : defaultTimeoutMs)
+  const status = await pollStatusUntilNetworkIsUp(plan.config.socket, waitMs, features)
   printNetworkStatus(status, steps)
   if (hasDifferentClusterKey(plan, status))
     steps.print(
@@ -249,7 +265,8 @@ async function waitForWorkingNetwork(
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
   if (isNetworkUp(status)) return status
-  const fix = 'fix what starling status names, and run starling up again'
+  const first = needsFirewall ? 'run the firewall commands above' : 'fix what starling status names'
+  const fix = `${first}, and run starling up again`
   if (hasClusterWideEncryptionMismatch(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToChangeSetting(plan, 'encrypt', 'required')
@@ -258,7 +275,7 @@ async function waitForWorkingNetwork(
       : `run this, restart the agent, and run starling up again: ${set}`
     throw new CommandError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
   }
-  throw new CommandError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${fix}`)
+  throw new CommandError('not-up', `the network does not work after ${waitMs / 1_000} s: ${fix}`)
 }
 
 function setUpDetectedRuntimes(

@@ -40,6 +40,10 @@ export const causalLinksBetweenProblems: readonly {
     ],
     mustShare: 'node',
   },
+  {
+    cause: 'port-closed',
+    consequences: ['route-off-link', 'path-silent', 'encrypted-path-silent'],
+  },
   { cause: 'encryption-failed', consequences: ['encrypted-path-silent'] },
   { cause: 'clock-unset', consequences: ['clock-skew'], mustShare: 'node' },
   { cause: 'pool-mismatch', consequences: ['route-refused', 'path-silent'], mustShare: 'node' },

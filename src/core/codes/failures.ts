@@ -219,6 +219,10 @@ export const failureDefinitions = {
     meaning: 'The settings file does not decide this setting here, so the command changed nothing.',
     fix: 'Change the flag or variable that the message names, and restart the agent.',
   },
+  'firewall-not-opened': {
+    meaning: 'A command of ufw or firewalld failed. What was opened before stays open.',
+    fix: 'The message has the command and its error.',
+  },
   'not-up': {
     meaning: 'starling up or set found no working path in time. The agent keeps trying.',
     fix: 'Fix what starling status names, and run starling up again.',

@@ -158,7 +158,7 @@ export const hostEventDefinitions = {
   }),
   'firewall-failed': defineProblem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
-      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or another program has locked a table that drops forwarded packets. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
       { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
       { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
@@ -177,7 +177,7 @@ export const hostEventDefinitions = {
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
   }),
-  'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule>({
+  'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule & FirewallCommands>({
     meaning:
       "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../guides/firewall.md#dropped-forwarding).",
     examples: [
@@ -187,6 +187,7 @@ export const hostEventDefinitions = {
         link: 'eth0',
         rule: 'policy drop of FORWARD (iptables, table filter)',
         isOpenable: true,
+        commands: [],
       },
       {
         family: 6,
@@ -194,17 +195,87 @@ export const hostEventDefinitions = {
         link: 'starling-x',
         rule: 'policy drop of FORWARD (iptables, table mangle)',
         isOpenable: false,
+        commands: [],
       },
     ],
-    describe: ({ family, bridge, link, rule, isOpenable }) =>
+    describe: ({ family, bridge, link, rule, isOpenable, commands }) =>
       warningMessage(
         `the firewall drops IPv${family} packets between ${bridge} and ${link}: ${rule}`,
         isOpenable
           ? `start the agent with --open-forward, or accept packets from and to ${bridge} in that chain`
-          : 'remove that rule, or accept packets from and to the pool before it; for firewalld, starling doctor prints the commands',
+          : commandsOr(
+              commands,
+              'remove that rule, or accept packets from and to the pool before it',
+            ),
       ),
     check: '`starling doctor`; `starling explain FROM TO`',
-    fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise change the rule that it names.',
+    fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise run its commands, or change the rule that it names.',
+  }),
+  'port-closed': defineProblem<{ ports: readonly string[]; rule: string } & FirewallCommands>({
+    meaning:
+      "The host's firewall refuses new connections from other hosts to the agent. Existing connections go on, so the cluster may fall apart only at the next restart.",
+    examples: [
+      {
+        ports: ['TCP port 7871', 'UDP port 4790'],
+        rule: 'policy drop of INPUT (iptables, table filter)',
+        commands: ['ufw allow 7871/tcp comment starling', 'ufw allow 4790/udp comment starling'],
+      },
+    ],
+    describe: ({ ports, rule, commands }) =>
+      warningMessage(
+        `this host's firewall refuses other hosts on ${ports.join(' and ')}: ${rule}`,
+        commandsOr(commands, 'remove that rule, or accept these ports before it'),
+      ),
+    check: '`ufw status`; `firewall-cmd --list-all`; `nft list ruleset`',
+    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md#open-the-firewall).',
+  }),
+  'dnat-dropped': defineProblem<{ rule: string } & FirewallCommands>({
+    meaning:
+      "The host's firewall refuses connections that another program redirects, as firewalld does with `StrictForwardPorts=yes`. Service addresses, LAN addresses and the resolver 169.254.83.53 do not work.",
+    examples: [{ rule: 'nft inet firewalld filter_FORWARD_dnat: reject', commands: [] }],
+    describe: ({ rule, commands }) =>
+      warningMessage(
+        `the firewall refuses connections that starling redirects to services or to its resolver: ${rule}`,
+        commandsOr(
+          commands,
+          'remove that rule, or accept redirected connections to the pool before it',
+        ),
+      ),
+    check: '`grep StrictForwardPorts /etc/firewalld/firewalld.conf`',
+    fix: "Run the command in the message. With firewalld, that [also admits Docker's published ports](../guides/firewall.md#firewalld).",
+  }),
+  'docker-drops-routed': defineProblem<{ bridge: string; rule: string; opens: boolean }>({
+    meaning:
+      "Docker 28 and later drops packets from other hosts to a network that lacks the option `nat-unprotected`, such as one that an earlier Docker has created. A network's options cannot be changed.",
+    examples: [
+      {
+        bridge: 'starling0',
+        rule: 'iptables -A DOCKER ! -i starling0 -o starling0 -j DROP',
+        opens: false,
+      },
+    ],
+    describe: ({ bridge, rule, opens }) =>
+      errorMessage(
+        `Docker drops packets from other hosts to the containers on ${bridge}, as it does for networks from before Docker 28: ${rule}`,
+        opens
+          ? 'the agent tries to get past that rule; starling doctor shows what is in its way'
+          : 'starling set openForward=true',
+      ),
+    check: '`iptables -t raw -S PREROUTING`; `iptables -S DOCKER`',
+    fix: 'Switch `openForward` on. The agent then lets the packets pass, and the containers keep running.',
+  }),
+  /** `subject` is the check's code. `reason` is its message and its fix, with ` -> ` between them. */
+  'check-failed': defineProblem<ReportedProblemFields>({
+    meaning:
+      'A [check of `starling doctor`](doctor.md) fails. The agent repeats the checks whose failure it would not otherwise notice.',
+    examples: [
+      { subject: 'state-write', reason: '/var/lib/starling is read-only -> mount it writable' },
+    ],
+    describe: ({ subject, reason }) => {
+      const [message, fix = 'starling doctor'] = reason.split(' -> ')
+      return warningMessage(`the check ${subject} fails: ${message}`, fix)
+    },
+    check: '`starling doctor`',
   }),
   'sweep-failed': defineLogEvent<{ resource: string; error: string }>({
     meaning:
@@ -242,6 +313,14 @@ export const hostEventDefinitions = {
     check: '`df /var/lib/starling`',
   }),
 }
+
+/** The shell commands that open the firewall, in its own terms. Empty if none is known. */
+export interface FirewallCommands {
+  readonly commands: readonly string[]
+}
+
+export const commandsOr = (commands: readonly string[], advice: string): string =>
+  commands.join('; ') || advice
 
 export const describeDropPolicy = (family: 4 | 6): string =>
   `set the policy of IPv${family} FORWARD to DROP in Docker's place, so that this host does not route for other machines`

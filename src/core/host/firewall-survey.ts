@@ -1,17 +1,24 @@
-/**
- * Checks whether other programs' firewall rules block our traffic, without changing them. The check runs while the
- * cluster has other hosts, or while a feature such as DNS runs a server for containers on this host.
- */
+/** Checks whether other programs' firewall rules block our traffic, without changing them. */
 
 import type { Family } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import {
+  describeFirewallNeed,
+  type FirewallNeed,
+  type FirewallRefusal,
+  type FirewallSite,
+  mainAddressOf,
+} from '../kernel/firewall-needs.ts'
 import type {
-  ContainerToHostFlow,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   ResourceReconcileResult,
   TunnelPortAndFamily,
 } from '../kernel/resources.ts'
+import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -25,9 +32,22 @@ import type { Router } from './router.ts'
  */
 const openForwardGraceMs = 3_000
 
+/** The firewall is checked for connections from this many other hosts. Checking all would cost too much. */
+const peersCheckedMax = 16
+
 export interface InboundFirewallCheck {
-  flows(): readonly ContainerToHostFlow[]
-  reportBlockage(blockage: FirewallSurveyFindings['inboundBlockage']): void
+  /** Ports of the gateway that containers call through other bridges than starling's. */
+  furtherNeeds(): readonly FirewallNeed[]
+  reportRefusal(refusal: FirewallRefusal | undefined): void
+}
+
+export interface FirewallSurveyDeps {
+  readonly router: Router
+  readonly recheck: Timer
+  readonly own: OwnRecord
+  readonly records: RecordMap
+  subnets(): readonly Prefix[]
+  hasTable(table: NftTableDefinition): boolean
 }
 
 export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | undefined> {
@@ -35,14 +55,13 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   readonly writeIntervalMsMin = 250
   readonly recheckMs = 10_000
   /**
-   * Traffic from containers to this host that the firewall should allow. Set by a feature that runs a server for
-   * containers.
+   * Set by a feature that runs a server for containers on the gateway address.
    */
   inboundCheck: InboundFirewallCheck | undefined
   /** True if traffic between containers on this host's bridge passes through the host's firewall. */
   isBridgeFiltered = false
   readonly #context: AgentContext
-  readonly #router: Router
+  readonly #deps: FirewallSurveyDeps
   readonly #throttledCache: ReturnType<
     typeof createThrottledCache<FirewallSurveyRequest | undefined>
   >
@@ -50,10 +69,10 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   #blockedSince: Millis | undefined
   #untrackedPorts: readonly TunnelPortAndFamily[] = []
 
-  constructor(context: AgentContext, router: Router, recheck: Timer) {
+  constructor(context: AgentContext, deps: FirewallSurveyDeps) {
     this.#context = context
-    this.#router = router
-    this.#throttledCache = createThrottledCache(context, recheck)
+    this.#deps = deps
+    this.#throttledCache = createThrottledCache(context, deps.recheck)
   }
 
   /**
@@ -65,16 +84,19 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   }
 
   desired(): FirewallSurveyRequest | undefined | 'undecided' {
-    const router = this.#router
+    const { router, own, subnets, hasTable } = this.#deps
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
+    const { reachableRevision, nextHopsRevision, paths, forwardingInterfaces } = router
     const revision =
-      router.reachableRevision + router.paths.tunnelRevision + router.paths.encryptedRevision
-    const { forwardingInterfaces } = router
-    const inbound = this.inboundCheck?.flows() ?? []
-    const localState = [forwardingInterfaces, inbound]
+      reachableRevision + nextHopsRevision + paths.tunnelRevision + paths.encryptedRevision
+    const needs = [
+      ...(this.#context.config.firewallNeeds ?? []),
+      ...(this.inboundCheck?.furtherNeeds() ?? []),
+    ].filter((need) => need.kind !== 'dnat' || hasTable(need.table))
+    const localState = [forwardingInterfaces, needs, subnets(), own.uplink]
     const survey = this.#throttledCache({ localState, revision }, () =>
-      this.#buildSurveyRequest(forwardingInterfaces, inbound),
+      this.#buildSurveyRequest(forwardingInterfaces, needs),
     )
     this.#wasDesired ||= survey !== undefined
     // Until the first firewall survey is requested, return `undecided`, so that the reconciler skips this resource.
@@ -83,23 +105,22 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   }
 
   handleOutcome(_: FirewallSurveyRequest | undefined, { findings }: ResourceReconcileResult): void {
-    const { config, now } = this.#context
-    const { blockage, inboundBlockage, untracked: untrackedPorts = [] } = findings ?? {}
-    const { bridge } = config
-    this.inboundCheck?.reportBlockage(inboundBlockage)
-    this.#untrackedPorts = untrackedPorts
-    const since = this.#blockedSince ?? now
-    this.#blockedSince = blockage && since
-    const opens = config.firewall?.opensForwarding === true
-    if (!blockage || (opens && now < since + openForwardGraceMs))
-      return this.#context.reportProblems('forward')
-    const isOpenable = blockage.isOpenable && !opens
-    this.#context.reportProblems('forward', {
-      code: 'forward-dropped',
-      bridge,
-      ...blockage,
-      isOpenable,
-    })
+    const { untracked = [], refusals = {} } = findings ?? {}
+    this.#untrackedPorts = untracked
+    this.inboundCheck?.reportRefusal(refusals['gateway-port'])
+    const { port, dnat } = refusals
+    this.#context.reportProblems(
+      'firewall',
+      port && {
+        code: 'port-closed',
+        ports: port.needs.map(describeFirewallNeed),
+        rule: port.rule,
+        commands: port.commands,
+      },
+      dnat && { code: 'dnat-dropped', rule: dnat.rule, commands: dnat.commands },
+    )
+    this.#context.reportProblems('forward', findings && this.#forwardingProblem(findings))
+    if (!findings) this.#blockedSince = undefined
   }
 
   /** A failure to read the firewall is not reported to the operator. */
@@ -107,12 +128,27 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     return undefined
   }
 
+  #forwardingProblem({ blockage, dockerRules, refusals }: FirewallSurveyFindings): Problem | false {
+    const { config, now } = this.#context
+    const { bridge } = config
+    const [dockerRule] = dockerRules
+    const since = this.#blockedSince ?? now
+    this.#blockedSince = blockage || dockerRule ? since : undefined
+    const opens = config.firewall?.opensForwarding === true
+    if (opens && now < since + openForwardGraceMs && blockage?.isOpenable !== false) return false
+    if (dockerRule) return { code: 'docker-drops-routed', bridge, rule: dockerRule, opens }
+    if (!blockage) return false
+    const { commands = [] } = refusals[blockage.bridge ? 'relay' : 'forwarding'] ?? {}
+    const isOpenable = blockage.isOpenable && !opens
+    return { code: 'forward-dropped', bridge, ...blockage, isOpenable, commands }
+  }
+
   #buildSurveyRequest(
     forwardingInterfaces: readonly string[],
-    inbound: readonly ContainerToHostFlow[],
+    needs: readonly FirewallNeed[],
   ): FirewallSurveyRequest | undefined {
-    const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
-    const { reachablePrefixes, paths } = this.#router
+    const { self, bridge, tunnel, encryption, wireguardDevice } = this.#context.config
+    const { reachablePrefixes, paths } = this.#deps.router
     const { allowedTunnelSenders } = paths
     const outer = ([4, 6] as const).flatMap((family) => [
       ...(tunnel && allowedTunnelSenders.some(({ address }) => address.family === family)
@@ -135,14 +171,29 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice
-    if (links.length + outer.length + inbound.length === 0) return undefined
+    if (links.length + outer.length + needs.length === 0) return undefined
+    const site = this.#describeSite()
+    const isAlone = reachablePrefixes.length === 0 && forwardingInterfaces.includes(bridge)
+    if (isAlone && links.length === 0 && site.uplink)
+      return { site, needs, outer, links: [site.uplink.name], isAlone }
+    return { site, needs, outer, links, ...(relay && { relay }) }
+  }
+
+  #describeSite(): FirewallSite {
+    const { self, bridge, pools, firewall } = this.#context.config
+    const { own, records, subnets } = this.#deps
+    const address = mainAddressOf(own.uplink.nextHops)
     return {
       bridge,
-      links,
-      outer,
       pools: pools.map(({ prefix }) => prefix),
-      ...(relay && { relay }),
-      ...(inbound.length > 0 && { inbound }),
+      subnets: bridge === '' ? [] : subnets(),
+      opens: firewall?.opensForwarding === true,
+      uplink: address && { name: own.uplink.name, address },
+      peers: records
+        .records()
+        .filter(({ origin }) => origin !== self)
+        .slice(0, peersCheckedMax)
+        .flatMap(({ nextHops }) => mainAddressOf(nextHops) ?? []),
     }
   }
 }

@@ -66,12 +66,20 @@ export class HostKernelResources {
       isAwaitingFirewall: () => this.withholdsAddresses,
     })
     this.#forwarding = new IpForwardingResource(context)
-    this.survey = new FirewallSurvey(context, router, recheck)
+    const { records } = deps.cluster
+    this.survey = new FirewallSurvey(context, {
+      router,
+      recheck,
+      records,
+      own: deps.own,
+      subnets: () => this.subnets,
+      hasTable: (table) => this.reconciler.observed(table) !== undefined,
+    })
     const shared = {
       ...deps,
       recheck,
       survey: this.survey,
-      records: deps.cluster.records,
+      records,
       subnets: () => this.subnets,
       activeSubnets: () => this.#activeSubnets,
       extraPrefixes: () => deps.own.extraPrefixes,

@@ -2,6 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import type { FirewallNeed, FirewallRefusalsByKind, FirewallSite } from './firewall-needs.ts'
 import type { HostAddress, IpAddressOnInterface, NeighbourProxyConfig } from './route.ts'
 import type { NftTableDefinition } from './tables/table.ts'
 
@@ -159,22 +160,14 @@ export interface WireguardPeer {
 
 /** The traffic to check against other programs' firewall rules. */
 export interface FirewallSurveyRequest {
-  readonly pools: readonly Prefix[]
-  readonly bridge: string
-  /** The interfaces that carry the bridge's packets to other hosts. */
+  readonly site: FirewallSite
+  readonly needs: readonly FirewallNeed[]
+  /** The interfaces that carry the bridge's packets to other hosts. While there are none, the uplink. */
   readonly links: readonly string[]
+  readonly isAlone?: boolean
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly TunnelPortAndFamily[]
-  readonly inbound?: readonly ContainerToHostFlow[]
-}
-
-/** Describes TCP and UDP traffic from a container network to a port on this host. */
-export interface ContainerToHostFlow {
-  readonly bridge: string
-  readonly from: Prefix
-  readonly to: Address
-  readonly port: number
 }
 
 /** Identifies a tunnel's traffic by its UDP port and IP version. */
@@ -187,7 +180,9 @@ export interface FirewallSurveyFindings {
   readonly blockage: BlockingFirewallRule | undefined
   /** The tunnel traffic that the host's firewall accepts even without connection tracking. */
   readonly untracked: readonly TunnelPortAndFamily[]
-  readonly inboundBlockage?: Required<Pick<BlockingFirewallRule, 'family' | 'bridge' | 'rule'>>
+  readonly refusals: FirewallRefusalsByKind
+  /** The rules by which Docker drops packets from other hosts to the containers. */
+  readonly dockerRules: readonly string[]
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { makeParseError, type SettingParser } from '../../config/parsers.ts'
+import { address } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 import { discoveryMessages } from './codes.ts'
 
@@ -31,6 +32,11 @@ export const discoveryFeature = defineFeature({
   title: 'Discovery',
   settings,
   codes: discoveryMessages,
+  // With `auto`, an invitation's seeds find the cluster, so nothing depends on discovery.
+  firewallNeeds: (setting) =>
+    setting('discover') === 'on'
+      ? [{ kind: 'port', protocol: 'udp', port: 5353, group: address(4, 0xe000_00fbn) }]
+      : [],
   isEnabled: ({ discover, clusterKey }) =>
     discover === 'on' || (discover === 'auto' && clusterKey !== undefined),
   agent: () => import('./agent.ts'),

@@ -1,7 +1,7 @@
 /** Defines the diagnostic codes and messages for container DNS. */
 
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
-import type { BlockingFirewallRule } from '../../core/kernel/resources.ts'
+import { commandsOr, type FirewallCommands } from '../../core/codes/host.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
@@ -38,19 +38,24 @@ export const dnsMessages = {
     check: '`dig @ADDRESS example.com`',
     fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
   }),
-  'dns-dropped': defineProblem<{ bridge: string } & Pick<BlockingFirewallRule, 'family' | 'rule'>>({
+  'dns-dropped': defineProblem<{ bridge: string; family: 4 | 6; rule: string } & FirewallCommands>({
     meaning:
       "The host's firewall drops the queries that containers send to their gateway, as ufw does by default. They cannot look up any name.",
     examples: [
-      { family: 4, bridge: 'starling0', rule: 'policy drop of INPUT (iptables, table filter)' },
+      {
+        family: 4,
+        bridge: 'starling0',
+        rule: 'policy drop of INPUT (iptables, table filter)',
+        commands: ['ufw allow in on starling0 to 10.48.0.0/12 port 53 comment starling'],
+      },
     ],
-    describe: ({ family, bridge, rule }) =>
+    describe: ({ family, bridge, rule, commands }) =>
       warningMessage(
         `the firewall drops IPv${family} DNS queries from ${bridge}: ${rule}`,
-        `accept UDP and TCP port 53 from ${bridge} before that rule; with ufw: ufw allow in on ${bridge} to any port 53`,
+        commandsOr(commands, `accept UDP and TCP port 53 from ${bridge} before that rule`),
       ),
     check: '`iptables -S INPUT`; `nft list ruleset`',
-    fix: 'Accept UDP and TCP port 53 from the bridge. With firewalld, add the service `dns` to the zone of the bridge. A container with several networks sends its queries through the one with its default route.',
+    fix: 'Run the commands in the message, which accept UDP and TCP port 53 from the bridge. A container with several networks sends its queries through the one with its default route.',
   }),
   'names-left-out': defineProblem<{ containers: number }>({
     meaning:

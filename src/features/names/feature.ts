@@ -51,6 +51,13 @@ export const namesFeature = defineFeature({
   },
   codes: dnsMessages,
   tables: [dnsRedirectTable],
+  firewallNeeds: (setting) =>
+    setting('dns') === 'true'
+      ? [
+          { kind: 'gateway-port', port: 53, bridge: setting('bridge') },
+          { kind: 'dnat', table: dnsRedirectTable },
+        ]
+      : [],
   isEnabled: ({ dns }) => dns,
   part: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),

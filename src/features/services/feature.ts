@@ -8,6 +8,8 @@ export const servicesFeature = defineFeature({
   title: 'Service addresses',
   codes: serviceMessages,
   tables: [servicesTable, lanAddressTable],
+  firewallNeeds: (setting) =>
+    setting('kubernetes') === 'true' ? [] : [{ kind: 'dnat', table: servicesTable }],
   isEnabled: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),
   agent: () => import('./agent.ts'),

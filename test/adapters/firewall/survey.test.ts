@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
 import {
+  analyseFirewall,
   findRuleBlockingForwarding,
-  findRuleBlockingInbound,
   isConntrackNeededForTunnel,
 } from '../../../src/adapters/firewall/survey.ts'
-import { gatewayOf } from '../../../src/core/ip/pool.ts'
-import { parsePrefixOrThrow } from '../../cli/fake-agent.ts'
+import type { FirewallNeed } from '../../../src/core/kernel/firewall-needs.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../cli/fake-agent.ts'
 
 const kubeProxy = `:KUBE-FORWARD - [0:0]
 -A KUBE-FORWARD -m comment --comment "kubernetes forwarding rules" -m mark --mark 0x4000/0x4000 -j ACCEPT
@@ -21,10 +21,26 @@ function dropping(chain: string, rules: string) {
     .map((rule) => `${rule.startsWith('-A') ? '' : `-A ${chain} `}${rule}\n`)
     .join('')
   return parseIptablesChains(
-    `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n:CNI-FORWARD - [0:0]\n:not-local - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
+    `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n:CNI-FORWARD - [0:0]\n:not-local - [0:0]\n:ufw-before-input - [0:0]\n:ufw-user-input - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
     () => true,
   )
 }
+
+/** Returns what an INPUT chain with these rules and the policy DROP refuses of one need. */
+function refusalOf(need: FirewallNeed, rules: string, peers: readonly string[] = []) {
+  const site = {
+    bridge: 'starling0',
+    pools: [parsePrefixOrThrow('172.16.0.0/12')],
+    subnets: [parsePrefixOrThrow('172.16.8.0/22')],
+    opens: true,
+    uplink: { name: 'eth0', address: parseAddressOrThrow('10.0.1.70') },
+    peers: peers.map(parseAddressOrThrow),
+  }
+  const request = { site, needs: [need], links: [], outer: [] }
+  return analyseFirewall(new Map([[4, dropping('INPUT', rules)]]), request).refusals[need.kind]
+}
+
+const queries = { kind: 'gateway-port', port: 53, bridge: 'starling0' } as const
 
 test('only rules that let no connection begin count as closed', () => {
   const passage = { pool: parsePrefixOrThrow('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
@@ -76,7 +92,6 @@ test('tracking is needed only if a rule for outer packets asks for it', () => {
 })
 
 test('DNS counts as dropped only if no rule may accept it', () => {
-  const subnet = parsePrefixOrThrow('172.16.8.0/22')
   const accepting = (name: string) => `-i starling0 -p ${name} -m ${name} --dport 53 -j ACCEPT`
   for (const [isDropped, rules] of [
     [true, '-i lo -j ACCEPT; -p tcp -m tcp --dport 22 -j ACCEPT'],
@@ -89,24 +104,45 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     [false, '-s 172.16.0.0/12 -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    const found = findRuleBlockingInbound(dropping('INPUT', rules), {
-      bridge: 'starling0',
-      from: subnet,
-      to: gatewayOf(subnet),
-      port: 53,
-    })
-    assert.equal(found !== undefined, isDropped, rules)
+    assert.equal(refusalOf(queries, rules) !== undefined, isDropped, rules)
   }
 })
 
 test('dropped DNS is blamed on the rule that drops it, behind a chain like that of ufw', () => {
-  const subnet = parsePrefixOrThrow('172.16.8.0/22')
-  const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet), port: 53 }
   const local =
     '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'
-  const blamed = (rules: string) => findRuleBlockingInbound(dropping('INPUT', rules), queries)?.rule
+  const blamed = (rules: string) => refusalOf(queries, rules)?.rule
   assert.match(blamed(local) ?? '', /^policy drop of INPUT/)
   assert.match(blamed(`${local}; -p udp -j REJECT`) ?? '', /-p udp -j REJECT$/)
   assert.equal(blamed(`${local}; -i starling0 -j ACCEPT`), undefined)
   assert.match(blamed('-m addrtype ! --src-type LOCAL -j DROP; -j ACCEPT') ?? '', /--src-type/)
+})
+
+test('a port counts as closed if the firewall denies by default, and a peer has no exception', () => {
+  const port = { kind: 'port', protocol: 'tcp', port: 7871 } as const
+  const accept = '-p tcp -m tcp --dport 7871 -j ACCEPT'
+  for (const [isClosed, rules, peers] of [
+    [true, '-p tcp -m tcp --dport 22 -j ACCEPT', []],
+    [true, '-p udp -m udp --dport 7871 -j ACCEPT', []],
+    [true, '-s 203.0.113.7/32 -j ACCEPT', []],
+    [true, `-i eth1 ${accept}`, []],
+    [false, `-i eth0 ${accept}`, []],
+    [false, `-s 10.0.1.0/24 ${accept}`, []],
+    [false, `-s 10.0.1.71/32 ${accept}`, ['10.0.1.71']],
+    [true, `-s 10.0.1.0/24 ${accept}`, ['10.0.1.71', '10.0.2.72']],
+    [false, `-s 10.0.1.71/32 -j DROP; ${accept}`, ['10.0.1.71']],
+    [false, '-m set --match-set cluster src -j ACCEPT', ['10.0.1.71']],
+  ] as const)
+    assert.equal(refusalOf(port, rules, peers) !== undefined, isClosed, rules)
+})
+
+test("the command for a port respects the operator's own rules", () => {
+  const port = { kind: 'port', protocol: 'udp', port: 4790 } as const
+  const commandFor = (rules: string) => refusalOf(port, rules)?.commands[0]
+  const ufw = '-j ufw-before-input; -A ufw-before-input -j ufw-user-input'
+  assert.equal(commandFor('-j LOG'), 'iptables -A INPUT -p udp --dport 4790 -j ACCEPT')
+  assert.equal(commandFor('-j REJECT'), 'iptables -I INPUT -p udp --dport 4790 -j ACCEPT')
+  assert.equal(commandFor(ufw), 'ufw allow 4790/udp comment starling')
+  assert.match(commandFor(`-p udp -j DROP; ${ufw}`) ?? '', /^iptables -I INPUT/)
+  assert.equal(commandFor(`${ufw}; -A ufw-user-input -p udp --dport 4790 -j DROP`), undefined)
 })

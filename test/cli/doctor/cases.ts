@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type HostFact, knownFact, unknownFact } from '../../../src/adapters/doctor/fact.ts'
+import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
 import type { CheckVerdict, DoctorCheck, DoctorFacts } from '../../../src/cli/doctor/check.ts'
+import { analysed } from './facts.ts'
 
 export type DoctorCase<Known> = readonly [
   code: string,
@@ -17,15 +19,16 @@ export const unreadableFact: HostFact<never> = unknownFact(
   'look at the host',
 )
 
-export const factsWithIptablesRules = (...lines: readonly string[]) => ({
-  iptables: knownFact([
-    {
-      family: 4 as const,
-      program: 'iptables-nft',
-      saveOutput: ['*filter', ...lines, 'COMMIT'].join('\n'),
-    },
-  ]),
-})
+export const factsWithIptablesRules = (...lines: readonly string[]) =>
+  factsWithIptablesTable('filter', lines)
+
+export function factsWithIptablesTable(table: string, lines: readonly string[]) {
+  const saveOutput = [`*${table}`, ...lines, 'COMMIT'].join('\n')
+  return {
+    iptables: knownFact([{ family: 4 as const, program: 'iptables-nft', saveOutput }]),
+    firewall: analysed(parseIptablesChains(saveOutput, () => true)),
+  }
+}
 
 export function registerTestsForDoctorChecks<Known extends DoctorFacts>(
   checks: readonly DoctorCheck<Known>[],

@@ -73,9 +73,11 @@ const forwarding = (
     name: 'f',
     hook: 'forward',
     policy: 'accept',
-    tableChains: new Map(),
   } as const
-  return { forwarding: knownFact([{ ...chain, verdicts, ...change }]) }
+  const { firewall } = factsWithIptablesRules(
+    `:FORWARD ${[from, to].includes('drop') ? 'DROP' : 'ACCEPT'} [0:0]`,
+  )
+  return { forwarding: knownFact([{ ...chain, verdicts, ...change }]), firewall }
 }
 const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
   reachability: {
@@ -98,6 +100,10 @@ const kernel = (
   }
 }
 const noAgent = { agent: undefined, absence: 'no agent listens on /x' }
+const allowingOnlyHttp = factsWithIptablesRules(
+  ':FORWARD DROP [0:0]',
+  '-A FORWARD -p tcp --dport 80 -j ACCEPT',
+)
 const dropped = { outcome: 'silent', error: '', ms: 2_000 } as const
 
 const cases: readonly DoctorCase<DoctorFacts>[] = [
@@ -461,12 +467,11 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
       '-A STARLING -o starling0 -j ACCEPT',
     ),
   ],
-  [
-    'forward-policy',
-    'fail',
-    /FORWARD drops/,
-    factsWithIptablesRules(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
-  ],
+  ['forward-policy', 'fail', /FORWARD drops/, { ...noAgent, ...allowingOnlyHttp }],
+  // `status` takes this for the operator's choice, and is OK.
+  ['forward-policy', 'warn', /FORWARD drops/, allowingOnlyHttp],
+  ['ports', 'fail', /refuses TCP port 7871/, factsWithIptablesRules(':INPUT DROP [0:0]')],
+  ['ports', 'unknown', /not to be seen/, { firewall: unreadableFact }],
   [
     'forward-policy',
     'ok',
@@ -654,12 +659,16 @@ describe('the doctor', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)
   })
 
-  test('says nothing about a firewall if no bridge is managed', () => {
+  test("checks only the firewall's ports if no bridge is managed", () => {
     const lines = diagnose({
       ...doctorFactsOfHealthyHost(),
       setup: { ...sampleDoctorSettings, bridge: '' },
     })
-    assert.ok(!lines.some(({ code, group }) => group === 'firewall' || code === 'kernel'))
+    const shown = lines.filter(({ code, group }) => group === 'firewall' || code === 'kernel')
+    assert.deepEqual(
+      shown.map(({ code }) => code),
+      ['ports'],
+    )
   })
 
   test('reports what it can about a host without an agent, and calls the rest unknown', () => {
@@ -675,19 +684,7 @@ test("a tunnel's far end is not taken for the destination of its route", () => {
   assert.equal(parseIpRoutes(text, 4)[0]?.prefix.text, '172.16.4.0/22')
 })
 
-test('suggests no setting that is already on, and never opens the host to the LAN', () => {
-  const closed = forwarding('firewalld', ['drop', 'drop'])
-  const fixOf = (changed: Partial<DoctorFacts>) =>
-    linesOf('firewalld', { ...closed, ...changed })[0]?.mend
-  assert.match(fixOf({}) ?? '', /--zone=trusted --add-source=172\.16\.0\.0\/12 && .*=7871\/tcp/)
-  assert.match(
-    fixOf(routes(makeHostRoute('172.31.0.0/16', 'eth0'))) ?? '',
-    /--add-ingress-zone=ANY && .*=7871\/tcp/,
-  )
-  assert.match(
-    fixOf({ setup: { ...sampleDoctorSettings, isTunnelEnabled: true } }) ?? '',
-    /--add-port=4790\/udp/,
-  )
+test('suggests no setting that is already on', () => {
   const opens = { setup: { ...sampleDoctorSettings, opensForwarding: true } }
   for (const change of [
     factsWithIptablesRules(':FORWARD DROP [0:0]'),

@@ -6,10 +6,12 @@
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import { availabilityByModule } from '../../../src/adapters/doctor/modules.ts'
 import type { RouteOnHost } from '../../../src/adapters/doctor/routes.ts'
+import { analyseFirewall } from '../../../src/adapters/firewall/survey.ts'
+import type { BaseChain } from '../../../src/adapters/firewall/verdict.ts'
 import { toClaimInfo, toPeerInfo, toStatusResponse } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
 import { messageCatalogue } from '../../product.ts'
-import { healthyView, parsePrefixOrThrow } from '../fake-agent.ts'
+import { healthyView, parseAddressOrThrow, parsePrefixOrThrow } from '../fake-agent.ts'
 
 export const sampleDoctorSettings: DoctorSettings = {
   pools: [parsePrefixOrThrow('172.16.0.0/12')],
@@ -57,6 +59,22 @@ export const emptyIptablesSaveLines = [
   'COMMIT',
 ]
 
+/** Returns the analysis of a firewall with these IPv4 chains, for a host with one peer and the default ports. */
+export function analysed(chains: readonly BaseChain[]): DoctorFacts['firewall'] {
+  const site = {
+    bridge: 'starling0',
+    pools: sampleDoctorSettings.pools,
+    subnets: [parsePrefixOrThrow('172.16.0.0/22')],
+    opens: false,
+    uplink: { name: 'eth0', address: parseAddressOrThrow('10.0.1.70') },
+    peers: [parseAddressOrThrow('10.0.1.71')],
+  }
+  const needs = [{ kind: 'port', protocol: 'tcp', port: 7871 }, { kind: 'forwarding' }] as const
+  return knownFact(
+    analyseFirewall(new Map([[4, chains]]), { site, needs, links: ['eth0'], outer: [] }),
+  )
+}
+
 export function doctorFactsOfHealthyHost(): DoctorFacts {
   return {
     setup: sampleDoctorSettings,
@@ -102,6 +120,7 @@ export function doctorFactsOfHealthyHost(): DoctorFacts {
       { family: 4, program: 'iptables-nft', saveOutput: emptyIptablesSaveLines.join('\n') },
     ]),
     forwarding: knownFact([]),
+    firewall: analysed([]),
     unlimited: [],
     seeds: [
       {

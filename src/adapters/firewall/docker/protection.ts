@@ -16,11 +16,11 @@ import {
 } from '../verdict.ts'
 import { dockerNftTableName } from './bridges.ts'
 
-/** Returns the rule of Docker that drops the cluster's packets to the containers in `subnet`, if one is in effect. */
-export function findProtectingRule(
+/** Returns the rules by which Docker drops the cluster's packets to the containers in `subnet`, one for each chain. */
+export function findProtectingRules(
   chains: readonly BaseChain[],
   { bridge, subnet }: { readonly bridge: string; readonly subnet: Prefix },
-): string | undefined {
+): string[] {
   const flow = {
     family: subnet.family,
     from: gatewayOf(subnet),
@@ -31,19 +31,19 @@ export function findProtectingRule(
   const isDockers = (rule: string) =>
     rule.endsWith(` DOCKER ${filterRuleOf(bridge)}`) ||
     (/ -d \S+\/(32|128) /.test(rule) && isDropOfDirectAccess(rule, bridge)) ||
-    rule.includes(` ${dockerNftTableName} `)
-  for (const base of chains.filter(isOnForwardingPath)) {
+    (rule.includes(` ${dockerNftTableName} `) && rule.includes(bridge))
+  return chains.filter(isOnForwardingPath).flatMap((base) => {
     // Docker's table reaches the network's chain through a map, which the evaluator cannot follow.
     const own = base.hook === 'forward' ? base.tableChains.get(forwardChainOf(bridge)) : undefined
     const chain = { ...base, ...own }
     const container = chain.rules
       .values()
+      .filter(({ text }) => isDockers(text))
       .map(({ text }) => parseAddress(/ (?:-d|daddr) ([\da-f.:]+)/.exec(text)?.[1] ?? ''))
       .find((address) => address && containsAddress(subnet, address))
     const { type, by } = evaluateIgnoringUnknownRules(chain, { ...flow, to: container ?? subnet })
-    if (type === 'drop' && isDockers(by)) return by
-  }
-  return undefined
+    return type === 'drop' && isDockers(by) ? by : []
+  })
 }
 
 /** True if Docker protects the bridge's network. The rule is there even while the network has no containers. */

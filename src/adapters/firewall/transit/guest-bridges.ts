@@ -3,7 +3,8 @@
  * switches forwarding on too, which leaves no trace if starling did so first.
  */
 
-import { globSync } from 'node:fs'
+import { existsSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
 import { address } from '../../../core/ip/address.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
 import { isNamedByDocker } from '../docker/bridges.ts'
@@ -15,8 +16,8 @@ export async function findGuestBridges(
   excluded: readonly string[],
   iptables: string,
 ): Promise<string[]> {
-  const candidates = globSync('*/bridge', { cwd: '/sys/class/net' })
-    .map((path) => path.split('/')[0] ?? '')
+  const candidates = (await readdir('/sys/class/net').catch(() => []))
+    .filter((link) => existsSync(`/sys/class/net/${link}/bridge`))
     .filter(
       (link) => !excluded.includes(link) && !isNamedByDocker(link) && !isStarlingBridgeName(link),
     )

@@ -1,18 +1,14 @@
 /** Checks that routed packets can reach Docker's containers. */
 
-import { parseIptablesTable } from '../../../adapters/firewall/iptables-variants.ts'
 import {
   type DoctorCheck,
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
-  type OneOrMoreFindings,
   okFinding,
   warningFinding,
 } from '../../../cli/doctor/check.ts'
 import { defineFirewallChecks } from '../../../cli/doctor/firewall-checks.ts'
-import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
-import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import {
   findRootlessDockerSocket,
   readDockerdInstanceId,
@@ -30,35 +26,25 @@ export const gatherExtraFacts = async (): Promise<Omit<DockerCheckFacts, keyof D
 })
 
 const firewallChecks = defineFirewallChecks([
-  {
+  checkForDockersRule({
     code: 'docker-raw',
     failureDescription:
       'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
-    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    evaluate: (facts) =>
-      checkDropRules(facts, "to containers' addresses", 'raw', ({ chain, rule }) => {
-        const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
-        const isOurs = to !== undefined && subnetsOf(facts).some((subnet) => contains(subnet, to))
-        return chain === 'PREROUTING' && (isOurs || rule.includes(`! -i ${facts.setup.bridge} `))
-      }),
-  },
-  {
+    packets: "to containers' addresses",
+    rulePattern: /^iptables -A PREROUTING /,
+  }),
+  checkForDockersRule({
     code: 'docker-filter',
     failureDescription: 'Docker 28 and later drops packets to ports that it does not publish.',
-    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    evaluate: (facts) =>
-      checkDropRules(facts, 'to ports that it does not publish', 'filter', ({ chain, rule }) => {
-        const { bridge } = facts.setup
-        const isInbound = rule.includes(`-o ${bridge} `) && rule.includes(`! -i ${bridge} `)
-        return /^DOCKER/.test(chain) && chain !== 'DOCKER-USER' && isInbound
-      }),
-  },
-  {
+    packets: 'to ports that it does not publish',
+    rulePattern: /^iptables -A DOCKER /,
+  }),
+  checkForDockersRule({
     code: 'docker-nft',
     failureDescription: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
-    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    evaluate: checkNftChains,
-  },
+    packets: 'with nftables',
+    rulePattern: /^nft /,
+  }),
 ])
 
 export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
@@ -79,58 +65,27 @@ export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
   },
 ]
 
-/**
- * Looks for drop rules in Docker's nftables chains. The chains are found by name, because Docker jumps to them through
- * verdict maps, which starling's firewall rule evaluator cannot follow.
- */
-function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): OneOrMoreFindings {
-  return evaluateFactIfKnown(forwarding, "Docker's tables of nftables", (bases) => {
-    const dropping = bases
-      .filter(({ table }) => table === 'docker-bridges')
-      .flatMap(({ family, tableChains }) => {
-        const drops = (chain: string, part = '') =>
-          tableChains
-            .get(chain)
-            ?.rules.some(({ action, text }) => action.type === 'drop' && text.includes(part))
-            ? `${family} ${chain}`
-            : []
-        return [
-          drops('raw-PREROUTING', ` ${bridge} `),
-          drops(`filter-forward-in__${bridge}`),
-        ].flat()
-      })
-    if (dropping.length === 0)
-      return okFinding("Docker's nftables rules drop nothing for the bridge")
-    return failureFinding(
-      `Docker drops packets to containers: ${formatShortList([...new Set(dropping)])}`,
-      recreateNetworkAdvice,
-    )
-  })
-}
-
-const recreateNetworkAdvice =
-  'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
-
-const subnetsOf = ({ agent }: DoctorFacts): Prefix[] =>
-  (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
-
-/** Fails the check if the iptables table `table` has a DROP rule for which `isRelevant` returns true. */
-function checkDropRules(
-  { iptables }: DoctorFacts,
-  what: string,
-  table: string,
-  isRelevant: (found: Record<'chain' | 'rule', string>) => boolean,
-): OneOrMoreFindings {
-  return evaluateFactIfKnown(iptables, "Docker's rules", (all) => {
-    const found = all
-      .flatMap(({ saveOutput }) => [...parseIptablesTable(saveOutput, table).rules])
-      .flatMap(([chain, rules]) => rules.map((rule) => ({ chain, rule: rule.trim() })))
-      .filter((each) => each.rule.endsWith('-j DROP') && isRelevant(each))
-    if (found.length === 0) return okFinding(`Docker drops no packets ${what}`)
-    const rules = formatCountedNoun(found.length, 'rule')
-    return failureFinding(
-      `Docker drops packets ${what} (${rules}: ${found[0]?.rule})`,
-      recreateNetworkAdvice,
-    )
-  })
+function checkForDockersRule({
+  packets,
+  rulePattern,
+  ...check
+}: Pick<DoctorCheck, 'code' | 'failureDescription'> & {
+  readonly packets: string
+  readonly rulePattern: RegExp
+}): DoctorCheck {
+  return {
+    ...check,
+    fix: 'Switch `openForward` on. The agent then lets the packets pass, and the containers keep running.',
+    evaluate: ({ firewall, setup }) =>
+      evaluateFactIfKnown(firewall, "Docker's rules", ({ dockerRules }) => {
+        const rule = dockerRules.find((each) => rulePattern.test(each))
+        if (!rule) return okFinding(`Docker drops no packets ${packets}`)
+        return failureFinding(
+          `Docker drops packets ${packets} (${rule})`,
+          setup.opensForwarding
+            ? 'start the agent, or see starling status'
+            : 'starling set openForward=true',
+        )
+      }),
+  }
 }

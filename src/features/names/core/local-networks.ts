@@ -5,12 +5,14 @@
 
 import type { InterfacesView } from '../../../core/host/feature-kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { containsAddress, prefix } from '../../../core/ip/prefix.ts'
-import type { ContainerToHostFlow } from '../../../core/kernel/resources.ts'
+import { containsAddress, type Prefix, prefix } from '../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export type NetworkOfDnsClients = Pick<ContainerToHostFlow, 'bridge' | 'from'>
+export interface NetworkOfDnsClients {
+  readonly bridge: string
+  readonly from: Prefix
+}
 
 /**
  * Matches the names of bridges that container runtimes create. A container's DNS queries follow its default route, so

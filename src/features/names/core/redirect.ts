@@ -8,7 +8,7 @@ import type { KernelAccessForFeatures } from '../../../core/host/feature-kernel.
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { ContainerToHostFlow } from '../../../core/kernel/resources.ts'
+import type { FirewallNeed } from '../../../core/kernel/firewall-needs.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -37,7 +37,6 @@ export class DnsRedirector {
    * True if the DNS redirect rules are known to be missing from the kernel, in which case no query reaches the agent.
    */
   isMissing = false
-  readonly #bridge: string
   readonly #kernel: KernelAccessForFeatures
   #fallbacks: readonly Address[] = []
   /**
@@ -48,7 +47,6 @@ export class DnsRedirector {
 
   constructor(context: AgentContext, kernel: KernelAccessForFeatures) {
     const { bridge } = context.config
-    this.#bridge = bridge
     this.#kernel = kernel
     const resource = nftTableResource(context, dnsRedirectTable, () => {
       if (kernel.isPurged) return undefined
@@ -65,9 +63,19 @@ export class DnsRedirector {
       },
     })
     kernel.surveyInboundTraffic({
-      flows: () => this.#inboundDnsFlows(),
-      reportBlockage: (blockage) =>
-        context.reportProblems('dns', blockage && { code: 'dns-dropped', ...blockage }),
+      furtherNeeds: () => this.#needsOfOtherNetworks(),
+      reportRefusal(refusal) {
+        const [need] = refusal?.needs ?? []
+        if (!refusal || need?.kind !== 'gateway-port') return context.reportProblems('dns')
+        const { family, rule, commands } = refusal
+        context.reportProblems('dns', {
+          code: 'dns-dropped',
+          bridge: need.bridge,
+          family,
+          rule,
+          commands,
+        })
+      },
     })
   }
 
@@ -80,12 +88,8 @@ export class DnsRedirector {
     this.#kernel.wake()
   }
 
-  #inboundDnsFlows(): ContainerToHostFlow[] {
-    const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
-    return this.#kernel.subnets.flatMap((subnet) =>
-      [{ bridge: this.#bridge, from: subnet }, ...others]
-        .filter(({ from }) => from.family === subnet.family)
-        .map((clients) => ({ ...clients, to: gatewayOf(subnet), port: 53 })),
-    )
+  #needsOfOtherNetworks(): FirewallNeed[] {
+    const networks = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
+    return networks.map((clients) => ({ kind: 'gateway-port', port: 53, ...clients }))
   }
 }

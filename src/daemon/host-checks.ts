@@ -1,0 +1,62 @@
+/**
+ * Repeats those checks of `starling doctor` whose failure the agent would not notice in its own work, so that `status`
+ * is not OK while `doctor` fails.
+ */
+
+import { access, constants } from 'node:fs/promises'
+import { readKernelModules } from '../adapters/doctor/modules.ts'
+import { readSysctls } from '../adapters/doctor/network.ts'
+import { readStateDirectorySpace } from '../adapters/doctor/state-directory.ts'
+import { type OneOrMoreFindings, parseDoctorSettings } from '../cli/doctor/check.ts'
+import { checkStateSpace, checkStateWrite } from '../cli/doctor/host-checks.ts'
+import { checkModulesForContainers } from '../cli/doctor/kernel-check.ts'
+import { checkIpv6Mtu, checkRouterAdvertisements } from '../cli/doctor/network-checks.ts'
+import { stringifySetting } from '../config/config.ts'
+import { runRepeatedly } from '../ports/clock.ts'
+import { errorCodeOf } from '../ports/errors.ts'
+import { createProblemReporter } from '../ports/problem-reporter.ts'
+import type { DaemonContext, RunningFeature } from './hooks.ts'
+
+const checkIntervalMs = 10_000
+
+export function watchHost(context: DaemonContext): RunningFeature {
+  const setup = parseDoctorSettings(context.settings.map(stringifySetting))
+  const { stateDir, bridge } = setup
+  const view = () => context.agentControl.view()
+  const kernel = readKernelModules()
+  return repeatDoctorChecks(context, {
+    kernel: async () => checkModulesForContainers({ setup, kernel: await kernel }),
+    'state-space': async () => checkStateSpace({ state: await readStateDirectorySpace(stateDir) }),
+    'state-write': async () => {
+      // A real write would wake an idle disk. The agent reports a slow disk when it has something to store.
+      const error = await access(stateDir, constants.W_OK).catch(errorCodeOf)
+      return error ? checkStateWrite(stateDir, { error }) : []
+    },
+    'router-advertisements': async () =>
+      checkRouterAdvertisements({
+        setup,
+        sysctls: await readSysctls([bridge]),
+        uplink: view().uplink,
+        containers: view().ipam.leases().length,
+      }),
+    mtu: async () => checkIpv6Mtu(setup, view().uplink, view().own.paths?.mtu),
+  })
+}
+
+/** Evaluates the checks, which are keyed by their codes, and reports each failure as a problem. */
+export function repeatDoctorChecks(
+  { clock, reportProblem }: Pick<DaemonContext, 'clock' | 'reportProblem'>,
+  checks: Readonly<Record<string, () => Promise<OneOrMoreFindings>>>,
+  intervalMs = checkIntervalMs,
+): RunningFeature {
+  const loops = Object.entries(checks).map(([subject, evaluate]) => {
+    const report = createProblemReporter(reportProblem, { code: 'check-failed', subject })
+    return runRepeatedly(clock, async () => {
+      const failure = [await evaluate()].flat().find(({ verdict }) => verdict === 'fail')
+      report(failure && `${failure.message} -> ${failure.mend}`)
+      return intervalMs
+    })
+  })
+  // Do not wait for a check that is running, because it may hang on the disk.
+  return { close: async () => void Promise.all(loops.map((loop) => loop.stop())) }
+}
