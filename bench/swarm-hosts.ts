@@ -61,7 +61,7 @@ export async function bootHosts(lab: Lab): Promise<Hosts> {
   const add = async (lan: number): Promise<DockerHost> => {
     const labHost = await lab.addHost()
     await lab.moveToLan(labHost, lan)
-    const host = await DockerHost.createOn(labHost, 12, files)
+    const host = await DockerHost.createOn(labHost, files, 'Docker 20.10')
     all.push(host)
     await host.write('/etc/resolv.conf', `nameserver ${routerAddress}\n`)
     await host.boot()

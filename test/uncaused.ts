@@ -16,6 +16,7 @@ import { messages } from './product.ts'
 const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],
   ['kubernetes-failed', 'Kubernetes'],
+  ['dnat-dropped', 'firewalls'],
   ['docker-containers-down', 'bystanders'],
   ['docker-dns-global', 'bystanders'],
   ['docker-network-missing', 'bystanders'],

@@ -58,12 +58,12 @@ export class MinimalDebianRootfs {
   }
 
   /**
-   * Unpacks a complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in
+   * Copies the complete root filesystem of another release. Do not call `addPackages` on the result, which would mix in
    * this machine's packages.
    */
-  static async unpack(root: string, archive: string): Promise<MinimalDebianRootfs> {
+  static async copy(root: string, original: string): Promise<MinimalDebianRootfs> {
     await mkdir(root, { recursive: true })
-    await run('tar', ['--extract', '--numeric-owner', '--file', archive, '--directory', root])
+    await run('cp', ['--archive', '--no-target-directory', original, root])
     await mkdir(join(root, 'mnt'), { recursive: true })
     return new MinimalDebianRootfs(root)
   }

@@ -7,7 +7,7 @@ import { addNatSite, addPublicHost } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { plaintextCanary, startPlaintextDetector } from '../e2e/markers.ts'
 import { settingsSchema } from '../product.ts'
-import { startDockerd } from './dockerd.ts'
+import { enableUfw, startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
@@ -37,10 +37,11 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     for (const machine of machines) {
       await machine.installStarling()
       await machine.sh('sysctl -w net.ipv4.ip_forward=0')
+      await enableUfw(machine)
       await startDockerd(machine, images)
     }
 
-    const joinLine = async () => /starling up --join \S+$/.exec(await server.sh(found))?.[0] ?? ''
+    const joinLine = async () => /starling up --join .*$/.exec(await server.sh(found))?.[0] ?? ''
 
     await t.test('containers of a home and the server reach each other', async () => {
       await runSetupAndStartAgent(server, found)
@@ -82,6 +83,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
           eventually(home, `docker logs --since ${new Date().toISOString()} caller 2>&1`, /404/)
         await isAnswered()
         await home.reboot()
+        await enableUfw(home)
         const docker = startDockerd(home)
         await until('dockerd looks for its driver', async () =>
           /Unable to locate plugin: starling/.test(await home.readDaemonLog('dockerd')),
@@ -105,10 +107,10 @@ async function widenPool(machine: IsolatedMachine): Promise<void> {
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
 async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): Promise<void> {
-  const values = parseInvitation(settingsSchema, join)
+  const values = parseInvitation(settingsSchema, join.split(' ')[3] ?? '')
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
-  const line = `starling up --join ${encodeInvitation(older)}`
+  const line = `starling up --join ${encodeInvitation(older)} --open-firewall`
   await runSetupAndStartAgent(machine, line)
   const { exitCode, stderr } = await machine.tryScript(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
@@ -117,5 +119,5 @@ async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): 
   )
   await machine.stopDaemon('agent')
   await runSetupAndStartAgent(machine, 'starling up')
-  await machine.sh('starling up')
+  await machine.sh('starling up --open-firewall')
 }

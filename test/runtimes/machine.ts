@@ -189,3 +189,13 @@ export function eventually(
     pauseMsMax: 1_000,
   })
 }
+
+/** Waits until `status` has a problem, and returns its advice. `starling` is the command that runs the program. */
+export async function adviceFor(
+  machine: MachineWithShell,
+  code: string,
+  starling = 'starling',
+): Promise<string> {
+  const status = await eventually(machine, `${starling} status --json || true`, new RegExp(code))
+  return JSON.parse(status).problems.find((each: { code: string }) => each.code === code).mend
+}

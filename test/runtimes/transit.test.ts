@@ -10,8 +10,9 @@ import {
   lastReleaseWithOpenForwarding,
 } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
+import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
-import { until, waitUntilReady, withLab } from '../e2e/lab.ts'
+import { runShellCommand, until, waitUntilReady, withLab } from '../e2e/lab.ts'
 import { addContainerTo } from '../e2e/pair.ts'
 import { projectRoot } from '../tiers.ts'
 import { DockerHost } from './docker-host.ts'
@@ -29,6 +30,23 @@ const pools = ['10.48.0.0/12', 'fd00:10::/48'] as const
 const poolFlags = pools.flatMap((pool) => ['--pool', pool])
 const install = `dpkg -i starling_${version}_amd64.deb`
 const strangers = { private: '172.17.0.2', ...addressesBehindHost }
+
+const ipv4AddressOf = "docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'"
+
+/** Stands in for Incus, which starts before Docker, switches forwarding on, and masquerades its guests' bridge. */
+const guestsService = `[Unit]
+After=starling.service
+Before=docker.service
+[Service]
+Type=oneshot
+ExecStart=/bin/sh /root/start-guests
+[Install]
+WantedBy=multi-user.target
+`
+const startGuests = `echo 1 > /proc/sys/net/ipv4/ip_forward
+ip link add guests0 up type bridge; ip address add 192.168.9.1/24 dev guests0; ip link set guest master guests0
+nft 'table ip guests { chain c { type nat hook postrouting priority 100; ip saddr 192.168.9.0/24 masquerade; }; }'
+`
 
 const sysctls = `grep -rs . /proc/sys/net/ipv[46]/conf/{all,default,eth?} /proc/sys/net/ipv4/ip_* /proc/sys/net/bridge || true`
 const rules = 'iptables -S; iptables -t nat -S; ip6tables -S'
@@ -48,7 +66,8 @@ test('a host with Docker routes for strangers only as it would without starling'
   withLab('neighbourhood', async (lab) => {
     await mkdir(lab.directory, { recursive: true })
     const packages = await makePackages(lab.directory)
-    const h1 = await DockerHost.createOn(await lab.addHost(), 12, [...packages, '/usr/bin/busybox'])
+    const files = [...packages, '/usr/bin/busybox']
+    const h1 = await DockerHost.createOn(await lab.addHost(), files, 'Docker 20.10')
     await using _host = { [Symbol.asyncDispose]: () => h1.remove() }
     const h2 = await lab.addHost()
     const { neighbour: nas, office } = await addNeighbouringHosts(lab, h1.host)
@@ -124,6 +143,19 @@ test('a host with Docker routes for strangers only as it would without starling'
       await eventually(h1, 'starling status')
     })
 
+    await t.test("and Docker's internal networks stay apart from starling's", async () => {
+      await h1.sh(`${startWeb}; docker network create --internal back
+        docker run -d --name db --network back busybox /busybox sleep inf`)
+      for (const [from, to] of [
+        ['web', 'db'],
+        ['db', 'web'],
+      ]) {
+        const ping = `docker exec ${from} /busybox ping -c 1 -W 1 $(${ipv4AddressOf} ${to})`
+        assert.match(await h1.sh(`! ${ping} 2>&1`), /100% packet loss|unreachable/)
+      }
+      await h1.sh('docker rm -f web db; docker network rm back')
+    })
+
     await t.test(
       'unless the operator lets the LAN reach the pool, as the manual shows',
       async () => {
@@ -185,6 +217,35 @@ test('a host with Docker routes for strangers only as it would without starling'
       },
     )
 
+    await t.test('guests keep working if their program starts before Docker', async () => {
+      const guest = await lab.addHost()
+      await h1.host.ip(`link add guest up type veth peer name eth1 netns ${guest.namespace}`)
+      await runShellCommand(
+        guest,
+        `set -e; ip link delete eth0; ip link set eth1 up
+        ip address add 192.168.9.2/24 dev eth1; ip route add default via 192.168.9.1`,
+      )
+      await h1.write('/etc/systemd/system/guests.service', guestsService)
+      await h1.write('/root/start-guests', startGuests)
+      await h1.sh(
+        'systemctl enable guests; systemctl add-wants sysinit.target systemd-journald.service',
+      )
+      await reboot()
+      await until('the guest reaches the LAN', () => canPingAddress(guest, nas.address))
+      await assertClosed()
+      await eventually(h1, 'journalctl --output=cat', /set the policy of IPv4 FORWARD to DROP/)
+      await h1.sh('systemctl disable guests')
+    })
+
+    await t.test("Docker's ip-forward-no-drop also holds after a firewall reload", async () => {
+      await h1.write('/etc/default/docker', 'UNUSED=--ip-forward-no-drop\n')
+      await h1.sh(
+        "iptables-save | sed '/STARLING/d; s/^:FORWARD DROP/:FORWARD ACCEPT/' | iptables-restore",
+      )
+      await eventually(h1, 'cat /proc/sys/net/ipv4/conf/lo/tag', /^8\d3\d$/)
+      assert.match(await h1.sh('iptables -S FORWARD; rm /etc/default/docker'), /^-P FORWARD ACCEPT/)
+    })
+
     await t.test('and a host that its operator made a router stays one', async () => {
       const settings = 'net.ipv4.ip_forward = 1\nnet.ipv6.conf.all.forwarding = 1\n'
       await h1.write('/etc/sysctl.d/99-router.conf', settings)
@@ -192,5 +253,29 @@ test('a host with Docker routes for strangers only as it would without starling'
       await reboot()
       await h1.sh('starling limit-forwarding after-upgrade')
       await until('it routes', isOpen)
+    })
+
+    await t.test('the containers stay reachable when Docker is upgraded to 28', async () => {
+      await h1.sh(`sed -i /OPEN_FORWARD/d /etc/default/starling; systemctl restart starling
+        ${startWeb.replace('-d', '-d --restart always')}; sync`)
+      await h1.powerOff()
+      const upgraded = await DockerHost.createOn(h1.host, files)
+      await using _upgraded = { [Symbol.asyncDispose]: () => upgraded.powerOff() }
+      await upgraded.boot()
+      await upgraded.sh(`${install}; systemctl stop docker.socket docker; rm -r /var/lib/docker`)
+      for (const path of [
+        '/var/lib/docker',
+        '/var/lib/starling',
+        '/etc/starling',
+        '/etc/default/starling',
+      ])
+        await run(['cp', '-a', '-T', h1.outerPathOf(path), upgraded.outerPathOf(path)])
+      await upgraded.sh('systemctl enable starling')
+      await upgraded.boot()
+      const web = await eventually(upgraded, `${ipv4AddressOf} web`, /\d/)
+      assert.match(await upgraded.sh('iptables -t raw -S'), / ! -i starling0 -j DROP/)
+      await until('packets flow again', () => canPingAddress(far.container, web))
+      await upgraded.sh('starling up --open-firewall')
+      await eventually(upgraded, 'starling status && starling doctor')
     })
   }))

@@ -1,8 +1,8 @@
-/** Follows README on two hosts with Docker, podman and containerd. test/deploy/debian.test.ts adds systemd. */
+/** Follows README on two hosts with ufw, Docker, podman and containerd. test/deploy/debian.test.ts adds systemd. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { startDockerd } from './dockerd.ts'
+import { enableUfw, startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type IsolatedMachine } from './machine.ts'
@@ -29,6 +29,7 @@ test('starling up connects the containers of two hosts', (t) =>
     const [first, second] = pair
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
+      await enableUfw(machine)
       await startDockerd(machine, images)
       await configurePodman(machine, images)
     })
@@ -60,12 +61,12 @@ test('starling up connects the containers of two hosts', (t) =>
         joinLine = join.replace('INVITATION', invitation)
         const printed = await first.sh(found)
         assert.ok(printed.endsWith(joinLine), printed)
-        assert.equal(await first.sh('stat -c %a /etc/starling/*'), '600\n600')
+        assert.equal(await first.sh('stat -c %a /etc/starling/*'), '600\n600\n600')
       },
     )
 
     await t.test('a host whose packets are lost is told so, and gets no network', async () => {
-      await second.sh('iptables -I INPUT -p udp -j DROP')
+      await second.sh('iptables -I INPUT -p udp ! --dport 53 -j DROP')
       await runSetupAndStartAgent(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
       const { exitCode, stdout, stderr } = await second.tryScript(`${joinLine} --timeout 1`)
@@ -73,7 +74,7 @@ test('starling up connects the containers of two hosts', (t) =>
       assert.match(stdout, /\[path-silent\]/)
       assert.match(stderr, /^starling: the network does not work .*\n$/)
       assert.doesNotMatch(await second.sh('docker network ls'), /starling/)
-      await second.sh('iptables -D INPUT -p udp -j DROP')
+      await second.sh('iptables -D INPUT -p udp ! --dport 53 -j DROP')
     })
 
     await t.test('containers of all runtimes reach the other host, and the LAN', async () => {
@@ -89,7 +90,7 @@ test('starling up connects the containers of two hosts', (t) =>
       const exec = `${ctr} run --rm --cni --cgroup ${first.controlGroup}/c docker.io/library/${webImage} c$RANDOM`
       const target = await containerIpv4Address(second, 'docker exec web')
       assert.match((await observedSourceAddress(first, { exec, target })) ?? '', /^10\.64\./)
-      await second.sh(`docker run -d --network host ${webImage}`)
+      await second.sh(`ufw allow 80/tcp; docker run -d --network host ${webImage}`)
       assert.equal(
         await observedSourceAddress(first, {
           exec: 'docker exec web',
@@ -202,7 +203,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await second.stopDaemon('agent', 'SIGKILL')
         await second.sh('starling down --delete-settings')
         const left = `find /etc /usr/local/libexec /usr/lib/cni /var/lib -maxdepth 3; docker network ls; podman network ls
-        ip link; ip route; nft list ruleset`
+        ip link; ip route; nft list ruleset; ufw status`
         assert.doesNotMatch(await second.sh(left), /starling|proto 83/i)
         await eventually(first, 'starling status || true', /0 other nodes/)
       },

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { startDockerd } from '../../../runtimes/dockerd.ts'
+import { enableUfw, startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
-import { eventually } from '../../../runtimes/machine.ts'
+import { adviceFor, eventually, type IsolatedMachine } from '../../../runtimes/machine.ts'
 import {
   assertContainersConnectWithoutNat,
   prepareHostAsGuideDescribes,
@@ -23,12 +23,17 @@ const starling = 'docker exec starling starling'
 const names = 'STARLING_DNS=true\nSTARLING_DOCKER_SOCKET=/run/docker.sock'
 const key = 'c5'.repeat(32)
 
+async function openFirewallAsStatusSays(machine: IsolatedMachine, codes: readonly string[]) {
+  for (const code of codes) await machine.sh(await adviceFor(machine, code, starling))
+}
+
 test('hosts with only the image', (t) =>
   withTwoMachines('compose', { starling: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
     const settings = start(1, { [seedAddressesInGuides]: seed, '=KEY': `=${key}` })
     await runOnBothMachines(pair, async (each) => {
+      await enableUfw(each)
       await startDockerd(each, images)
       await each.sh(`rm -r deploy; test ! -e /run/netns; ${start(0)}`)
       assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
@@ -38,6 +43,7 @@ test('hosts with only the image', (t) =>
       await h1.sh('docker compose up -d')
       await h1.reboot()
       await h1.sh('test ! -e /run/netns')
+      await enableUfw(h1)
       await startDockerd(h1)
       await eventually(h1, `${starling} claims`)
       await h1.sh('docker compose down -v')
@@ -57,6 +63,7 @@ test('hosts with only the image', (t) =>
     await t.test('refuse a host without the key in .env', async () => {
       await h1.write('/srv/.env', `${settings}\nSTARLING_NETNS_MODE=ro,rslave\n${names}`)
       await h1.sh(start(2))
+      await openFirewallAsStatusSays(h1, ['port-closed', 'dns-dropped'])
       await h1.sh('ip netns add later')
       assert.match(await h1.sh('docker exec starling cat /proc/mounts'), /netns\/later nsfs/)
       await h2.write('/srv/.env', `STARLING_SEED=${seed}\n`)
@@ -69,6 +76,7 @@ test('hosts with only the image', (t) =>
 
     await t.test('connect containers, with Compose and without', async () => {
       await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
+      await openFirewallAsStatusSays(h2, ['port-closed'])
       await eventually(h2, `${starling} status --wait`)
       await h1.sh(readCodeBlockFromGuide(page, 'Connect containers', 0))
       assert.match(
@@ -87,6 +95,7 @@ test('hosts with only the image', (t) =>
     await t.test("come back after a reboot, with Docker's policy", async () => {
       await runOnBothMachines(pair, async (each) => {
         await each.reboot()
+        await enableUfw(each)
         await startDockerd(each)
         assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
       })
@@ -98,7 +107,9 @@ test('hosts with only the image', (t) =>
       const removal = readCodeBlockFromGuide(page, 'Remove', 0, { leave: 'leave --force' })
       await h1.sh(`docker rm -f web; ${removal}`)
       assert.doesNotMatch(
-        await h1.sh('docker ps -a; docker volume ls; ip link; ip route; nft list ruleset'),
+        await h1.sh(
+          'ufw disable; docker ps -a; docker volume ls; ip link; ip route; nft list ruleset',
+        ),
         /starling|proto 83/i,
       )
       await eventually(h2, `${starling} status || true`, /0 other nodes/)
