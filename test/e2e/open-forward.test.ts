@@ -90,7 +90,7 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
       ],
       "iptables, behind Docker's accept": [
         `iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: web.address, isUnprotected: true })}`,
-        `iptables -I FORWARD 3 -s ${stranger.address} -j ACCEPT`,
+        `iptables -N OWN; iptables -A OWN -s ${stranger.address} -j ACCEPT; iptables -I FORWARD 3 -j OWN`,
       ],
     } as const
     for (const [firewall, [deny, allow]] of Object.entries(denying)) {
@@ -107,6 +107,11 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
         await until("the operator's rule admits the stranger", () => reaches(stranger, web))
       })
     }
+
+    await t.test('another program can still delete its chain', async () => {
+      await sh('set -e; iptables -D FORWARD -j OWN; iptables -F OWN; iptables -X OWN')
+      await until('the stranger is shut out', async () => !(await reaches(stranger, web)))
+    })
 
     await t.test('an announced LAN is part of the cluster', async () => {
       await resetTo(denying.iptables[0])

@@ -198,4 +198,13 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
         assert.match(await h1.sh('ip6tables -S FORWARD'), /^-P FORWARD DROP/)
       },
     )
+
+    await step('down also closes a firewalld that is stopped', async () => {
+      await h2.sh('docker rm -f $(docker ps -aq); systemctl stop firewalld; starling down')
+      const saved = await h2.sh(
+        'firewall-offline-cmd --get-policies; firewall-offline-cmd --list-ports',
+      )
+      assert.doesNotMatch(saved, /starling|7873/)
+      assert.match(saved, /7871/, 'the port that the operator has opened by hand stays')
+    })
   }))

@@ -130,6 +130,8 @@ export const environmentForChildPrograms: NodeJS.ProcessEnv = {
   ...process.env,
   PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`,
   LC_ALL: 'C',
+  // Python programs, such as ufw, consult this variable first.
+  LANGUAGE: 'C',
 }
 
 export const firstErrorLine = ({ exitCode, stdout, stderr }: ProgramResult): string =>

@@ -9,6 +9,8 @@ import { dirname, join } from 'node:path'
 import {
   firewalldReload,
   hasUnsavedFirewalldChanges,
+  isFirewalldRunning,
+  offlineCommandFor,
 } from '../../adapters/firewall/frontends/firewalld.ts'
 import type { FirewallStep } from '../../adapters/firewall/frontends/frontend.ts'
 import { formatCommandLine } from '../../adapters/firewall/frontends/frontends.ts'
@@ -51,12 +53,16 @@ export async function runFirewallSteps(
 /** Undoes what `runFirewallSteps` has opened. A command that fails stays in the list for the next `starling down`. */
 export async function closeOpenedFirewallRules(config: Config, steps: StepReporter): Promise<void> {
   const listed = await readUndoList(config)
-  const reloads = listed.filter(isReload)
+  if (listed.length === 0) return
+  const isOnline = await isFirewalldRunning()
+  const reloads = isOnline ? listed.filter(isReload) : []
   // Ask before the undoing, which makes the saved configuration differ from the running one.
   const mayReload = reloads.length > 0 && !(await wouldReloadLoseChanges())
   const failed: CommandLine[] = []
   const undos = listed.filter((words) => !isReload(words)).reverse()
-  for (const words of [...undos, ...(mayReload ? reloads : [])]) {
+  for (const undo of [...undos, ...(mayReload ? reloads : [])]) {
+    const words = isOnline ? undo : offlineCommandFor(undo)
+    if (!words) continue
     const text = formatCommandLine(words)
     const { output, error } = steps.isDryRun ? {} : await runFirewallCommand(words)
     // The operator may have removed the rule, or the whole firewall.
@@ -66,13 +72,13 @@ export async function closeOpenedFirewallRules(config: Config, steps: StepReport
     )
       await steps.perform('firewall', ['run', text], async () => {})
     else {
-      failed.unshift(words)
+      failed.unshift(undo)
       steps.print('warning', `${text} failed (${error}): fix that, and run starling down again`)
     }
   }
   if (reloads.length > 0 && !mayReload)
     steps.print('warning', `starling's rules stay until you reload: ${unsavedChangesText}`)
-  if (!steps.isDryRun && listed.length > 0) await writeUndoList(config, failed)
+  if (!steps.isDryRun) await writeUndoList(config, failed)
 }
 
 const isReload = (words: CommandLine): boolean => words.join() === firewalldReload.join()

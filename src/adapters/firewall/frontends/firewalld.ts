@@ -44,15 +44,34 @@ export const firewalld: FirewallFrontend = {
   },
 }
 
-/** True if firewalld's running zones have settings that a reload would discard. Docker restores its interfaces. */
+/**
+ * True if firewalld's running zones or policies have settings that a reload would discard, such as podman's. Interfaces
+ * do not count, because their programs bind them again.
+ */
 export async function hasUnsavedFirewalldChanges(): Promise<boolean> {
-  const listZones = async (...scope: string[]) =>
-    (await runProgram(['firewall-cmd', ...scope, '--list-all-zones']))
-      .replace(/ \(.*\)$|^ *interfaces:.*/gm, '')
-      .split(/\s+/)
-  const [running, saved] = await Promise.all([listZones(), listZones('--permanent')])
-  for (const word of saved) if (running.includes(word)) running.splice(running.indexOf(word), 1)
-  return running.length > 0
+  const wordsOf = async (...scope: string[]) => {
+    const listings = ['zones', 'policies'].map((kind) =>
+      runProgram(['firewall-cmd', ...scope, `--list-all-${kind}`]),
+    )
+    const text = (await Promise.all(listings)).join('\n')
+    return text.replace(/ \(.*\)$|^ *interfaces:.*/gm, '').match(/\S+/g) ?? []
+  }
+  const [running, saved] = await Promise.all([wordsOf(), wordsOf('--permanent')])
+  const countIn = (words: readonly string[], word: string) =>
+    words.filter((each) => each === word).length
+  return running.some((word) => countIn(running, word) > countIn(saved, word))
+}
+
+export const isFirewalldRunning = async (): Promise<boolean> =>
+  (await runProgram(['nft', 'list', 'tables']).catch(() => undefined))?.includes(
+    `inet ${firewalldTableName}\n`,
+  ) ?? true
+
+/** Returns the command with the same effect while firewalld is stopped, or undefined if it has no effect then. */
+export function offlineCommandFor(words: CommandLine): CommandLine | undefined {
+  const [program, scope, ...options] = words
+  if (program !== 'firewall-cmd') return words
+  return scope === '--permanent' ? ['firewall-offline-cmd', ...options] : undefined
 }
 
 /** firewalld has no narrower way: it rejects such connections before it consults any zone or policy. */

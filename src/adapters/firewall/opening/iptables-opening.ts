@@ -65,7 +65,9 @@ export function scriptToAddAcceptRules(
   const { chain, jump } = ours
   const strangers = strangersChainOf(ours)
   const accepts = acceptRules(opening, strangers)
-  const copies = opening.strangers.type === 'drop' ? operatorsForwardRules(filter) : undefined
+  const drops = opening.strangers.type === 'drop'
+  const copies = drops ? copyOperatorsRules(filter, strangers) : new Map<string, string[]>()
+  const obsolete = copiedChainsIn(filter, ours).filter((name) => !copies.has(name))
   const places = chooseParentChains(filter, ours).map((parent) => {
     const others = rulesIn(filter, parent).filter((rule) => !isJumpTo(ours, rule))
     const first = earliestJumpIndex(
@@ -76,20 +78,20 @@ export function scriptToAddAcceptRules(
       parent,
       first,
       // Rules that drop must come before Docker's, which may accept the same packets.
-      last: copies ? first + countAgentJumps(others.slice(first)) : latestJumpIndex(others),
+      last: drops ? first + countAgentJumps(others.slice(first)) : latestJumpIndex(others),
       found: rulesIn(filter, parent).indexOf(jump),
     }
   })
   const isUpToDate =
     hasRules(filter, chain, accepts) &&
-    (copies ? hasRules(filter, strangers, copies) : !filter.chains.has(strangers)) &&
+    [...copies].every(([name, rules]) => hasRules(filter, name, rules)) &&
+    obsolete.length === 0 &&
     findJumpsToOurChain(filter, ours).length === places.length &&
     places.every(({ first, found, last }) => first <= found && found <= last)
   if (isUpToDate) return ''
   return formatRestoreScript('filter', [
-    ...(copies ? commandsToFillChain(strangers, copies) : []),
-    ...commandsToFillChain(chain, accepts),
-    ...(copies ? [] : commandsToRemoveChain(filter, strangers)),
+    ...commandsToFillChains(new Map([...copies, [chain, accepts]])),
+    ...commandsToRemoveChains(obsolete),
     ...findJumpsToOurChain(filter, ours).map((each) => `-D ${each}`),
     ...places.map(({ parent, first }) => `-I ${parent} ${first + 1} ${jump}`),
   ])
@@ -117,7 +119,7 @@ export function scriptToPassDockersRawRules(
     found <= place
   if (isUpToDate) return ''
   return formatRestoreScript('raw', [
-    ...commandsToFillChain(ours.chain, accepts),
+    ...commandsToFillChains(new Map([[ours.chain, accepts]])),
     ...findJumpsToOurChain(raw, ours).map((each) => `-D ${each}`),
     `-I PREROUTING ${place + 1} ${ours.jump}`,
   ])
@@ -131,8 +133,10 @@ export function scriptToRemoveAcceptRules(
 ): string {
   const commands = [
     ...findJumpsToOurChain(table, ours).map((each) => `-D ${each}`),
-    ...commandsToRemoveChain(table, ours.chain),
-    ...commandsToRemoveChain(table, strangersChainOf(ours)),
+    ...commandsToRemoveChains([
+      ...(table.chains.has(ours.chain) ? [ours.chain] : []),
+      ...copiedChainsIn(table, ours),
+    ]),
   ]
   return commands.length > 0 ? formatRestoreScript(tableName, commands) : ''
 }
@@ -169,9 +173,34 @@ function acceptRules(opening: Opening, strangersChain: string): string[] {
   ]
 }
 
-/** Returns the rules of FORWARD without the jumps to Docker's chains and to those of starling's agents. */
-const operatorsForwardRules = (filter: Filter): string[] =>
-  rulesIn(filter, 'FORWARD').filter((rule) => !/-[jg] (DOCKER|STARLING)\S*$/.test(rule))
+/**
+ * Copies FORWARD to the chain `name`, without the jumps to Docker's chains and to those of starling's agents.
+ *
+ * The chains that it jumps to are copied too, because a jump from ours would keep their programs from deleting them.
+ * ufw and kube-proxy keep theirs, so their later changes count even while no agent runs.
+ */
+function copyOperatorsRules(filter: Filter, name: string): Map<string, string[]> {
+  const names = new Map([['FORWARD', name]])
+  const nameOfCopy = (target: string): string => {
+    if (!filter.chains.has(target) || /^(ufw6?|KUBE)-/.test(target)) return target
+    if (!names.has(target)) names.set(target, `${name}-${names.size}`)
+    return names.get(target) ?? target
+  }
+  const copies = new Map<string, string[]>()
+  for (const [original, copy] of names) {
+    const rules = rulesIn(filter, original).filter(
+      (rule) => !/-[jg] (DOCKER|STARLING)\S*$/.test(rule),
+    )
+    copies.set(
+      copy,
+      rules.map((rule) => rule.replace(/(?<=-[jg] )\S+$/, nameOfCopy)),
+    )
+  }
+  return copies
+}
+
+const copiedChainsIn = ({ chains }: Filter, ours: AgentIptablesChain): string[] =>
+  [...chains.keys()].filter((name) => name.startsWith(strangersChainOf(ours)))
 
 /** Counts the jumps of other starling agents at the start of `rules`. */
 function countAgentJumps(rules: readonly string[]): number {
@@ -236,14 +265,14 @@ const rulesIn = ({ rules }: Filter, chain: string): readonly string[] => rules.g
 const hasRules = (table: Filter, chain: string, rules: readonly string[]): boolean =>
   table.chains.has(chain) && rulesIn(table, chain).join('\n') === rules.join('\n')
 
-const commandsToFillChain = (chain: string, rules: readonly string[]): string[] => [
-  // With `--noflush` this line creates or empties the chain.
-  `:${chain} - [0:0]`,
-  ...rules.map((rule) => `-A ${chain} ${rule}`),
+const commandsToFillChains = (chains: ReadonlyMap<string, readonly string[]>): string[] => [
+  // With `--noflush` this line creates or empties a chain.
+  ...chains.keys().map((name) => `:${name} - [0:0]`),
+  ...[...chains].flatMap(([name, rules]) => rules.map((rule) => `-A ${name} ${rule}`)),
 ]
 
-const commandsToRemoveChain = (table: Filter, chain: string): string[] =>
-  table.chains.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : []
+const commandsToRemoveChains = (names: readonly string[]): string[] =>
+  ['-F', '-X'].flatMap((option) => names.map((name) => `${option} ${name}`))
 
 const formatRestoreScript = (table: string, body: readonly string[]): string =>
   [`*${table}`, ...body, 'COMMIT', ''].join('\n')
