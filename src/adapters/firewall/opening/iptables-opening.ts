@@ -177,12 +177,12 @@ function acceptRules(opening: Opening, strangersChain: string): string[] {
  * Copies FORWARD to the chain `name`, without the jumps to Docker's chains and to those of starling's agents.
  *
  * The chains that it jumps to are copied too, because a jump from ours would keep their programs from deleting them.
- * ufw and kube-proxy keep theirs, so their later changes count even while no agent runs.
+ * ufw and the container runtimes keep theirs, so their later changes count even while no agent runs.
  */
 function copyOperatorsRules(filter: Filter, name: string): Map<string, string[]> {
   const names = new Map([['FORWARD', name]])
   const nameOfCopy = (target: string): string => {
-    if (!filter.chains.has(target) || /^(ufw6?|KUBE)-/.test(target)) return target
+    if (!filter.chains.has(target) || /^(ufw6?-|KUBE-|CNI-|NETAVARK_)/.test(target)) return target
     if (!names.has(target)) names.set(target, `${name}-${names.size}`)
     return names.get(target) ?? target
   }

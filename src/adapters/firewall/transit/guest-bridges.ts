@@ -32,9 +32,9 @@ export async function findGuestBridges(
   return candidates.filter((link) => hasUsualName(link) || isTranslated(link))
 }
 
-/** True if a guests' bridge is older than all bridges of Docker. The kernel numbers interfaces as it creates them. */
-export const cameBeforeDocker = (guestBridge: string, dockerBridges: readonly string[]): boolean =>
-  dockerBridges.every((link) => ifindexOf(guestBridge) < ifindexOf(link))
+/** True if the bridge is older than Docker's default bridge. The kernel numbers interfaces as it creates them. */
+export const isOlderThanDocker = (bridge: string): boolean =>
+  ifindexOf(bridge) < ifindexOf('docker0')
 
 const ifindexOf = (link: string): number =>
   Number(readFileOrEmpty(`/sys/class/net/${link}/ifindex`) || Number.POSITIVE_INFINITY)

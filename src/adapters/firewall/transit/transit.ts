@@ -13,7 +13,7 @@ import { doesUfwDenyRouting } from '../frontends/ufw.ts'
 import { hasOperatorsFirewall } from '../opening/strangers.ts'
 import { type FirewallCommandRunner, runProgram } from '../program.ts'
 import { applyFilterTableChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
-import { cameBeforeDocker, findGuestBridges } from './guest-bridges.ts'
+import { findGuestBridges, isOlderThanDocker } from './guest-bridges.ts'
 import {
   isBridgeNetfilterLoaded,
   isConfiguredAsRouter,
@@ -155,15 +155,16 @@ export class ForwardPolicyInstaller {
     return dropPoliciesSet
   }
 
-  /** Finds the bridges with guests, and records if one of them is older than Docker's. */
+  /** Finds the bridges with guests, and records if one of them is there before Docker starts. */
   async #findGuestBridges(
     [ipv4]: readonly FilterTable[],
     dockerBridges: readonly string[],
     ownBridge: string,
   ): Promise<string[]> {
     const found = await findGuestBridges([...dockerBridges, ownBridge], ipv4?.program ?? 'iptables')
-    if (!this.#options.write && found.some((link) => cameBeforeDocker(link, dockerBridges)))
-      recordThatGuestsCameFirst()
+    // Once dockerd runs, one of its own bridges can look like that for a moment.
+    const isBeforeDocker = ipv4 && !hasDockerChains(ipv4) && found.some(isOlderThanDocker)
+    if (isBeforeDocker && !this.#options.write) recordThatGuestsCameFirst()
     return found
   }
 
