@@ -71,6 +71,15 @@ export function installCniRuntime(host: LabHost): Promise<CniRuntime> {
   return runtime
 }
 
+/** Prepares a host with `--bridge none`, on which the plugin `ptp` gives each container its own link and route. */
+export async function installCniRuntimeWithoutBridge(host: LabHost): Promise<void> {
+  const cni = new CniRuntime(host)
+  await host.cli('cni', 'install', '--plugin-only', '--bin-dir', cni.binDir)
+  const plugins = [{ type: 'ptp', ipam: { type: 'starling-ipam' } }]
+  cni.conflist = { cniVersion: '1.0.0', name: 'starling', plugins }
+  runtimes.set(host, Promise.resolve(cni))
+}
+
 /**
  * Waits until every host's nftables rules balance the service over `backendCount` backends. Resolves with the service's
  * addresses.
@@ -130,6 +139,18 @@ export async function assertProblemGetsReported(
     await until(`${host.name} reports ${code}`, async () => (await fetchProblems(host)).get(code)),
     text,
   )
+}
+
+/** Waits for further readiness checks of the container, and asserts that none of them became a connection. */
+export async function assertChecksAreHidden({ namespace }: ServiceTestContainer): Promise<void> {
+  const counter = async (name: string) =>
+    Number(/\s(\d+)/.exec(await runInNamespace(namespace, 'nstat', '-asz', name))?.[1])
+  const opened = await counter('TcpPassiveOpens')
+  const resets = await counter('TcpExtEmbryonicRsts')
+  await until('it has been checked', async () => {
+    assert.equal(await counter('TcpPassiveOpens'), opened)
+    return (await counter('TcpExtEmbryonicRsts')) > resets + 4
+  })
 }
 
 export const setBridgeNetfilter = (host: LabHost, value: 0 | 1): Promise<unknown> =>

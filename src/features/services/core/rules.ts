@@ -31,6 +31,7 @@ export interface ServiceRuleInputs {
   readonly backends: readonly Address[]
   readonly otherAddresses: readonly (readonly [otherAddress: Address, own: Address])[]
   readonly subnets: readonly Prefix[]
+  /** Empty if the host has no bridge. */
   readonly bridge: string
   /** The bridge's MAC address. Empty if unknown. */
   readonly mac: string
@@ -138,6 +139,8 @@ function buildFamilyRules(
   const hasHostCalls = localRuleShards.some(({ part }) => part.sets[0]?.elements.length)
   const ifLan = <T>(...all: T[]): T[] => (lan.length > 0 ? all : [])
   const { icmp, redirect, noWay } = icmpKeywords[v]
+  // Without a bridge, the containers' interfaces are unknown. The hairpin set pairs each backend with itself.
+  const toBackend = inputs.bridge ? `oifname "${inputs.bridge}"` : `${to} . ${to} @hairpin${v}`
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
@@ -165,10 +168,10 @@ function buildFamilyRules(
     ],
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
     leaving: [
-      ...(backends.length > 0 ? [`oifname "${inputs.bridge}" ${icmp} type ${redirect} drop`] : []),
+      ...(backends.length > 0 ? [`${toBackend} ${icmp} type ${redirect} drop`] : []),
       // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
       // application never sees the connection.
-      `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} oifname "${inputs.bridge}" tcp flags == ack drop`,
+      `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} ${toBackend} tcp flags == ack drop`,
     ],
   }
   return {

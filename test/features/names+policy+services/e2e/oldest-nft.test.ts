@@ -1,4 +1,7 @@
-/** Runs agents with all their tables on the oldest nft that the manual names, and calls isolated services there. */
+/**
+ * Runs agents with all their tables on the oldest nft that the manual names, and calls isolated services there. One
+ * host has starling's own bridge, one has the operator's, and one has none.
+ */
 
 import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
@@ -6,6 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { nftOf } from '../../../../setup/other-nft.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { listOwnNftTables } from '../../../../src/adapters/firewall/own-tables.ts'
 import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
@@ -16,12 +20,20 @@ import {
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
-import { runShellCommand, withLab } from '../../../e2e/lab.ts'
+import {
+  runShellCommand,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
+  assertChecksAreHidden,
   assertProblemGetsReported,
+  installCniRuntimeWithoutBridge,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
   startServiceContainer,
@@ -29,10 +41,13 @@ import {
 } from '../../services/containers.ts'
 import { PeerForServiceTests } from '../../services/peer.ts'
 
-const options =
-  `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --dns --dns-resolver none --isolate projects`
-    .split(' ')
-    .concat(dualStackPoolFlags)
+const commonOptions = `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --open-forward`
+const featuresThatNeedBridge = '--dns --dns-resolver none --isolate projects'
+const optionsByHost = new Map([
+  ['h1', featuresThatNeedBridge],
+  ['h2', `${featuresThatNeedBridge} --bridge operator0`],
+  ['bare', '--bridge none'],
+])
 const many = { count: 40 }
 
 test('with the oldest nft', (t) =>
@@ -48,7 +63,12 @@ test('with the oldest nft', (t) =>
     const outside = await lab.addHost('client')
     for (const host of lab.hosts) await lab.moveToLan(host, 1)
     const program = await writeLauncherWithCustomNft(nft, lab.directory)
-    for (const host of hosts) await host.startAgent([...options, '--tunnel', 'always'], program)
+    const start = (host: LabHost, path: string) => {
+      const options = `${commonOptions} ${optionsByHost.get(host.name)} ${path}`
+      return host.startAgent([...options.split(' '), ...dualStackPoolFlags], program)
+    }
+    await h2.ip('link add operator0 up type bridge')
+    for (const host of hosts) await start(host, '--tunnel always')
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const lan = 'starling.lan=10.1.0.200:80 [fd00:1::200]:80,53-54/udp;starling.check=8080'
     const api = {
@@ -130,15 +150,45 @@ test('with the oldest nft', (t) =>
       assert.match(await runShellCommand(outside, `nft list set ${table} new`), /10\.9\.0\.1/)
     })
 
-    await t.test('every table loads', async () => {
-      await waitUntilAllHealthy({ hosts: [...hosts] })
-      let tables = await runShellCommand(h1, 'nft list tables')
-      for (const host of hosts) await host.stopAgent()
-      for (const host of hosts)
-        await host.startAgent([...options, '--encrypt', 'required'], program)
-      await waitUntilAllHealthy({ hosts: [...hosts] })
-      tables += await runShellCommand(h1, 'nft list tables')
-      // Only a larger cluster has this one.
+    await waitUntilAllHealthy({ hosts: [...hosts] })
+    const bare = await lab.addHost('bare')
+    const everyHost = [...hosts, bare]
+
+    await t.test('a host without a bridge calls services, and serves one', async () => {
+      await lab.moveToLan(bare, 1)
+      await start(bare, '--tunnel always')
+      await waitUntilReady([bare])
+      await installCniRuntimeWithoutBridge(bare)
+      const labels = 'starling.lan=10.1.0.201:80;starling.check=8080'
+      const e = await startServiceContainer(bare, { name: 'e', service: 'web.blog', labels })
+      for (const to of await waitForBackends(everyHost, 'web.blog', 1))
+        for (const { peer } of [a, b, e]) assert.equal(await peer.respondingServers(to), 'e')
+      await assertChecksAreHidden(e)
+    })
+
+    await t.test('every table loads with each kind of bridge', async () => {
+      const all = listOwnNftTables(features).flatMap((table) => kernelTableNames('starling', table))
+      const waitForTablesExcept = async (absent: RegExp) => {
+        for (const host of everyHost) {
+          let missing = all.filter(
+            (name) => !absent.test(name) && !(host === bare && /-(dns|policy)$/.test(name)),
+          )
+          await until(
+            () => `${host.name} has ${missing}`,
+            async () => {
+              const tables = await runShellCommand(host, 'nft list tables')
+              missing = missing.filter((name) => !tables.includes(`table ${name}\n`))
+              return missing.length === 0
+            },
+          )
+        }
+      }
+      await waitForTablesExcept(/-(encrypt|paths)$/)
+      for (const host of everyHost) await host.stopAgent()
+      for (const host of everyHost) await start(host, '--encrypt required')
+      await waitForConvergence(...everyHost)
+      await waitForTablesExcept(/-(tunnel|paths)$/)
+      // Only a larger cluster has this one, and only on hosts with a bridge.
       const groups = [['172.16.0.0/12', '10.9.0.0/16'], ['fd00:10::/48']].map((texts, at) => ({
         within: texts.map((text) => parsePrefixOrThrow(text)),
         length: at ? 64 : 22,
@@ -150,14 +200,11 @@ test('with the oldest nft', (t) =>
       })
       const file = join(lab.directory, 'paths.nft')
       await writeFile(file, scriptToReplaceTable('inet starling-paths', contents))
-      tables += await runShellCommand(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
-      const all = listOwnNftTables(features).flatMap((table) => kernelTableNames('starling', table))
+      await runShellCommand(outside, `${nft.join(' ')} -f ${file}`)
       assert.deepEqual(
-        all.filter((name) => !tables.includes(`table ${name}\n`)),
-        [],
-      )
-      assert.deepEqual(
-        hosts.flatMap(({ logLines }) => logLines).filter(({ code }) => code === 'firewall-failed'),
+        everyHost
+          .flatMap(({ logLines }) => logLines)
+          .filter(({ code }) => code === 'firewall-failed'),
         [],
       )
     })

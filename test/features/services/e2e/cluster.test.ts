@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, runShellCommand, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
+  assertChecksAreHidden,
   assertProblemGetsReported,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
@@ -88,15 +88,7 @@ test('a service', (t) =>
     )
 
     await t.test('is checked without a connection that its containers could see', async () => {
-      const counter = async (name: string) =>
-        Number(/\s(\d+)/.exec(await runInNamespace(b.namespace, 'nstat', '-asz', name))?.[1])
-      const opened = await counter('TcpPassiveOpens')
-      const resets = await counter('TcpExtEmbryonicRsts')
-      await until(
-        'it has been checked',
-        async () => (await counter('TcpExtEmbryonicRsts')) > resets + 4,
-      )
-      assert.equal(await counter('TcpPassiveOpens'), opened)
+      await assertChecksAreHidden(b)
       const tracked = await runShellCommand(
         h2,
         'grep ^ipv4 /proc/net/nf_conntrack | grep -v SYN_SENT',
