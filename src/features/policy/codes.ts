@@ -88,7 +88,7 @@ export const policyMessages = {
     examples: [{ containers: ['shop-db-1'], labels: ['starling.allow'] }],
     describe: ({ containers, labels }) =>
       warningMessage(
-        `starling ignores what ${formatShortList(labels)} would grant on ${formatShortList(containers)}, because the label may come from the image`,
+        `${formatShortList(labels)} on ${formatShortList(containers)} may come from the image, so starling lets it widen no access${labels.includes('starling.allow') ? ': a container in a project ignores starling.allow, and any other admits only those whom the label names' : ''}`,
         "remove it from the image, or give the container the label with a value that is not the image's; a comma at the end is enough",
       ),
     check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",

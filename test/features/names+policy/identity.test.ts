@@ -198,7 +198,7 @@ test('a project that 2a62183 cannot name admits its containers without a project
   ])
 })
 
-test("an image's labels grant nothing, and open nothing that they would close", () => {
+test("an image's starling.allow opens no project, and closes other containers to all whom it does not name", () => {
   const [cluster, host] = startHost()
   const imageLabels: Label[] = [
     ['starling.allow', 'ops'],
@@ -215,8 +215,11 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   const blog = runContainer([cluster, host], 'web.blog')
   cluster.advance(100)
   assert.deepEqual(
-    [isConnectionAllowed(host, db, ops), isConnectionAllowed(host, alone, blog)],
-    [false, false],
+    [db, alone].map((to) => [ops, blog].map((from) => isConnectionAllowed(host, to, from))),
+    [
+      [false, false],
+      [true, false],
+    ],
   )
   assert.deepEqual(
     host.agent.view().policy?.containersInKernel?.flatMap(({ routes }) => routes),

@@ -28,8 +28,8 @@ export interface ContainerNetworkPolicy {
   /** The first error in the container's labels. */
   readonly mistake?: string
   /**
-   * The keys of the labels that come from the container's image. They are ignored, because an image is not allowed to
-   * grant access.
+   * The keys of the labels that come from the container's image. They are reported, because an image may close a
+   * container but never open one.
    */
   readonly ignored?: readonly string[]
 }

@@ -150,7 +150,10 @@ test('projects', (t) =>
         docker compose -p shop -f shop-web.yml up -d`)
       await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target: db })
       await assertDropped(h2, 'docker exec blog-web-1', await addressOf(h1, 'web.shop'))
-      assert.match(await problemsOf(h1), /image-label-ignored .*starling.allow.* shop-web-1/)
+      assert.match(
+        await problemsOf(h1),
+        /image-label-ignored starling.allow on shop-web-1 .* in a project ignores starling.allow, and any other admits/,
+      )
       await h1.sh(`sed -i 's/image: .*/image: ${webImage}/' shop-web.yml
         docker compose -p shop -f shop-web.yml up -d`)
     })
@@ -199,7 +202,7 @@ test('projects', (t) =>
       await assertDropped(h1, 'docker exec shop-web-1', target)
       await h2.sh(`echo starling.allow=shop > labels
         podman run -d --network closed --name filed --label-file labels ${webImage}`)
-      assert.match(await problemsOf(h2), /image-label-ignored .*starling.allow.* filed/)
+      assert.match(await problemsOf(h2), /image-label-ignored starling.allow on filed/)
       await h2.sh('podman rm -f filed')
     })
 
