@@ -170,8 +170,8 @@ function buildFamilyRules(
     leaving: [
       ...(backends.length > 0 ? [`${toBackend} ${icmp} type ${redirect} drop`] : []),
       // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
-      // application never sees the connection.
-      `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} ${toBackend} tcp flags == ack drop`,
+      // application never sees the connection. The mask leaves out the flags that accurate ECN sets in that packet.
+      `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} ${toBackend} tcp flags & (fin | syn | rst | ack) == ack drop`,
     ],
   }
   return {

@@ -26,6 +26,8 @@ interface RunningElection {
    * our probe may never have been sent.
    */
   hasFailed: boolean
+  /** Why the last probe could not be sent. It is kept between probes, so that the problem does not come and go. */
+  probeError?: unknown
 }
 
 const stepIntervalMs = 25
@@ -76,8 +78,12 @@ export function runLanAddressElections(
     // address and assume that the operator had configured it.
     reportOutcomes()
     state.hasFailed = true
+    if (!candidacy || actions.includes('probe')) state.probeError = undefined
     for (const action of actions)
-      await kernel.perform(action, { address, ifindex: election.ifindex })
+      await kernel.perform(action, { address, ifindex: election.ifindex }).catch((thrown) => {
+        if (action === 'probe') state.probeError = thrown
+        throw thrown
+      })
     state.hasFailed = false
   }
 
@@ -110,6 +116,7 @@ export function runLanAddressElections(
       if (!contest) running.delete(text)
     }
     reportOutcomes()
+    for (const { probeError } of running.values()) if (probeError) throw probeError
   })
 
   return {

@@ -9,8 +9,6 @@ import {
 } from '../../../adapters/netlink/address-message.ts'
 import { dumpObjects, encoderForDumpRequest } from '../../../adapters/netlink/dump.ts'
 import { readAddressValue } from '../../../adapters/netlink/interner.ts'
-import type { MessageWriter } from '../../../adapters/netlink/message.ts'
-import { encodeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
 import { formatMac } from '../../../adapters/netlink/port-reader.ts'
 import { dumpLinks } from '../../../adapters/netlink/reader.ts'
 import {
@@ -19,11 +17,7 @@ import {
 } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
-import {
-  kernelErrorOf,
-  NetlinkError,
-  NetlinkRequestSocket,
-} from '../../../adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../../adapters/netlink/socket.ts'
 import { type Address, addressBitLength } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallTableName } from '../../../core/text/device-names.ts'
@@ -42,6 +36,7 @@ import {
   placeholderAddressForProbe,
 } from '../core/lan/probe-rules.ts'
 import { lanAddressTable } from '../core/table.ts'
+import { type Neighbour, sendSolicitation } from './solicitation.ts'
 
 interface LanKernelDeps {
   readonly socket: NetlinkRequestSocket
@@ -49,16 +44,6 @@ interface LanKernelDeps {
   readonly protocol: number
 }
 
-interface Neighbour {
-  readonly address: Address
-  readonly ifindex: number
-}
-
-/**
- * The NTF_USE flag, which makes the kernel resolve a neighbour as if a packet were waiting. It is shifted by 16 bits
- * because `ndm_flags` follows `ndm_state` in the last 32-bit word of `struct ndmsg`.
- */
-const ntfUseFlag = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
 const ageToleranceMs = 10
 
@@ -130,7 +115,10 @@ export class KernelAdapterForLanAddresses {
   async perform(move: ActionOnLanAddress, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
-      return this.#sendSolicitation({ address: placeholderAddressForProbe(address, move), ifindex })
+      return sendSolicitation(socket, {
+        address: placeholderAddressForProbe(address, move),
+        ifindex,
+      })
     const length = addressBitLength(address.family)
     const own = {
       ...address,
@@ -177,29 +165,4 @@ export class KernelAdapterForLanAddresses {
     )
     return serviceIndex >= 0 && serviceIndex < hostIndex
   }
-
-  /**
-   * Makes the kernel send one ARP request or neighbour solicitation. The neighbour entry that triggers it is deleted in
-   * the same netlink batch, so that the kernel does not retry.
-   */
-  async #sendSolicitation(neighbour: Neighbour): Promise<void> {
-    let failure: string | undefined
-    await this.#deps.socket.requestEach(
-      ['use', 'remove'],
-      (writer, action) =>
-        action === 'use'
-          ? writeSolicitation(writer, neighbour)
-          : encodeNeighbourRequest(writer, 'delNeighbour', neighbour),
-      (message) => {
-        failure ??= kernelErrorOf(message)
-      },
-    )
-    if (failure) throw new NetlinkError(failure, 'the kernel sends no probe')
-  }
-}
-
-function writeSolicitation(writer: MessageWriter, { address, ifindex }: Neighbour): void {
-  writer.begin(rt.messageType.newNeighbour, rt.messageFlag.create)
-  writer.header(address.family, ifindex, ntfUseFlag)
-  writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
 }

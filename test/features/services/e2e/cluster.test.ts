@@ -94,6 +94,13 @@ test('a service', (t) =>
         'grep ^ipv4 /proc/net/nf_conntrack | grep -v SYN_SENT',
       )
       assert.ok(tracked.split('dport=8080').length <= 3, tracked)
+      // Accurate ECN sets further flags in the handshake's last packet. Older kernels have only classic ECN.
+      for (const each of [b, h2])
+        await runShellCommand(
+          each,
+          'sysctl -w net.ipv4.tcp_ecn=1; sysctl -w net.ipv4.tcp_ecn=3; true',
+        )
+      await assertChecksAreHidden(b)
     })
 
     await t.test('avoids a container behind a silent path', async () => {

@@ -43,6 +43,7 @@ test('a LAN address', (t) =>
     const [h1, h2] = hosts
     const nas = await lab.addHost('nas')
     for (const host of lab.hosts) await lab.moveToLan(host, 1)
+    await h1.ip('-6 address flush dev eth0 scope link')
     for (const host of hosts) await host.startAgent(options)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const client = await PeerForServiceTests.start(nas.namespace, 'nas')
@@ -68,6 +69,32 @@ test('a LAN address', (t) =>
       const own = await PeerForServiceTests.start(h1.namespace, 'h1')
       assert.equal(await client.respondingServers('10.1.0.71'), 'h1')
       await Promise.all([own.stop(), wrong.stop()])
+    })
+
+    await t.test('is probed and announced by a host without a link-local address', async () => {
+      await nas.ip('address add fd00:1::210/64 dev eth0 nodad')
+      await nas.ip('neighbour add fd00:1::211 lladdr 02:00:00:00:00:09 dev eth0 nud stale')
+      const labels = 'starling.lan=[fd00:1::210]:80 [fd00:1::211]:80'
+      const both = await startServiceContainer(h1, { name: 'y', service: 'both.shop', labels })
+      const mac = /ether (\S+)/.exec(await h1.ip('link show eth0'))?.[1] ?? ''
+      await until('the free address is announced', async () => {
+        assert.doesNotMatch(await h1.ip('address show dev eth0'), /::210\/|fe80:/)
+        return (await nas.ip('neighbour show fd00:1::211')).includes(mac)
+      })
+      await refuses(h1, /::210, because another machine answers/, 1)
+      assert.equal(await client.respondingServers('fd00:1::211'), 'y')
+
+      await runShellCommand(
+        h1,
+        `nft 'table ip6 own { chain out { type filter hook output priority 0; udp dport 9 counter drop; }; }'`,
+      )
+      await assertProblemGetsReported(h1, 'services-failed', /eth0 has no link-local address/)
+      await until('the problem has lasted through further probes', async () => {
+        assert.ok((await fetchProblems(h1)).has('services-failed'))
+        return /packets ([5-9]|\d\d)/.test(await runShellCommand(h1, 'nft list table ip6 own'))
+      })
+      await runShellCommand(h1, 'nft delete table ip6 own')
+      await both.stop()
     })
 
     await t.test('leaves a permanent neighbour entry alone', async () => {

@@ -4,6 +4,9 @@
  * The agent asks the kernel to resolve a dummy address. A rule then replaces the dummy with the real address in the
  * outgoing request. Other rules collect the MAC addresses that answer. The host's neighbour entry for the real address
  * is never touched.
+ *
+ * On an interface without a link-local address, the kernel resolves an IPv6 address only for a waiting packet, whose
+ * source it uses. There the agent sends a datagram, and a rule addresses the datagram to the dummy.
  */
 
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
@@ -53,6 +56,13 @@ export function placeholderAddressForProbe(
   const checksumAdjustment = ((value % 0xffffn) - (draft % 0xffffn) + 0xffffn) % 0xffffn
   return addressOf(6, draft | (checksumAdjustment << 32n))
 }
+
+/**
+ * Returns the destination of the datagram that makes the kernel resolve `placeholder`. It is a multicast address,
+ * because every interface has a route for those, and none has a route to the placeholder.
+ */
+export const triggerAddressFor = (placeholder: Address): Address =>
+  addressOf(6, (0xff02n << 112n) | BigInt.asUintN(112, placeholder.value))
 
 export function buildRulesToProbeLanAddresses(all: readonly ProbedLanAddress[]): NftTableContents {
   const ipv4Addresses = all.filter(({ address }) => address.family === 4)
@@ -128,7 +138,15 @@ function ndpOutput(probed: ProbedLanAddress): string[] {
   // To announce the address, rewrite the outgoing neighbour solicitation into an advertisement with the Override flag.
   // The value `ddff` in the reserved bits compensates for the changed fields, so that the ICMPv6 checksum stays valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
-  return [rewrite('probe'), `${rewrite('announce')} ${advertise} ip6 daddr set ff02::1`]
+  const triggers = (['probe', 'announce'] as const).map((use) => {
+    const placeholder = placeholderAddressForProbe(address, use)
+    return `ip6 daddr ${triggerAddressFor(placeholder).text} meta l4proto udp ip6 daddr set ${placeholder.text}`
+  })
+  return [
+    ...triggers,
+    rewrite('probe'),
+    `${rewrite('announce')} ${advertise} ip6 daddr set ff02::1`,
+  ]
 }
 
 /**
