@@ -61,7 +61,7 @@ export interface CoreConfig {
   readonly refusesUnclaimed?: boolean
   /** The id of the routing table. Absent for the main table. */
   readonly table?: number
-  /** The metric of the routes that the agent installs, by address family. */
+  /** The setting `metric`, by address family. `routeMetricFor` gives the metric of a route. */
   readonly metric: { readonly 4: number; readonly 6: number }
   /** TCP port of the peer protocol, and UDP port of probes. */
   readonly port: number

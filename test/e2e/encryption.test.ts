@@ -9,6 +9,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
+import { assertConnectedNetworksWin } from './announced-lan.ts'
 import { fetchProblems, runShellCommand, statusOf, until, withLab } from './lab.ts'
 import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
@@ -193,6 +194,11 @@ describe('encryption', { concurrency: 2 }, () => {
       ])
         assert.ok(!shown.includes(secret))
     }))
+
+  test('leaves a LAN to the interface that is plugged into it', () =>
+    withLab('plugged-in', async (lab) =>
+      assertConnectedNetworksWin(await startHostPair(lab, { options: required }), required),
+    ))
 
   test('forwards nothing that it decrypts for a prefix that its table does not list, whatever its peer believes', () =>
     withLab('stale-prefix', async (lab) => {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
+import { assertConnectedNetworksWin } from './announced-lan.ts'
 import { runShellCommand, until, withLab } from './lab.ts'
 import {
   canPing,
@@ -134,6 +135,9 @@ for (const { family, here, there, router, foreign } of underlays) {
       })
     }))
 }
+
+test('the tunnel leaves a LAN to the interface that is plugged into it', () =>
+  withLab('tunnel-plugged-in', async (lab) => assertConnectedNetworksWin(await startHostPair(lab))))
 
 test('outer packets are tracked for as long as the firewall needs it', () =>
   withLab('tracked', async (lab) => {

@@ -10,7 +10,7 @@ import type { LinkDetails } from '../../ports/links.ts'
 import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
 import { type DecodedRouteMessage, offsetsOfMultipathGateways } from './route-message.ts'
-import { encapsulationAttribute, routeType } from './rtnetlink.ts'
+import { encapsulationAttribute, routeScope, routeType } from './rtnetlink.ts'
 import type { RelevantRouteFilter } from './scope.ts'
 
 /** The maximum size of an interning cache. A full cache is cleared. */
@@ -50,6 +50,7 @@ export class AddressInterner {
     if (facts.type === routeType.unreachable) return { type: 'unreachable' }
     const { gatewayOffset, oif, hasSimpleNextHop, type, mtu } = facts
     const limit = owned && mtu !== 0 && { mtu }
+    const scope = facts.scope === routeScope.link && ({ hasLinkScope: true } as const)
     if (hasSimpleNextHop && type === routeType.unicast && gatewayOffset !== 0 && oif !== 0) {
       const nextHop = this.address(facts.message.data, facts.family, gatewayOffset)
       return { type: 'via', nextHop, ifindex: oif, ...limit }
@@ -64,11 +65,11 @@ export class AddressInterner {
       // This route belongs to the agent and has no next hop, so it is either a WireGuard route or an on-link route.
       // Only WireGuard routes have an MTU (`limit`).
       return limit
-        ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu }
+        ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu, ...scope }
         : { type: 'on-link', ifindex: oif }
     }
     const tunnel = owned && type === routeType.unicast && this.#tunnel(facts)
-    if (tunnel) return { ...tunnel, ...limit }
+    if (tunnel) return { ...tunnel, ...limit, ...scope }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#describeTarget(facts) }
     if (!owned || !facts.multipathRange) return { type: 'other', ...other }
     const nextHops = offsetsOfMultipathGateways(facts).map((at) =>
@@ -77,7 +78,7 @@ export class AddressInterner {
     return { type: 'other', ...other, nextHops }
   }
 
-  #tunnel(facts: DecodedRouteMessage): RouteTarget | undefined {
+  #tunnel(facts: DecodedRouteMessage): Extract<RouteTarget, { type: 'tunnel' }> | undefined {
     const { message, encapsulationRange, wrapped, oif } = facts
     if (!encapsulationRange || !wrapped || oif === 0) return undefined
     const { data, view } = message

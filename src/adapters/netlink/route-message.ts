@@ -16,6 +16,7 @@ export interface DecodedRouteMessage {
   readonly length: number
   readonly table: number
   readonly protocol: number
+  readonly scope: number
   readonly type: number
   readonly metric: number
   /**
@@ -84,6 +85,7 @@ function decodeRouteFields(message: NetlinkMessage, family: 4 | 6): DecodedRoute
     length: view.getUint8(at + 1),
     table: view.getUint8(at + 4),
     protocol: view.getUint8(at + 5),
+    scope: view.getUint8(at + 6),
     type: view.getUint8(at + 7),
     metric: 0,
     destinationOffset: 0,
@@ -309,10 +311,12 @@ function writeTunnel(
   })
 }
 
+/**
+ * The kernel resolves the gateway of a new IPv4 route only by routes of the scope `link`. A route into a tunnel must
+ * not have that scope, or it could bind the host's default route to the tunnel for good.
+ */
 const scopeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
-  change.target.type === 'on-link' || 'source' in change.target
-    ? rt.routeScope.link
-    : rt.routeScope.universe
+  change.target.type === 'on-link' ? rt.routeScope.link : rt.routeScope.universe
 
 const typeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
   change.target.type === 'unreachable' ? rt.routeType.unreachable : rt.routeType.unicast

@@ -356,6 +356,20 @@ export type RouteWritingMode = 'held' | 'active' | 'purged'
 const unreachablePoolMetric = 0xff00_0000
 const reservedMetric = unreachablePoolMetric - 1
 
+/**
+ * The default metric of routes outside the pools. Such a prefix is usually a LAN, and this host may be plugged into it
+ * at any time. The connected route must then win without the agent's help, and DHCP clients give it a metric of up to
+ * about 3,000.
+ */
+const announcedLanMetric = 4_096
+
+export function routeMetricFor(prefix: Prefix, { metric, pools }: CoreConfig): number {
+  const isDefault = metric[4] === 0
+  return isDefault && !pools.some((pool) => contains(pool.prefix, prefix))
+    ? announcedLanMetric
+    : metric[prefix.family]
+}
+
 export interface WantedFibDeps {
   readonly rib: Rib
   readonly host: HostInterfaces
@@ -382,7 +396,7 @@ export class WantedFib {
     this.#deps = deps
   }
 
-  keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: this.#config.metric[prefix.family] })
+  keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: routeMetricFor(prefix, this.#config) })
 
   /**
    * The keys of the catch-all routes. Each address pool gets an `unreachable` route if `refusesUnclaimed` is set. Each
@@ -473,6 +487,6 @@ export class WantedFib {
 
   /** True if the route has the currently configured metric, rather than one left over from earlier settings. */
   #hasConfiguredMetric({ prefix, metric }: RouteKey): boolean {
-    return metric === this.#config.metric[prefix.family]
+    return metric === routeMetricFor(prefix, this.#config)
   }
 }

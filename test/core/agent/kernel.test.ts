@@ -285,7 +285,7 @@ describe('an alien route', () => {
     const { cluster, host } = settled()
     // This route is outside the interest, like a route in another table.
     const extra = parsePrefixOrThrow('192.168.5.0/24')
-    host.kernel.putRoute(alien(extra.text))
+    host.kernel.putRoute({ ...alien(extra.text), metric: 4_096 })
     const before = host.effectsOfType('dump-kernel').length
     host.receive(
       subnetOf(other, theirs.text, { version: { incarnation: 1, seqno: 2 }, extras: [extra] }),
@@ -294,10 +294,30 @@ describe('an alien route', () => {
     assert.ok(host.effectsOfType('dump-kernel').length - before <= 6)
     assert.equal(stateOf(host, extra.text), 'failed')
     assert.equal(host.notes('route-failed').length, 1)
-    host.kernel.removeRoute({ prefix: extra, metric: 0 })
+    host.kernel.removeRoute({ prefix: extra, metric: 4_096 })
     cluster.settle()
     assert.equal(stateOf(host, extra.text), 'installed')
   })
+})
+
+describe('the route to an announced LAN', () => {
+  const extras = [parsePrefixOrThrow('192.168.5.0/24')]
+  for (const [metric, expected] of [
+    [{ 4: 0, 6: 1_024 }, [0, 4_096]],
+    [{ 4: 50, 6: 50 }, [50, 50]],
+  ] as const)
+    it(`has the metric ${expected[1]} if the setting is ${metric[4]}`, () => {
+      const cluster = new TestCluster()
+      const host = cluster.startHost(a, { metric })
+      host.receive(subnetOf(other, theirs.text, { extras }))
+      cluster.advance(5_000)
+      assert.deepEqual(
+        [theirs, ...extras].map(
+          ({ text }) => host.kernel.routes.find(({ prefix }) => prefix.text === text)?.metric,
+        ),
+        expected,
+      )
+    })
 })
 
 describe('a link that goes down and up', () => {

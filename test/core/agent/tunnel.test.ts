@@ -109,7 +109,7 @@ describe('a host behind a router', () => {
         accept: [parsePrefixOrThrow('192.168.0.0/16')],
       },
     )
-    assert.deepEqual(routes(host), [`192.168.7.0/24 ${encap}`])
+    assert.deepEqual(routes(host), [`192.168.7.0/24 ${encap} metric 4096`])
     host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
     cluster.advance(5_000)
     assert.deepEqual(routes(host), [])
