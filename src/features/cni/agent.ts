@@ -24,6 +24,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
     confDir,
     binDir,
     cniSocket: cniSocketPathUnlessDefault(socket),
+    isKubernetes: context.config.kubernetes,
   }
   const all = [
     listener,

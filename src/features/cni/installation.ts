@@ -49,6 +49,7 @@ export interface CniInstallRequest extends CniDirectories {
   readonly dns?: boolean
   /** The socket that the plugin should call, or undefined for the plugin's default. */
   readonly cniSocket: string | undefined
+  readonly isKubernetes?: boolean
 }
 
 export interface CniInstallResult {
@@ -69,17 +70,16 @@ export async function installCniPluginAndNetworks(
   const { confDir, networks, bridge, dns } = wanted
   if (wanted.binDir !== undefined)
     await addMissingPlugins(wanted.binDir, { launcher: bundledPluginPath() })
-  const { directory, versions, further, failsAtCheck } = await findStandardPlugins(wanted.binDir)
+  const found = await findStandardPlugins(wanted.binDir)
+  const { directory, versions, further, failsAtCheck } = wanted.isKubernetes
+    ? found
+    : withoutFaultyPlugin(found)
   for (const name of optionalPlugins) {
     if (further.includes(name)) continue
-    warnings.push(
-      `there is no CNI plugin ${name}: containers get no ${optionalPluginPurposes[name]}`,
-    )
-  }
-  if (failsAtCheck) {
-    const message =
-      'the bandwidth plugin of this host crashes at CHECK, so the network switches CHECK off: plugins from 1.9.1 on do not crash'
-    warnings.push(message)
+    const cause = found.further.includes(name)
+      ? `the CNI plugin ${name} crashes at CHECK before version 1.9.1, so the network leaves it out`
+      : `there is no CNI plugin ${name}`
+    warnings.push(`${cause}: containers get no ${optionalPluginPurposes[name]}`)
   }
   const mtu = await readInterfaceMtu(wanted.uplink)
   if (mtu === undefined) warnings.push('the MTU of the uplink is not known: containers get 1500')
@@ -245,7 +245,11 @@ export async function readGeneratedNetworkName(
   const name = parseOwnNetworkName(text)
   if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
-  return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
+  const found = await findStandardPlugins(undefined)
+  // Agents up to version 0.3.0 kept a faulty plugin outside Kubernetes too.
+  return [withoutFaultyPlugin(found), found].some(
+    (plugins) => text === formatConflist({ ...plugins, name, bridge, mtu }),
+  )
     ? name
     : undefined
 }
@@ -312,6 +316,16 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
   const directory = binDir === undefined ? bridge.directory : resolve(binDir)
   return { directory, versions, further, failsAtCheck }
 }
+
+/**
+ * Leaves out a `bandwidth` plugin that crashes on CHECK, so that CHECK can stay on. Nomad rebuilds an allocation's
+ * network after a reboot only if CHECK fails. Kubernetes keeps the plugin, because Pods' annotations depend on it.
+ */
+const withoutFaultyPlugin = (plugins: StandardPlugins): StandardPlugins => ({
+  ...plugins,
+  further: plugins.further.filter((name) => !(plugins.failsAtCheck && name === 'bandwidth')),
+  failsAtCheck: false,
+})
 
 async function findPlugin(
   name: string,

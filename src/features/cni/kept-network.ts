@@ -20,7 +20,7 @@ import {
  * it as a sign that the host is ready. The file stays when the agent exits, because runtimes still need it.
  */
 export function maintainCniNetworkFile(options: {
-  readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket'>
+  readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket' | 'isKubernetes'>
   readonly agentControl: Pick<AgentControl, 'view'>
   readonly clock: Clock
   readonly reportProblem: (report: ProblemReport) => void

@@ -58,9 +58,9 @@ afterEach(async () => {
 /** The agent has looked, and waits for the next time. */
 const checked = () => until('it has looked', () => clock.timerDeadlines.length === 1)
 
-async function begin(): Promise<void> {
+async function begin({ isKubernetes = false } = {}): Promise<void> {
   kept = maintainCniNetworkFile({
-    places: { binDir, confDir, cniSocket: undefined },
+    places: { binDir, confDir, cniSocket: undefined, isKubernetes },
     agentControl: { view: () => view },
     clock,
     reportProblem: (report) => reports.push(report),
@@ -93,6 +93,16 @@ describe('the network that an agent keeps', () => {
     assert.deepEqual(readdirSync(confDir), ['10-starling.conflist'])
     assert.deepEqual(reports, [])
   })
+
+  for (const isKubernetes of [false, true])
+    it(`${isKubernetes ? 'lacks CHECK on' : 'lacks the plugin outside'} Kubernetes, if bandwidth crashes on CHECK`, async () => {
+      // Debian's plugin is then found.
+      rmSync(join(binDir, 'bandwidth'))
+      await begin({ isKubernetes })
+      const text = readFileSync(conflist, 'utf8')
+      assert.equal(text.includes('"bandwidth"'), isKubernetes)
+      assert.equal(text.includes('"disableCheck": true'), isKubernetes)
+    })
 
   it('does not appear if containers could not reach others', async () => {
     view = { ...view, problems: [{ code: 'forwarding-off', error: '' }] }

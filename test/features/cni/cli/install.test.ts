@@ -74,8 +74,8 @@ describe('starling cni install', () => {
       /^wrote .*\/bin\/starling-ipam\nwrote .*\/net\.d\/10-starling\.conflist\nCNI /,
     )
     // Debian's bandwidth plugin crashes on CHECK.
-    assert.match(err, /^starling: the bandwidth plugin [^\n]* switches CHECK off[^\n]*\n$/)
-    assert.equal(conflist().disableCheck, true)
+    assert.match(err, /^starling: the CNI plugin bandwidth crashes [^\n]* leaves it out[^\n]*\n$/)
+    assert.equal(conflist().disableCheck, undefined)
     const { cniVersion, name, plugins } = conflist()
     // Debian 12's plugins support no later version.
     assert.equal(cniVersion, '1.0.0')
@@ -93,7 +93,6 @@ describe('starling cni install', () => {
         capabilities: { ips: true, 'io.kubernetes.cri.pod-annotations': true },
       },
       { type: 'portmap', snat: true, capabilities: { portMappings: true } },
-      { type: 'bandwidth', capabilities: { bandwidth: true } },
     ])
     const binary = join(binDir, 'starling-ipam')
     assert.equal(statSync(binary).mode & 0o777, 0o755)
@@ -110,7 +109,10 @@ describe('starling cni install', () => {
     assert.equal((await cni('install')).code, 0)
     assert.equal(conflist().cniVersion, '1.0.0')
     assert.deepEqual(conflist().cniVersions, ['1.0.0', '1.1.0'])
-    assert.equal(conflist().disableCheck, undefined)
+    assert.deepEqual(conflist().plugins.at(-1), {
+      type: 'bandwidth',
+      capabilities: { bandwidth: true },
+    })
   })
 
   it('uses the highest version that all of them know', async () => {

@@ -70,7 +70,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       assert.equal(one.conflist.plugins[0]?.mtu, 1_500)
       assert.deepEqual(
         one.conflist.plugins.map(({ type }) => type),
-        ['bridge', 'portmap', 'bandwidth'],
+        ['bridge', 'portmap'],
       )
     })
     await t.test("two hosts' containers ping each other in both families", async () => {

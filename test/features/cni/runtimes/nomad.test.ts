@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { runtimesDirectory } from '../../../../setup/runtimes.ts'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
@@ -30,7 +31,8 @@ const cni = (verb: string): string =>
 const jobOf = (name: string, placement: string): string => `job "${name}" {
   ${placement}
   group "${name}" {
-    ${readCodeBlockFromGuide(page, 'Connect jobs')}
+    ${readCodeBlockFromGuide(page, 'Connect jobs', 0, { '}': 'port "http" { to = 80 }\n}' })}
+    restart { delay = "1s" }
     task "${name}" {
       driver = "docker"
       config { image = "${webImage}" }
@@ -56,6 +58,9 @@ test('Nomad', (t) =>
       await startNomad(each)
     })
     await eventually(h1, 'nomad node status', /ready.*ready/s)
+    // Nomad calls CHECK only if `bridge` prints a version from 1.3.0 on. conda-forge's plugins are 1.3.0, but print none.
+    await h2.sh(`for plugin in bridge portmap; do
+      LC_ALL=C sed 's/version unknown/v1.3.0         /' '${runtimesDirectory}'/lib/cni/$plugin > /usr/lib/cni/$plugin; done`)
 
     await t.test('runs agents with a key that the job does not show', async () => {
       await h1.sh(start)
@@ -85,6 +90,30 @@ test('Nomad', (t) =>
         await eventually(h1, 'nomad job run -detach web.hcl')
         await assertContainersConnectWithoutNat(pair, inWeb)
         assert.deepEqual(await runOnBothMachines(pair, (each) => each.sh(agent)), before)
+      },
+    )
+
+    await t.test(
+      "keeps an allocation's network through its restart, and rebuilds a lost one",
+      async () => {
+        const pause = 'docker ps -q --filter name=^nomad_init_'
+        const restartNomad = async (meanwhile = '') => {
+          await h2.stopDaemon('nomad')
+          await h2.sh(`: > /var/log/nomad.log; ${meanwhile}`)
+          await startNomad(h2)
+        }
+        const before = await h2.sh(pause)
+        await h2.write('/etc/nomad.d/log.hcl', 'log_level = "trace"')
+        await restartNomad()
+        const verdict = "grep -E 'passed check|check failed' /var/log/nomad.log"
+        assert.match(await eventually(h2, verdict), /passed check/)
+        await h2.sh('rm /etc/nomad.d/log.hcl')
+        assert.equal(await h2.sh(pause), before)
+        // After a reboot, Docker starts the container that holds the network again, with an empty namespace.
+        await restartNomad(
+          `docker restart ${before}; docker kill $(docker ps -q --filter name=^web-)`,
+        )
+        await assertContainersConnectWithoutNat(pair, inWeb)
       },
     )
 
