@@ -24,6 +24,8 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['key-rotating', 'changes'],
   ['setting-staged', 'changes'],
   ['image-label-ignored', 'projects of real runtimes'],
+  ['label-in-pod', 'projects of real runtimes'],
+  ['podman-database-missing', 'projects of real runtimes'],
   ['label-on-shared-network', 'projects of real runtimes'],
   ['lists-missing', 'lists in the core'],
   ['monitor-died', "netlink's monitor"],

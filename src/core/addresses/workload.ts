@@ -35,6 +35,8 @@ export interface Workload {
    */
   readonly imageLabels?: readonly Label[]
   readonly podUid?: string
+  /** Set for a container of podman. `unlisted`: the agent did not find it in podman's database, which has the labels. */
+  readonly podman?: 'listed' | 'unlisted'
   /** The container's addresses on the runtime's other networks. */
   readonly sideAddresses?: readonly string[]
   /** Why the runtime considers the container not ready. Tracked only while a feature needs it. */

@@ -1,6 +1,7 @@
 /** Tracks the ongoing problems that adapters report. */
 
 import type { ProblemReport } from '../event.ts'
+import type { Problem } from '../note.ts'
 import type { AgentContext } from './context.ts'
 
 export class ReportedProblems {
@@ -34,6 +35,7 @@ export class ReportedProblems {
 
   #report(topic: string, report: ProblemReport): void {
     const { active, ...problem } = report
-    this.#context.reportProblems(topic, active && this.#shouldShow(report) && problem)
+    // TypeScript matches an object against at most 25 members of a union, and there are more codes.
+    this.#context.reportProblems(topic, active && this.#shouldShow(report) && (problem as Problem))
   }
 }

@@ -8,6 +8,7 @@ import type { CniSettings } from './feature.ts'
 import { maintainCniNetworkFile } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
 import { pollPodmanStates } from './podman-states.ts'
+import { warnAboutPodmanLabels } from './podman-warnings.ts'
 import { cniSocketPathFor, cniSocketPathUnlessDefault } from './socket-path.ts'
 
 export async function start(context: DaemonContext<CniSettings>): Promise<RunningFeature> {
@@ -29,6 +30,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   const all = [
     listener,
     pollPodmanStates(context),
+    warnAboutPodmanLabels(context),
     ...(places ? [maintainCniNetworkFile({ ...context, places })] : []),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }

@@ -1,6 +1,7 @@
 /** The problem codes and messages of the CNI feature. */
 
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
+import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureLogEventDefinitions {
@@ -40,6 +41,31 @@ export const cniMessages = {
         'rename or remove that file, unless it is meant to come first',
       ),
     check: '`ls /etc/cni/net.d`; `crictl info` shows the network in use',
+  }),
+  /** `reason` holds the containers' names, separated by spaces. */
+  'label-in-pod': defineProblem<ReportedProblemFields>({
+    meaning:
+      "A member of a podman pod, or a container with `--network container:NAME`, has a label of starling. It has no address of its own, so only the labels of the pod or of the network's owner count.",
+    examples: [{ subject: 'podman', reason: 'db exporter' }],
+    describe: ({ subject, reason }) =>
+      warningMessage(
+        `starling ignores its labels on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of a pod or of another container`,
+        'give the labels to podman pod create, or to the container that owns the network',
+      ),
+    check: "`podman inspect --format '{{.HostConfig.NetworkMode}}' NAME`",
+  }),
+  /** `reason` holds the containers' names, separated by spaces. */
+  'podman-database-missing': defineProblem<ReportedProblemFields>({
+    meaning:
+      "The agent has not found these containers in podman's database, so their labels have no effect. A container without a project stays open despite `starling.allow`.",
+    examples: [{ subject: 'podman', reason: 'db web' }],
+    describe: ({ subject, reason }) =>
+      warningMessage(
+        `starling cannot read the labels of ${formatShortList(reason.split(' '))}, because it has not found the database of ${subject} that lists them`,
+        "let the agent read db.sql in podman's graphroot, name that directory in /etc/containers/storage.conf, and restart the containers",
+      ),
+    check: "`podman info --format '{{.Store.GraphRoot}} {{.Host.DatabaseBackend}}'`",
+    fix: 'See [where the agent looks](../guides/podman.md#labels).',
   }),
   'no-bridge-plugin': {
     meaning: 'No known directory has the CNI plugin bridge.',

@@ -1,7 +1,6 @@
 /** Reads what podman has stored about a container. */
 
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -10,9 +9,8 @@ import {
   objectOrEmpty,
   parseObjectOrEmpty,
 } from '../../wire/files/foreign-json.ts'
+import { findPodmanGraphRoots } from './podman-storage.ts'
 
-const storageConfPath = '/etc/containers/storage.conf'
-const defaultGraphRoot = '/var/lib/containers/storage'
 /**
  * How to retry while podman has its database locked. All tries together must fit within the CNI plugin's 2 s timeout.
  */
@@ -30,24 +28,46 @@ export class PodmanReadFailure {
   }
 }
 
-/** Reads the containers' rows from a podman table, by container id. Unknown containers are omitted. */
+/**
+ * Reads the rows for the containers `ids`, by container id. Unknown containers are omitted. The result is empty if
+ * there is no SQLite file, as in installations from before podman 4.8.
+ */
 export async function readPodmanRows(
-  table: 'ContainerConfig' | 'ContainerState',
+  kind: keyof typeof queries,
   ids: readonly string[],
 ): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
-  const file = join(await readGraphRoot(), 'db.sql')
-  // The SQLite file may not exist. podman used another database before 4.8, and upgraded installations keep using that
-  // one.
-  if (!existsSync(file)) return new Map()
+  const files = (await findPodmanGraphRoots()).map((root) => join(root, 'db.sql'))
+  for (const file of files.filter(existsSync)) {
+    const rows = await runQuery(file, queries[kind], ids)
+    if (rows instanceof PodmanReadFailure || rows.size > 0) return rows
+  }
+  return new Map()
+}
+
+const queries = {
+  /** The container's configuration, with the labels of its pod as `podLabels`. */
+  config: `SELECT c.ID, json_set(CAST(c.JSON AS TEXT), '$.podLabels', CAST(p.JSON AS TEXT) -> '$.labels') AS text
+    FROM ContainerConfig c LEFT JOIN PodConfig p ON p.ID = c.PodID WHERE c.ID`,
+  state: 'SELECT ID, CAST(JSON AS TEXT) AS text FROM ContainerState WHERE ID',
+  /** The configurations of the running containers that depend on the given ones, for example for their network. */
+  runningDependents: `SELECT ID, CAST(c.JSON AS TEXT) AS text
+    FROM ContainerDependency JOIN ContainerConfig c USING (ID) JOIN ContainerState s USING (ID)
+    WHERE CAST(s.JSON AS TEXT) ->> '$.state' = 3 AND DependencyID`,
+}
+
+/** `query` must end with the column that is compared with `ids`. */
+async function runQuery(
+  file: string,
+  query: string,
+  ids: readonly string[],
+): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
   for (let tries = 1; ; tries += 1) {
     try {
       using database = new DatabaseSync(file, { readOnly: true })
       const rows = database
-        .prepare(
-          `SELECT ID, CAST(JSON AS TEXT) AS text FROM ${table} WHERE ID IN (SELECT value FROM json_each(?))`,
-        )
+        .prepare(`${query} IN (SELECT value FROM json_each(?))`)
         .all(JSON.stringify(ids))
       return new Map(rows.map(({ ID, text }) => [String(ID), parseObjectOrEmpty(String(text))]))
     } catch (thrown) {
@@ -58,9 +78,4 @@ export async function readPodmanRows(
     }
     await sleep(retryWhileLocked.pauseMs)
   }
-}
-
-async function readGraphRoot(): Promise<string> {
-  const text = await readFile(storageConfPath, 'utf8').catch(() => '')
-  return /^\s*graphroot\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? defaultGraphRoot
 }

@@ -4,7 +4,12 @@
  */
 
 import { containerDnsNames } from '../../core/addresses/naming.ts'
-import { createWorkload, pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
+import {
+  createWorkload,
+  type Label,
+  pickStarlingLabels,
+  type Workload,
+} from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { mayBeServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
@@ -21,24 +26,22 @@ export async function withPodmanLabels<T extends ContainerDescription>(
   description: T,
   { id, isolates }: { readonly id: string; readonly isolates: boolean },
 ): Promise<T | CniFailure> {
-  const read = await readPodmanRows('ContainerConfig', [id])
-  const { workload } = description
-  if (!(read instanceof PodmanReadFailure))
-    return {
-      ...description,
-      ...(isolates ? containerDetailsFromPodman : serviceDetailsFromPodman)(
-        read.get(id) ?? {},
-        workload,
-      ),
-    }
-  if (isolates)
+  const read = await readPodmanRows('config', [id])
+  const hasFailed = read instanceof PodmanReadFailure
+  if (hasFailed && isolates)
     return new CniFailure(
       'tryLater',
       `network policy cannot read the container's labels in ${read.message}: start it again, or let the agent read that file`,
     )
-  return read.isLocked
-    ? { ...description, workload: { ...workload, state: 'unread' } }
-    : description
+  if (hasFailed && read.isLocked)
+    return {
+      ...description,
+      workload: { ...description.workload, podman: 'listed', state: 'unread' },
+    }
+  const config = hasFailed ? undefined : read.get(id)
+  const workload: Workload = { ...description.workload, podman: config ? 'listed' : 'unlisted' }
+  const detailsOf = isolates ? containerDetailsFromPodman : serviceDetailsFromPodman
+  return { ...description, workload, ...detailsOf(config ?? {}, workload) }
 }
 
 /** Like `containerDetailsFromPodman`, but returns undefined for a container that belongs to no service. */
@@ -57,15 +60,16 @@ export function serviceDetailsFromPodman(
 export function containerDetailsFromPodman(config: JsonObject, given: Workload): ContainerDetails {
   // podman stores image labels and command-line labels together, so use the create command to tell them apart.
   const command = asStrings(config.CreateCommand) ?? []
-  const all = Object.entries(objectOrEmpty(config.labels)).map(
-    ([key, value]) => [key, String(value)] as const,
-  )
-  const own = new Map(
-    all.filter(([key, value]) => command.some((word) => isLabelArgument(word, key, value))),
-  )
+  const all = labelsIn(config.labels)
+  // A pod has no image, so all its labels are the operator's. Its infra container has copies, but no create command.
+  const own = new Map([
+    ...labelsIn(config.podLabels),
+    ...all.filter(([key, value]) => command.some((word) => isLabelArgument(word, key, value))),
+  ])
   const project = own.get('com.docker.compose.project')?.toLowerCase()
   const workload = createWorkload({
     ...given,
+    ...('id' in config && { podman: 'listed' }),
     ...(project && { project, service: own.get('com.docker.compose.service') }),
     labels: [...new Map([...(given.labels ?? []), ...pickStarlingLabels(own)])],
     imageLabels: pickStarlingLabels(all.filter(([key]) => !own.has(key))),
@@ -76,6 +80,9 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
     naming: containerDnsNames(workload),
   }
 }
+
+const labelsIn = (labels: unknown): Label[] =>
+  Object.entries(objectOrEmpty(labels)).map(([key, value]) => [key, String(value)])
 
 const isLabelArgument = (argument: string, key: string, value: string): boolean =>
   [`${key}=${value}`, ...(value === '' ? [key] : [])].includes(

@@ -57,7 +57,7 @@ export function pollPodmanStates({
   const backfillLabels = async (): Promise<void> => {
     const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
     const read = await readPodmanRows(
-      'ContainerConfig',
+      'config',
       leases.map(({ attachment }) => attachment.id),
     )
     if (read instanceof PodmanReadFailure) return
@@ -84,12 +84,12 @@ export function pollPodmanStates({
     const leases = Map.groupBy(followed, ({ attachment }) => attachment.id)
     for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
     const unread = [...leases.keys()].filter((id) => !configs.has(id))
-    const read = await readPodmanRows('ContainerConfig', unread)
+    const read = await readPodmanRows('config', unread)
     if (!(read instanceof PodmanReadFailure))
       for (const id of unread) configs.set(id, read.get(id) ?? {})
     const ofPodman = [...configs].flatMap(([id, config]) => ('id' in config ? id : []))
     shouldKeepPolling ||= read instanceof PodmanReadFailure || ofPodman.length > 0
-    const stored = await readPodmanRows('ContainerState', ofPodman)
+    const stored = await readPodmanRows('state', ofPodman)
     for (const [id, config] of configs) {
       const isKnown = 'id' in config && !(stored instanceof PodmanReadFailure)
       const found =

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
 import { suite, test } from 'node:test'
 import type { ProblemReport } from '../../../src/core/event.ts'
+import type { LogNote } from '../../../src/core/note.ts'
 import { CodedError } from '../../../src/ports/errors.ts'
 import { describe } from '../../product.ts'
 import { findFreePort } from '../free-port.ts'
@@ -133,7 +134,7 @@ suite('troubles', { concurrency: 8 }, () => {
       const notes = a.eventsOfType('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)
       for (const note of [...notes, { code: 'join-held', seeds } as const]) {
-        const { message, fix } = describe(note)
+        const { message, fix } = describe(note as LogNote)
         assert.doesNotMatch(`${message} ${fix}`, /key/)
       }
     })

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { findUnusedSlash24, until } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
-import { webImage } from '../../../runtimes/images.ts'
+import { pauseImage, webImage } from '../../../runtimes/images.ts'
 import { eventually, type IsolatedMachine } from '../../../runtimes/machine.ts'
 import {
   containerIpv4Address,
@@ -205,6 +205,46 @@ test('projects', (t) =>
       assert.match(await problemsOf(h2), /image-label-ignored starling.allow on filed/)
       await h2.sh('podman rm -f filed')
     })
+
+    await t.test("take the label of podman's pod, and name one on a member", async () => {
+      await h2.sh(`podman pod create --name pod --network starling --label starling.allow=ops \\
+          --infra-image ${pauseImage} --cgroup-parent ${h2.controlGroup}
+        podman run -d --pod pod --name same --label starling.allow=ops ${webImage} sleep inf
+        podman run -d --pod pod --name member --label starling.allow=shop ${webImage} sh -c '${serving}'`)
+      const target = await containerIpv4Address(h2, 'podman exec member')
+      await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
+      await assertDropped(h1, 'docker exec shop-web-1', target)
+      assert.match(
+        await until('status names it', async () => (await problemsOf(h2)) || undefined),
+        /^label-in-pod starling ignores its labels on member, which .*$/,
+      )
+      await h2.sh('podman kill member')
+      await until('the problem ends', async () => (await problemsOf(h2)) === '')
+      await h2.sh('podman pod rm -f --time 0 pod')
+    })
+
+    await t.test(
+      "name a container that podman's database lacks, and follow a drop-in to it",
+      async () => {
+        // podman 5 reads no drop-ins, so it gets the directory as a flag.
+        const moved = 'podman --root /var/lib/moved --runroot /run/moved --tmpdir /run/moved-tmp'
+        await h2.sh(`${moved} load --input '${images}'
+        ${moved} run -d --cgroup-parent ${h2.controlGroup} --network starling --name moved \\
+          --label starling.allow=ops ${webImage} sh -c '${serving}'`)
+        await until('status names it', async () =>
+          /^podman-database-missing .* labels of moved, /.test(await problemsOf(h2)),
+        )
+        const dropIn = '/etc/containers/storage.conf.d/50-moved.conf'
+        await h2.write(dropIn, '[storage]\ngraphroot = "/var/lib/moved"\n')
+        await h2.sh(`${moved} restart --time 0 moved`)
+        const target = await containerIpv4Address(h2, `${moved} exec moved`)
+        await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
+        await assertDropped(h1, 'docker exec shop-web-1', target)
+        await until('the problem ends', async () => (await problemsOf(h2)) === '')
+        // The drop-in stays: the following containers are still found in the directory that podman 5 uses.
+        await h2.sh(`${moved} rm -f --time 0 moved`)
+      },
+    )
 
     await t.test(
       'of podman-compose are found, with their labels, whatever a container is called',
