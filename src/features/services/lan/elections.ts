@@ -7,6 +7,7 @@ import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
 import { type CandidateForLanAddress, LanAddressElection } from '../core/lan/election.ts'
 import type { InputForLanAddressElection } from '../core/lan/lan.ts'
+import { SharedProbeState } from '../core/lan/prober.ts'
 import { isConfirmedOwnerOfLanAddress } from '../core/listing.ts'
 import type { KernelAdapterForLanAddresses } from './kernel.ts'
 
@@ -39,16 +40,14 @@ export function runLanAddressElections(
   { kernel, guardTask }: ElectionDeps,
 ): { update(inputs: readonly InputForLanAddressElection[]): void; close(): Promise<void> } {
   const running = new Map<string, RunningElection>()
+  const sharedByFamily = { 4: new SharedProbeState(), 6: new SharedProbeState() }
   let contests: readonly InputForLanAddressElection[] = []
   let reported: unknown
   let lastLanRead = { places: '', at: 0 }
   let stepLoop: ReturnType<typeof runRepeatedly> | undefined
 
   const reportOutcomes = (): void => {
-    const now = clock.now()
-    const outcomes = [...running].map(
-      ([text, { election }]) => [text, election.outcome(now)] as const,
-    )
+    const outcomes = [...running].map(([text, { election }]) => [text, election.outcome] as const)
     if (!isDeepEqual(outcomes, reported))
       deliver({ type: 'lan-elected', outcomes: new Map(outcomes) })
     reported = outcomes
@@ -66,7 +65,7 @@ export function runLanAddressElections(
     const { address, election, observedAt } = state
     const now = clock.now()
     if (now < election.nextStepAt && isDeepEqual(candidacy, state.candidacy)) return
-    const { tenure } = election.outcome(now)
+    const { tenure } = election.outcome
     const isMuted = tenure !== undefined && !isConfirmedOwnerOfLanAddress(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
     state.candidacy = candidacy
@@ -85,13 +84,19 @@ export function runLanAddressElections(
         throw thrown
       })
     state.hasFailed = false
+    if (actions.includes('probe') || actions.includes('announce'))
+      sharedByFamily[address.family].budget.recordDeparture(clock.now())
   }
 
   const stepAllElections = guardTask('hold a LAN address', async () => {
     const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
-      const election = new LanAddressElection({ ...earlier, wallMs: wallMs() }, now)
+      const election = new LanAddressElection(
+        { ...earlier, wallMs: wallMs() },
+        sharedByFamily[address.family],
+        now,
+      )
       running.set(address.text, {
         address,
         election,

@@ -2,140 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  type ActionOnLanAddress,
-  type CandidateForLanAddress,
-  LanAddressElection,
-  lanAddressLifetimeMs,
-} from '../../../../src/features/services/core/lan/election.ts'
-import { isConfirmedOwnerOfLanAddress } from '../../../../src/features/services/core/listing.ts'
-import { parseAddressOrThrow } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
-
-const stepMs = 25
-const strangerMac = '52:54:00:00:00:09'
-const fresh = { tenure: undefined, takenAt: 0, stranger: undefined, ifindex: 0, wallMs: 0 }
-
-class Member {
-  readonly host
-  readonly mac
-  election = new LanAddressElection(fresh, 0)
-  /** Members with the same number reach each other on the LAN, or by gossip. Clients are in part 0. */
-  lan = 0
-  gossip = 0
-  isReady = true
-  isFrozen = false
-  hasRules = true
-  hasSuccessor = false
-  expiresAt = 0
-  arrived = { claimingMacs: [] as string[], isUsedByClient: false }
-  candidacy = ''
-  /** The last record that has arrived from each of the others. */
-  readonly records = new Map<
-    Member,
-    ReturnType<LanAddressElection['outcome']> & { isReady: boolean }
-  >()
-
-  constructor(number: number) {
-    this.host = parseAddressOrThrow(`10.0.0.${number}`)
-    this.mac = `02:00:00:00:00:0${number}`
-  }
-}
-
-class Lan {
-  readonly members: [Member, Member, ...Member[]]
-  now = 0
-  hasStranger = false
-  hasClients = true
-  /** Whom the last announcement in part 0 has named. */
-  announced: Member | undefined
-  /** The members that have announced the address to the clients, or would have answered them. */
-  readonly heard = new Set<Member>()
-  takes = 0
-
-  constructor(count = 3) {
-    this.members = [new Member(1), new Member(2), ...(count > 2 ? [new Member(3)] : [])]
-  }
-
-  get holders(): number[] {
-    return this.members.flatMap(({ expiresAt }, at) => (expiresAt > this.now ? at : []))
-  }
-
-  pass(ms: number): void {
-    for (const until = this.now + ms; this.now < until; this.now += stepMs) {
-      for (const member of this.members) {
-        if (this.now % 100 === 0) this.#publish(member)
-        if (member.lan === 0 && this.#answers(member)) this.heard.add(member)
-        member.arrived.isUsedByClient ||= this.hasClients && member.lan === 0
-        if (!member.isFrozen) this.#step(member)
-      }
-    }
-  }
-
-  #publish(member: Member): void {
-    const record = { ...member.election.outcome(this.now), isReady: member.isReady }
-    for (const other of this.members)
-      if (other !== member && other.gossip === member.gossip) other.records.set(member, record)
-  }
-
-  #answers({ election, expiresAt }: Member): boolean {
-    const { tenure } = election.outcome(this.now)
-    return expiresAt > this.now && tenure !== undefined && isConfirmedOwnerOfLanAddress(tenure)
-  }
-
-  #step(member: Member): void {
-    const { election, arrived, hasRules } = member
-    const candidacy = member.isReady ? this.#candidacyOf(member) : undefined
-    const text = JSON.stringify(candidacy ?? '', (key, value) => (key === 'host' ? '' : value))
-    if (this.now < election.nextStepAt && text === member.candidacy) return
-    member.candidacy = text
-    member.arrived = { claimingMacs: [], isUsedByClient: false }
-    for (const action of election.step(candidacy, hasRules ? arrived : undefined, this.now))
-      this.#perform(member, action)
-  }
-
-  #perform(member: Member, action: ActionOnLanAddress): void {
-    const near = this.members.filter((each) => each !== member && each.lan === member.lan)
-    if (action === 'hold' && member.expiresAt <= this.now) this.takes += 1
-    if (action === 'hold') member.expiresAt = this.now + lanAddressLifetimeMs
-    if (action === 'release') member.expiresAt = 0
-    if (action === 'probe') {
-      for (const other of near) other.arrived.isUsedByClient = true
-      const macs = near.filter((other) => this.#answers(other)).map(({ mac }) => mac)
-      member.arrived.claimingMacs.push(
-        ...macs,
-        ...(this.hasStranger && member.lan === 0 ? [strangerMac] : []),
-      )
-    }
-    if (action !== 'announce') return
-    for (const other of near) other.arrived.claimingMacs.push(member.mac)
-    if (member.lan !== 0) return
-    this.announced = member
-    this.heard.add(member)
-  }
-
-  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): CandidateForLanAddress {
-    const rivals = [...records].map(([other, record]) => ({
-      ...record,
-      mac: other.mac,
-      served: record.isReady ? ['web'] : [],
-      isAway: other.gossip !== gossip,
-      isBefore: other.host.value < host.value && !other.isFrozen,
-    }))
-    const connected = rivals.filter(({ isAway }) => !isAway)
-    return {
-      ifindex: 2,
-      host,
-      mac,
-      rivals,
-      hasSuccessor,
-      mayTake: true,
-      isCutOff: connected.length === 0,
-      rank: connected.filter(({ isBefore, isReady, tenure }) => isBefore && isReady && !tenure)
-        .length,
-    }
-  }
-}
+import { Lan, type Member, stepMs, strangerMac } from './model-lan.ts'
 
 function settled(count = 3): Lan {
   const lan = new Lan(count)
@@ -235,7 +103,7 @@ test('an agent that wakes after its address has expired does not put it back', (
 
 test("another machine's address is taken only after five minutes of silence", () => {
   const lan = new Lan()
-  const stranger = () => lan.members[0].election.outcome(lan.now).stranger
+  const stranger = () => lan.members[0].election.outcome.stranger
   lan.pass(3_000)
   lan.hasStranger = true
   lan.pass(7_000)
@@ -259,7 +127,7 @@ test('the holder gives way to another machine within 6 s, but not to a single pa
   lan.hasStranger = false
   lan.pass(60_000)
   assert.equal(lan.takes, 1)
-  assert.equal(lan.members[0].election.outcome(lan.now).stranger?.mac, strangerMac)
+  assert.equal(lan.members[0].election.outcome.stranger?.mac, strangerMac)
 })
 
 test('a standby with a blocked port does not hide another machine from the holder', () => {

@@ -7,6 +7,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { fetchProblems, runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { ArpRequestLog } from '../arp-requests.ts'
 import {
   assertProblemGetsReported,
   pollUntilResultIs,
@@ -25,6 +26,9 @@ const web = {
 
 const heldBy = async (host: LabHost): Promise<number> =>
   (await host.ip('address show dev eth0')).match(/ (10\.1\.0\.|fd00:1::)200\//g)?.length ?? 0
+
+const macOf = async (host: LabHost): Promise<string> =>
+  /ether (\S+)/.exec(await host.ip('link show eth0'))?.[1] ?? ''
 
 const holds = (host: LabHost, count: number) =>
   until(`${host.name} holds ${count}`, async () => (await heldBy(host)) === count, 40_000)
@@ -103,7 +107,7 @@ test('a LAN address', (t) =>
     await t.test('is not disturbed by a standby whose switch port was blocked', async () => {
       const kept = (to: string) => client.respondingServers(to, { kept: to })
       for (const to of addresses) assert.equal(await kept(to), 'a')
-      const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
+      const mac = await macOf(h2)
       const from = `type filter hook input priority 0; ether saddr ${mac}`
       await runShellCommand(
         outside,
@@ -163,7 +167,7 @@ test('a LAN address', (t) =>
         await answers('a')
         await assertProblemGetsReported(h2, 'node-down', /h[13]/)
         // As a client on the other side of the split would have learned.
-        const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
+        const mac = await macOf(h2)
         for (const to of addresses)
           await outside.ip(`neighbour replace ${to} lladdr ${mac} dev eth0 nud reachable`)
         await h2.reconnect('br1')
@@ -177,6 +181,49 @@ test('a LAN address', (t) =>
               .includes(`${mac}`),
         )
         await answers('a')
+      },
+    )
+
+    await t.test(
+      'costs fewer than ten ARP requests a second among fifty, also while they move',
+      async (t) => {
+        const fifty = Array.from({ length: 50 }, (_, at) => `10.1.0.${100 + at}`)
+        const many = {
+          service: 'many.shop',
+          labels: `starling.lan=${fifty.map((each) => `${each}:80`).join(' ')}`,
+        }
+        const holdsFifty = (host: LabHost) =>
+          until(
+            `${host.name} holds fifty`,
+            async () =>
+              (await host.ip('address show dev eth0')).match(/\.1[0-4]\d\/32/g)?.length === 50,
+            90_000,
+          )
+        await using requests = await ArpRequestLog.start(
+          outside,
+          /who-has 10\.1\.0\.(1[0-4]\d|200) /,
+        )
+        const first = await startServiceContainer(h3, { name: 'first', ...many })
+        await holdsFifty(h3)
+        const second = await startServiceContainer(h2, { name: 'second', ...many })
+        const [holder = '', standby = ''] = await Promise.all([h3, h2].map(macOf))
+        const before = requests.countFrom(standby)
+        await until(
+          'the standby has probed for a while',
+          () => requests.countFrom(standby) > before + 8,
+        )
+        await h3.disconnect()
+        const cutAt = performance.now()
+        await holdsFifty(h2)
+        t.diagnostic(`the last address moved after ${Math.round(performance.now() - cutAt)} ms`)
+        for (const mac of [holder, standby]) {
+          const peak = requests.peakPerSecondFrom(mac)
+          assert.ok(peak > 0 && peak < 10, `${peak} requests in a second`)
+        }
+        assert.equal(await client.respondingServers('10.1.0.149'), 'second')
+        await first.stop()
+        await h3.reconnect('br1')
+        await second.stop()
       },
     )
 

@@ -11,6 +11,8 @@
  * - A machine outside the cluster answers.
  * - Another node runs a higher-priority service that uses the address.
  *
+ * All elections of a host share a budget of packets, so with many addresses each step may have to wait its turn.
+ *
  * A host never takes an address that it sees in use. If the LAN splits, each part can have its own holder. If the
  * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
  */
@@ -19,6 +21,8 @@ import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
 import { AddressConflictTracker, type NonClusterMachine } from './foreign-machines.ts'
+import type { ProbePurpose } from './probe-budget.ts'
+import { Prober, type SharedProbeState } from './prober.ts'
 
 /**
  * Describes this host as a candidate to hold a service's LAN address. A host is a candidate if it is attached to the
@@ -46,6 +50,8 @@ export interface CandidateForLanAddress {
    */
   readonly mayTake: boolean
   readonly isCutOff: boolean
+  /** For how many addresses of this family this host is a candidate. */
+  readonly addressCount: number
 }
 
 /** Another node that wants to hold the LAN address, according to the last record that it published. */
@@ -98,11 +104,6 @@ const observeIntervalMs = 250
 const announceDelayMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
 const probeIntervalMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /**
- * Right before announcing the address, this host sends a burst of probes as a last check that no other host has it.
- * Earlier probes may have been lost because our switch port was blocked.
- */
-const probeBurst = { probes: 3, pauseMs: 20, validMs: 1_000 }
-/**
  * How long probes must go unanswered before this host takes the address. The time depends on the address's state:
  * - `held`: another node holds it.
  * - `vacated`: it has just been released.
@@ -112,6 +113,11 @@ const probeBurst = { probes: 3, pauseMs: 20, validMs: 1_000 }
  * `perRank` is added for each host that is ahead of this host in line.
  */
 const takeoverSilenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
+/**
+ * How long a host's budget of packets needs to take one more address and confirm it. The hosts behind it in line wait
+ * that much longer, so that they do not compete for the addresses that it has not reached yet.
+ */
+const backlogMsPerAddress = 450
 const recentlyVacatedMs = 5_000
 /**
  * If a machine outside the cluster uses the same address for this long, the node that holds the address gives it up.
@@ -133,19 +139,16 @@ const never = Number.NEGATIVE_INFINITY
 export class LanAddressElection {
   /** The interface on which this host has the service's LAN address, or last had it. */
   ifindex: number
-  /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
-  nextStepAt: Millis = never
   readonly #foreignMachines: AddressConflictTracker
+  readonly #prober: Prober
   readonly #wallOffsetMs: number
   #ownership: LanAddressOwnership | undefined
   #takenAt: number
-  #probedAt: Millis = never
-  /**
-   * Since when this host's probes for the LAN address have gone unanswered. After a long enough silence, the host
-   * takes the address.
-   */
-  #silentSince: Millis | undefined
-  #burstProbes = 0
+  #nextStepAt: Millis = never
+  /** True if the holder answers for its other addresses, but has not answered for this one. */
+  #isSingledOut = false
+  /** The present, except while a probe waits for the budget. A machine that nobody has asked does not count as silent. */
+  #probedUntil: Millis
   #conflictSince: Millis | undefined
   #isUsedByClient = false
   /** The last time at which any host was known to hold the LAN address. */
@@ -163,6 +166,7 @@ export class LanAddressElection {
    */
   constructor(
     previousOutcome: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
+    shared: SharedProbeState,
     now: Millis,
   ) {
     this.ifindex = previousOutcome.ifindex
@@ -170,15 +174,22 @@ export class LanAddressElection {
     this.#takenAt = previousOutcome.takenAt
     this.#wallOffsetMs = previousOutcome.wallMs - now
     this.#foreignMachines = new AddressConflictTracker(previousOutcome.stranger?.mac, now)
+    this.#prober = new Prober(shared)
+    this.#probedUntil = now
     this.#cutOffAt = now
     this.#renewedAt = now - renewIntervalMs
   }
 
-  outcome(now: Millis): LanAddressElectionOutcome {
+  /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
+  get nextStepAt(): Millis {
+    return Math.min(this.#nextStepAt, this.#prober.dueAt)
+  }
+
+  get outcome(): LanAddressElectionOutcome {
     return {
       tenure: this.#ownership,
       takenAt: this.#takenAt,
-      stranger: this.#foreignMachines.machineToReport(now),
+      stranger: this.#foreignMachines.machineToReport(this.#probedUntil),
     }
   }
 
@@ -191,10 +202,23 @@ export class LanAddressElection {
     observation: ObservedUseOfLanAddress | undefined,
     now: Millis,
   ): ActionOnLanAddress[] {
-    this.nextStepAt = now + observeIntervalMs
-    if (!candidacy || !observation || now > this.#probedAt + probeBurst.validMs)
-      this.#burstProbes = 0
-    if (!candidacy || !observation) this.#silentSince = undefined
+    const prober = this.#prober
+    if (!prober.isDelayed) this.#probedUntil = now
+    this.#nextStepAt = now + observeIntervalMs
+    return prober.during(() => this.#step(candidacy, observation, now))
+  }
+
+  #step(
+    candidacy: CandidateForLanAddress | undefined,
+    observation: ObservedUseOfLanAddress | undefined,
+    now: Millis,
+  ): ActionOnLanAddress[] {
+    // A probe that was never sent must not count as unanswered, for any address of its series.
+    if (candidacy && !observation) this.#prober.restartSilence(undefined)
+    if (!candidacy || !observation) {
+      this.#prober.joinSeries(undefined)
+      this.#prober.restartSilence(undefined)
+    }
     if (this.#ownership && !candidacy) this.#lastHeldAt = now
     // Release the address if this host is no longer eligible to hold it on this interface. Also release it if we
     // missed its renewal, for example while the agent was paused, because another host may have taken it since.
@@ -232,27 +256,48 @@ export class LanAddressElection {
   ): ActionOnLanAddress[] {
     const foreignMac = this.#foreignMachines.findForeignMac(claimingMacs, candidacy, now)
     if (foreignMac) this.#foreignMachines.recordSighting(foreignMac, now)
-    const isBarred = !candidacy.mayTake || this.#foreignMachines.hasForeignMachine(now)
-    // Keep restarting the takeover countdown (`#silentSince`) while this host is not allowed to take the address.
-    if (isBarred) this.#silentSince = now
-    if (claimingMacs.length > 0) this.#silentSince = undefined
-    if (claimingMacs.length > 0 || isBarred) this.#burstProbes = 0
+    const prober = this.#prober
+    const isBarred =
+      !candidacy.mayTake || this.#foreignMachines.hasForeignMachine(this.#probedUntil)
+    const holder = isBarred ? undefined : lastKnownHolder(candidacy)
+    const isHolderMuted = holder !== undefined && !isConfirmedOwnerOfLanAddress(holder)
+    this.#isSingledOut =
+      claimingMacs.length === 0 && !isHolderMuted && (this.#isSingledOut || prober.isSingledOut)
+    prober.joinSeries(
+      holder && !this.#isSingledOut ? `${holder.host.text} ${candidacy.rank}` : undefined,
+    )
+    // Keep restarting the takeover countdown while this host is not allowed to take the address.
+    if (isBarred) prober.restartSilence(now)
+    if (claimingMacs.length > 0) prober.recordAnswer(now)
     const state = this.#addressState(candidacy, now)
-    // Use the short `vacated` interval if the address has just been released, so that we notice quickly when its
-    // previous holder stops answering.
-    const pauseMs =
-      state === 'vacated' && !isBarred ? probeIntervalMs.vacated : probeIntervalMs.answered
-    // Standby hosts send ARP or NDP probes to see whether the floating address is still in use. Lower-ranked hosts
-    // probe less often, to reduce LAN traffic.
-    if (this.#silentSince === undefined || isBarred)
-      return this.#probeIfDue(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
-    const burstAt =
-      this.#silentSince + takeoverSilenceMs[state] + candidacy.rank * takeoverSilenceMs.perRank
-    if (now < burstAt) {
-      this.nextStepAt = Math.min(this.nextStepAt, burstAt)
-      return this.#probeIfDue(probeIntervalMs.silent, now)
+    // Lower-ranked hosts probe less often, to reduce LAN traffic.
+    const slowdown = 1 + Math.min(candidacy.rank, 9)
+    if (isBarred) return prober.probeIfDue(probeIntervalMs.answered * slowdown, 'routine', now)
+    if (prober.silentSince === undefined) {
+      // Use the short `vacated` interval if the address has just been released, so that we notice quickly when its
+      // previous holder stops answering.
+      const pauseMs = probeIntervalMs[state === 'vacated' ? 'vacated' : 'answered']
+      const purpose = holder || state === 'unheld' ? 'watch' : 'takeover'
+      return prober.probeIfDue(pauseMs * slowdown, purpose, now)
     }
-    return this.#runAfterProbeBurst(() => this.#takeAddress(candidacy, now), now)
+    const backlogMs = (candidacy.addressCount - 1) * backlogMsPerAddress
+    const burstAt =
+      prober.silentSince +
+      takeoverSilenceMs[state] +
+      candidacy.rank * (takeoverSilenceMs.perRank + backlogMs) +
+      (state === 'held' && isHolderMuted ? backlogMs : 0)
+    if (now < burstAt) {
+      this.#nextStepAt = Math.min(this.#nextStepAt, burstAt)
+      return prober.probeIfDue(probeIntervalMs.silent, 'takeover', now)
+    }
+    const probesMin = this.#isGivenUp(candidacy, now) ? 1 : prober.probesToProveSilence(now)
+    const burst = prober.advanceBurst(probesMin, 'takeover', now)
+    return burst === 'complete' ? this.#takeAddress(candidacy, now) : burst
+  }
+
+  /** True if the last holder has just released the address, and has said so. */
+  #isGivenUp(candidacy: CandidateForLanAddress, now: Millis): boolean {
+    return this.#addressState(candidacy, now) === 'vacated' && !lastKnownHolder(candidacy)
   }
 
   #addressState(
@@ -267,10 +312,10 @@ export class LanAddressElection {
 
   #takeAddress(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
     const { host, rivals } = candidacy
-    const isGivenUp =
-      this.#addressState(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
+    this.#prober.joinSeries(undefined)
     this.#ownership = { since: 0, host, wasCutOff: true }
-    if (isGivenUp || rivals.length === 0) this.#confirmOwnership(candidacy, now)
+    if (this.#isGivenUp(candidacy, now) || rivals.length === 0)
+      this.#confirmOwnership(candidacy, now)
     this.#takenAt = Math.max(this.#toEpochSeconds(now), this.#takenAt + 1)
     this.#renewedAt = now
     this.#announcements = 0
@@ -335,11 +380,11 @@ export class LanAddressElection {
       !this.#isUsedByClient
     ) {
       this.#isUsedByClient = true
-      this.#burstProbes = 0
+      this.#prober.restartBurst()
       this.#announceAt = now
     }
     if (claims.length === 0) return false
-    this.#burstProbes = 0
+    this.#prober.recordAnswer(now)
     this.#announceAt = now + announceDelayMs.afterClaim
     this.#conflictSince ??= now
     if (
@@ -358,44 +403,31 @@ export class LanAddressElection {
   #defend(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
     const isContested =
       this.#conflictSince !== undefined || activeRivalHolders(candidacy).length > 0
+    const purpose: ProbePurpose = isContested ? 'conflict' : 'routine'
     if (now < this.#announceAt)
-      return this.#probeIfDue(isContested ? probeIntervalMs.answered : probeIntervalMs.holding, now)
-    return this.#runAfterProbeBurst(() => {
-      if (this.#isUsedByClient) this.#confirmOwnership(candidacy, now)
-      return [this.#announce(now)]
-    }, now)
-  }
-
-  #runAfterProbeBurst(then: () => ActionOnLanAddress[], now: Millis): ActionOnLanAddress[] {
-    if (this.#burstProbes >= probeBurst.probes && now >= this.#probedAt + probeBurst.pauseMs)
-      return then()
-    const actions = this.#probeIfDue(probeBurst.pauseMs, now)
-    this.#burstProbes += actions.length
-    return actions
-  }
-
-  #probeIfDue(pauseMs: Millis, now: Millis): ActionOnLanAddress[] {
-    const isDue = now >= this.#probedAt + pauseMs
-    if (isDue) {
-      this.#probedAt = now
-      this.#silentSince ??= now
-    }
-    this.nextStepAt = Math.min(this.nextStepAt, this.#probedAt + pauseMs)
-    return isDue ? ['probe'] : []
+      return this.#prober.probeIfDue(
+        probeIntervalMs[isContested ? 'answered' : 'holding'],
+        purpose,
+        now,
+      )
+    // Clients may be waiting for the confirmation, or for the first announcement after a change.
+    const urgent = this.#announcements === 0 ? 'conflict' : purpose
+    const burst = this.#prober.advanceBurst(1, this.#isUsedByClient ? 'takeover' : urgent, now)
+    if (burst !== 'complete') return burst
+    if (this.#isUsedByClient) this.#confirmOwnership(candidacy, now)
+    return [this.#announce(now)]
   }
 
   #announce(now: Millis): ActionOnLanAddress {
     this.#announceAt = now + announceDelayMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
-    this.#burstProbes = 0
     this.#conflictSince = undefined
     return 'announce'
   }
 
   #release(): ActionOnLanAddress[] {
     this.#ownership = undefined
-    this.#silentSince = undefined
-    this.#burstProbes = 0
+    this.#prober.restartSilence(undefined)
     this.#isUsedByClient = false
     return ['release']
   }
@@ -407,6 +439,9 @@ export class LanAddressElection {
 
 const activeRivalHolders = ({ rivals }: CandidateForLanAddress): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
+
+const lastKnownHolder = (candidacy: CandidateForLanAddress): LanAddressOwnership | undefined =>
+  activeRivalHolders(candidacy)[0] ?? candidacy.rivals.find(({ tenure }) => tenure)?.tenure
 
 /**
  * True if `a` wins when two hosts hold the same address. To pick the host that clients most likely use, prefers:

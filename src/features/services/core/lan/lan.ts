@@ -186,14 +186,20 @@ export class LanAddressPlanner {
       ...heldAddresses,
       ...fastFlatMap(listed, ({ requests }) => requests),
     ]
+    const candidacies = Map.groupBy(
+      this.#plans.filter(({ candidacy }) => candidacy),
+      ({ address }) => address.family,
+    )
     return distinct(all.map(({ address }) => address)).map((address) => {
       const { candidacy } = this.#planAt(address) ?? {}
       const { tenure, takenAt = 0, stranger } = this.#outcomes.get(address.text) ?? {}
       const ifindex = heldAddresses.find((each) => each.address.text === address.text)?.ifindex ?? 0
       const mayTake = !!candidacy?.mayTake && includesAddress(addressesWithRules ?? [], address)
+      const addressCount = candidacies.get(address.family)?.length ?? 0
       return {
         address,
-        candidacy: addressesWithRules && candidacy && { ...candidacy, mayTake, isCutOff },
+        candidacy: addressesWithRules &&
+          candidacy && { ...candidacy, mayTake, isCutOff, addressCount },
         earlier: { tenure: ifindex > 0 ? tenure : undefined, takenAt, stranger, ifindex },
       }
     })

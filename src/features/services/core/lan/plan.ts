@@ -34,7 +34,7 @@ export interface PlanForLanAddress {
   readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The ports that this host forwards to each service's containers while it holds `address`. */
   readonly forwards: readonly LanPortForward[]
-  readonly candidacy: Omit<CandidateForLanAddress, 'isCutOff'> | undefined
+  readonly candidacy: Omit<CandidateForLanAddress, 'isCutOff' | 'addressCount'> | undefined
   readonly problems: readonly Problem[]
 }
 
