@@ -148,6 +148,16 @@ test('starling up connects the containers of two hosts', (t) =>
       },
     )
 
+    await t.test('status reports a missing CNI plugin, as doctor does', async () => {
+      await second.sh('rm /usr/lib/cni/starling-ipam')
+      await eventually(
+        second,
+        '! starling status',
+        /starling-ipam is missing.*starling cni install/s,
+      )
+      await second.sh('starling cni install && starling status --wait')
+    })
+
     await t.test('a repeat changes nothing', async () => {
       // The network is edited, and the plugin is that of another version.
       await second.sh(

@@ -7,6 +7,7 @@ import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { CniSettings } from './feature.ts'
 import { maintainCniNetworkFile } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
+import { watchPlugins } from './plugin-watch.ts'
 import { pollPodmanStates } from './podman-states.ts'
 import { warnAboutPodmanLabels } from './podman-warnings.ts'
 import { cniSocketPathFor, cniSocketPathUnlessDefault } from './socket-path.ts'
@@ -31,7 +32,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
     listener,
     pollPodmanStates(context),
     warnAboutPodmanLabels(context),
-    ...(places ? [maintainCniNetworkFile({ ...context, places })] : []),
+    places ? maintainCniNetworkFile({ ...context, places }) : watchPlugins(context),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }
 }

@@ -267,7 +267,8 @@ export async function networkFilesTakingPrecedence(conflist: string): Promise<re
   return (await listNetworkFiles(dirname(conflist))).filter((path) => path < conflist)
 }
 
-const defaultPluginDirectories = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
+export const defaultConfDir = '/etc/cni/net.d'
+export const defaultPluginDirectories = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
 
 /** The CNI versions assumed for a plugin that cannot be run. Every release since 2019 supports them. */
 const assumedCniVersions: readonly CniVersion[] = ['0.3.1', '0.4.0']

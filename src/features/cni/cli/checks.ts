@@ -12,7 +12,11 @@ import {
 } from '../../../cli/doctor/check.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import { type CniInstallationState, inspectCniInstallation } from '../installation.ts'
+import {
+  type CniInstallationState,
+  defaultConfDir,
+  inspectCniInstallation,
+} from '../installation.ts'
 
 export interface CniFacts extends DoctorFacts {
   readonly cni: HostFact<CniInstallationState>
@@ -27,7 +31,7 @@ export async function gatherExtraFacts({
     setup.valuesByKey.get(key),
   )
   const cni = await inspectCniInstallation({
-    confDir: cniConfDir || '/etc/cni/net.d',
+    confDir: cniConfDir || defaultConfDir,
     binDir: binDir || undefined,
   }).then(knownFact, (thrown) =>
     unknownFact(`the directory cannot be read (${errorCodeOf(thrown)})`, 'run it as root'),
@@ -64,29 +68,34 @@ export const checks: readonly DoctorCheck<CniFacts>[] = [
       'There is a network of starling, but its plugins are missing, have no CNI version in common, or belong to another version of starling.',
     fix: 'Install containernetworking-plugins, then `starling cni install`.',
     evaluate: ({ cni, cniConfDir }) =>
-      evaluateFactIfKnown(
-        cni,
-        'CNI plugins',
-        ({ starlingFiles, versions, noVersionsReason, plugin }) => {
-          if (starlingFiles.length === 0 && cniConfDir === '') return []
-          if (noVersionsReason !== undefined)
-            return failureFinding(noVersionsReason, 'apt-get install containernetworking-plugins')
-          if (plugin === 'absent')
-            return failureFinding('the plugin starling-ipam is missing', installCommand)
-          const newest = `CNI ${versions.at(-1) ?? '?'}`
-          if (plugin === 'other') {
-            return warningFinding(
-              `starling-ipam is not the plugin of this starling (${newest})`,
-              installCommand,
-            )
-          }
-          return okFinding(`all plugins know ${newest}`)
-        },
+      evaluateFactIfKnown(cni, 'CNI plugins', (installation) =>
+        installation.starlingFiles.length === 0 && cniConfDir === ''
+          ? []
+          : checkPlugins(installation),
       ),
   },
 ]
 
 const installCommand = 'starling cni install'
+
+export function checkPlugins({
+  versions,
+  noVersionsReason,
+  plugin,
+}: CniInstallationState): CheckFinding {
+  if (noVersionsReason !== undefined)
+    return failureFinding(noVersionsReason, 'apt-get install containernetworking-plugins')
+  if (plugin === 'absent')
+    return failureFinding('the plugin starling-ipam is missing', installCommand)
+  const newest = `CNI ${versions.at(-1) ?? '?'}`
+  if (plugin === 'other') {
+    return warningFinding(
+      `starling-ipam is not the plugin of this starling (${newest})`,
+      installCommand,
+    )
+  }
+  return okFinding(`all plugins know ${newest}`)
+}
 
 function checkNetworks(
   { cniConfDir, agent }: CniFacts,

@@ -11,6 +11,7 @@ import {
 import { errorMessageOf } from '../../../ports/errors.ts'
 import type { CniSettings } from '../feature.ts'
 import {
+  defaultConfDir,
   inspectCniInstallation,
   installedFiles,
   readGeneratedNetworkName,
@@ -31,7 +32,7 @@ async function planSetup({
 }: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetupPlan | false> {
   if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isProgramInstalled))
     return false
-  const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
+  const found = await inspectCniInstallation({ confDir: defaultConfDir }).catch(errorMessageOf)
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
   if (found.noVersionsReason !== undefined) return { skipped: found.noVersionsReason }
@@ -58,7 +59,7 @@ async function planUpdate(
   // There is nothing to do if `cniConfDir` is set, because the agent then keeps the CNI plugin and its network file up
   // to date.
   if (config.cniConfDir) return false
-  const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
+  const found = await inspectCniInstallation({ confDir: defaultConfDir }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
   if (
     !ownsInstalledCniFiles(
@@ -88,7 +89,7 @@ async function planUpdate(
 }
 
 async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeCleanupPlan> {
-  const { cniConfDir: confDir = '/etc/cni/net.d', cniBinDir: binDir } = agent.config
+  const { cniConfDir: confDir = defaultConfDir, cniBinDir: binDir } = agent.config
   return {
     async removeAfterAgentExit(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
