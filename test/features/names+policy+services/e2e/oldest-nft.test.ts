@@ -68,7 +68,11 @@ test('with the oldest nft', (t) =>
       return host.startAgent([...options.split(' '), ...dualStackPoolFlags], program)
     }
     await h2.ip('link add operator0 up type bridge')
-    for (const host of hosts) await start(host, '--tunnel always')
+    for (const host of hosts) {
+      // By this chain the agent recognises a host with Docker, which gets one more table.
+      await runShellCommand(host, 'iptables -N DOCKER')
+      await start(host, '--tunnel always')
+    }
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const lan = 'starling.lan=10.1.0.200:80 [fd00:1::200]:80,53-54/udp;starling.check=8080'
     const api = {
@@ -171,7 +175,7 @@ test('with the oldest nft', (t) =>
       const waitForTablesExcept = async (absent: RegExp) => {
         for (const host of everyHost) {
           let missing = all.filter(
-            (name) => !absent.test(name) && !(host === bare && /-(dns|policy)$/.test(name)),
+            (name) => !absent.test(name) && !(host === bare && /-(dns|docker|policy)$/.test(name)),
           )
           await until(
             () => `${host.name} has ${missing}`,
