@@ -213,7 +213,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     await runShellCommand(host, 'echo 0 > /proc/sys/net/ipv4/conf/eth0/forwarding')
     const slowly = 'strace -f -qq -o /dev/null -e trace=fsync -e inject=fsync:delay_enter=150ms'
     const second = await doctor(host, {
-      words: [...given, '--masquerade', '--interface', 'eth0'],
+      words: [...given, '--masquerade', '--interface', 'eth0', '--tunnel', 'never'],
       by: slowly,
       before: [
         ...readOnly,
