@@ -25,6 +25,8 @@ const quietMs = 1_600
 const other = testNode(300)
 const theirs = ['172.16.20.0/22', '192.168.7.0/24']
 
+const keyOf = (prefix: Prefix) => ({ prefix, metric: prefix.text === theirs[0] ? 0 : 4_096 })
+
 type Change = (host: TestHost) => void
 
 const target: fc.Arbitrary<RouteTarget> = fc.constantFrom<RouteTarget>(
@@ -45,7 +47,7 @@ const alien: fc.Arbitrary<KernelRoute> = fc
       '10.0.0.0/8',
       '0.0.0.0/0',
     ),
-    metric: fc.constantFrom(0, 50),
+    metric: fc.constantFrom(0, 50, 4_096, 5_000),
     target,
     table: fc.constantFrom(undefined, undefined, 77),
   })
@@ -72,7 +74,7 @@ const change: fc.Arbitrary<Change> = fc.oneof(
   fc.constantFrom(...theirs).map(
     (text): Change =>
       ({ kernel }) =>
-        kernel.removeRoute({ prefix: parsePrefixOrThrow(text), metric: 0 }),
+        kernel.removeRoute(keyOf(parsePrefixOrThrow(text))),
   ),
   fc.constantFrom<Change>(
     ({ kernel }) => kernel.setLink('eth0', 'down'),
@@ -167,7 +169,7 @@ function judge(host: TestHost): void {
 
 /** Returns what the kernel does with addresses of the prefix, including the parts for which aliens have routes. */
 function usesOf(host: TestHost, prefix: Prefix): string[] {
-  const key = { prefix, metric: 0 }
+  const key = keyOf(prefix)
   const parts = host.kernel.routes
     .filter((route) => !route.owned && route.prefix.length > prefix.length)
     .map((route) => route.prefix.first)
