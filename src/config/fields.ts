@@ -271,7 +271,8 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   }),
   metric: defineScalarSetting(integerParser(0, 0xffff_ffff), {
     default: ['0'],
-    about: 'Kernel priority of the routes; IPv6 has no 0 and uses 1024 for it.',
+    about:
+      'Kernel priority of the routes; IPv6 has no 0 and uses 1024 for it. With 0, routes outside the pools get 4096.',
     tradeOffs: "Higher: other programs' routes to the same prefix win.",
   }),
   protocol: defineScalarSetting(integerParser(1, 255), {
