@@ -109,7 +109,7 @@ const directRoutePattern = /via 10\.1\.0\.72 dev eth0 $/m
 const tunnelRoutePattern = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
 export const mandatoryEncryptionFlags = ['--encrypt', 'required']
 export const patternForEncryptedRoute = (mtu = 1420) =>
-  new RegExp(`dev starling-w .* mtu lock ${mtu}`)
+  new RegExp(`dev starling-w (src \\S+ )?mtu lock ${mtu}`)
 
 export const underlayScenarios: readonly UnderlayScenario[] = [
   { name: 'one LAN', lan: 1, expectedRoute: directRoutePattern },

@@ -29,7 +29,9 @@ export async function enableUfw(machine: IsolatedMachine): Promise<void> {
 
 /** Installs a command that runs a program of Debian's testing suite, with that suite's /usr. Other mounts stay shared. */
 async function installFromTesting(machine: IsolatedMachine, program: string): Promise<void> {
-  const inside = `mount --make-private /; mount --bind "$0/usr" /usr; exec /usr/sbin/${program} "$@"`
+  // Guides mount the CNI plugins into containers, so dockerd must see the machine's own.
+  const inside = `mount --make-private /; cd /usr/lib/cni; mount --bind "$0/usr" /usr
+    mount --no-canonicalize --bind . /usr/lib/cni; cd "$OLDPWD"; exec /usr/sbin/${program} "$@"`
   await machine.write(
     `/usr/local/bin/${program}`,
     `#!/bin/sh\nexec unshare --mount --propagation unchanged sh -ec '${inside}' '${await debianTesting()}' "$@"\n`,
