@@ -47,14 +47,13 @@ export function watchHost(context: DaemonContext): RunningFeature {
 export function repeatDoctorChecks(
   { clock, reportProblem }: Pick<DaemonContext, 'clock' | 'reportProblem'>,
   checks: Readonly<Record<string, () => Promise<OneOrMoreFindings>>>,
-  intervalMs = checkIntervalMs,
 ): RunningFeature {
   const loops = Object.entries(checks).map(([subject, evaluate]) => {
     const report = createProblemReporter(reportProblem, { code: 'check-failed', subject })
     return runRepeatedly(clock, async () => {
       const failure = [await evaluate()].flat().find(({ verdict }) => verdict === 'fail')
       report(failure && `${failure.message} -> ${failure.mend}`)
-      return intervalMs
+      return checkIntervalMs
     })
   })
   // Do not wait for a check that is running, because it may hang on the disk.

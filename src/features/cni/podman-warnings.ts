@@ -14,7 +14,7 @@ import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import { containerDetailsFromPodman } from './podman-labels.ts'
 import { findPodmanGraphRoots } from './podman-storage.ts'
 
-/** podman does not call its network plugin when a container joins another one's network, so the agent must poll. */
+/** The agent must poll, because podman calls no network plugin for a container that shares another's namespace. */
 const pollMs = 2_000
 
 export function warnAboutPodmanLabels({

@@ -14,7 +14,7 @@ import { ufw } from './ufw.ts'
 /** The first front end that manages a refusal is responsible for it. */
 const frontends: readonly FirewallFrontend[] = [ufw, firewalld, nftables, iptables]
 
-/** What one firewall refuses, and how to open it. A host may have several firewalls. */
+/** The traffic that one firewall refuses, and the steps that admit it. A host may have several firewalls. */
 export interface FirewallOpening {
   readonly firewall: string
   readonly refusals: readonly ChainRefusal[]

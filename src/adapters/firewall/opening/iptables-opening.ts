@@ -11,7 +11,7 @@ import {
   rulesAcceptingBridgeTraffic,
 } from '../transit/pass-chain.ts'
 
-/** What our chain does with a new connection to a container from a machine outside the cluster. */
+/** The action that our chain takes when a machine outside the cluster connects to a container. */
 export type StrangerTreatment =
   /** The operator's firewall does not deny routing. */
   | { readonly type: 'accept' }

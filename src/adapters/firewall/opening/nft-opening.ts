@@ -41,7 +41,7 @@ const excludedTables = ['ip', 'ip6'].flatMap((family) =>
   ['mangle', 'security'].map((table) => `${family} ${table}`),
 )
 
-/** The opening that one table needs. */
+/** The rules to add to another program's table so that it accepts container traffic. */
 interface TableOpening {
   /** The chains that must jump to our chain. */
   readonly closed: readonly string[]

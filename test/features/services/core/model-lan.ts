@@ -46,7 +46,7 @@ export class Lan {
   now = 0
   hasStranger = false
   hasClients = true
-  /** Whom the last announcement in part 0 has named. */
+  /** The member that last announced the address in part 0 of the LAN. */
   announced: Member | undefined
   /** The members that have announced the address to the clients, or would have answered them. */
   readonly heard = new Set<Member>()

@@ -11,8 +11,8 @@ const packetsPerWindow = 9
 const announcementsPerProbeMin = 5
 
 /**
- * What packets are sent for, most urgent first, and how many each purpose may have in a window. The purposes that
- * never end get few, which leaves room for a takeover and for the host's own ARP packets.
+ * The packet limit per window for each purpose, most urgent first. Continuous probing gets low limits, which leaves
+ * room for a takeover and for the host's own ARP packets.
  */
 const packetsByPurpose = {
   /** Finding out whether an address is free, taking it, and confirming the ownership. */
@@ -112,7 +112,7 @@ export class ProbeBudget {
 
   /**
    * A takeover's probe waits until there is room for several announcements, if as many are waiting. They can then all
-   * rely on that one probe.
+   * share a single probe.
    */
   #roomNeededFor({ purpose, packets }: ProbeDemand): number {
     if (purpose !== 'takeover' || packets === 1) return packets

@@ -8,7 +8,7 @@
 import type { Millis } from '../../../../core/step/rng.ts'
 import { ProbeBudget, type ProbeDemand, type ProbePurpose } from './probe-budget.ts'
 
-/** What a host's elections for addresses of one family have in common. */
+/** State shared by all of a host's elections in one address family. */
 export class SharedProbeState {
   readonly budget = new ProbeBudget()
   readonly seriesByKey = new Map<string, ProbeSeries>()
