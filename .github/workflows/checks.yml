@@ -21,6 +21,12 @@ jobs:
             command: npm run setup && npm test -- --slice 2
           - part: slice 3
             command: npm run setup && npm test -- --slice 3
+          - part: slice 4
+            command: npm run setup && npm test -- --slice 4
+          - part: slice 5
+            command: npm run setup && npm test -- --slice 5
+          - part: slice 6
+            command: npm run setup && npm test -- --slice 6
     runs-on: ubuntu-24.04
     timeout-minutes: 35
     # The tests need root on Debian 12, and make namespaces.
