@@ -242,7 +242,7 @@ export class SimulatedHost {
       certificate: () => this.#process?.agent.transportView.certificate() ?? new Uint8Array(),
       refusalReason: (peer, certificate) =>
         this.#process?.agent.transportView.refusalReason(peer, certificate),
-      deliver: (event) => this.#deliver(event),
+      deliver: (event) => this.deliver(event),
     })
     const clock = new HostClock(this.#world.now, {
       start: this.#random.below(1_000_000),
@@ -255,8 +255,8 @@ export class SimulatedHost {
     this.#diskWrites = 0
     this.#exitCode = undefined
     this.#postponedCallbacks = []
-    this.kernel.watch((event) => this.#deliver(event))
-    this.#deliver({ type: 'started' })
+    this.kernel.watch((event) => this.deliver(event))
+    this.deliver({ type: 'started' })
   }
 
   /** Like kill -9: the kernel keeps its routes, and the disk keeps what was synced. */
@@ -280,7 +280,7 @@ export class SimulatedHost {
     if (!this.#process) return
     this.#options.network.thaw(this.#process.transport)
     // Imitate the real transport, which sends `starved` when it notices that its timers fired late.
-    this.#deliver({ type: 'starved' })
+    this.deliver({ type: 'starved' })
     for (const callback of this.#postponedCallbacks.splice(0)) callback()
   }
 
@@ -319,7 +319,7 @@ export class SimulatedHost {
 
   command(command: AgentCommand): number {
     this.#lastCommandId += 1
-    this.#deliver({ type: 'command', id: this.#lastCommandId, command })
+    this.deliver({ type: 'command', id: this.#lastCommandId, command })
     return this.#lastCommandId
   }
 
@@ -372,7 +372,7 @@ export class SimulatedHost {
     this.#options.network.detach(ended.transport)
   }
 
-  #deliver(event: AgentEvent): void {
+  deliver(event: AgentEvent): void {
     this.#process?.loop.push(event)
   }
 
@@ -474,7 +474,7 @@ export class SimulatedHost {
           ? other.#process?.probes
           : undefined
       },
-      deliver: (event) => this.#deliver(event),
+      deliver: (event) => this.deliver(event),
     })
   }
 
@@ -532,7 +532,7 @@ export class SimulatedHost {
       probe: (peer, addresses) =>
         call(
           () => network.probe(transport, peer, addresses),
-          () => this.#deliver({ type: 'peer-probed', peer, answer: { type: 'unknown' } }),
+          () => this.deliver({ type: 'peer-probed', peer, answer: { type: 'unknown' } }),
         ),
       dialBack: (peer, addresses) => network.dialBack(transport, peer, addresses),
       setWantedPeers: (peers) => transport.setWantedPeers(peers),

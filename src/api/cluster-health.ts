@@ -11,11 +11,16 @@ const statesWorstFirst = ['unknown', 'not-converged', 'problems', 'ok']
 export async function queryClusterHealth(
   agentControl: AgentControl,
 ): Promise<ClusterHealthResponse> {
-  const { health = [] } = unwrapCommandResult(await agentControl.command({ type: 'survey' }))
-  return toClusterHealthResponse(health)
+  const { health = [], ageMs = 0 } = unwrapCommandResult(
+    await agentControl.command({ type: 'survey' }),
+  )
+  return toClusterHealthResponse(health, ageMs)
 }
 
-export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterHealthResponse {
+export function toClusterHealthResponse(
+  health: readonly NodeHealth[],
+  ageMs = 0,
+): ClusterHealthResponse {
   const byName = new Intl.Collator('en', { numeric: true }).compare
   const hasError = ({ problems }: HostHealthInfo) => problems.some(({ level }) => level === 'error')
   const hosts = health
@@ -26,7 +31,7 @@ export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterH
         Number(hasError(b)) - Number(hasError(a)) ||
         byName(a.name, b.name),
     )
-  return { well: hosts.every(({ state }) => state === 'ok'), hosts }
+  return { well: hosts.every(({ state }) => state === 'ok'), hosts, ageMs }
 }
 
 function toHostHealthInfo({ report, ...host }: NodeHealth): HostHealthInfo {

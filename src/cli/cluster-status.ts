@@ -33,7 +33,14 @@ function formatClusterHealth(health: ClusterHealthResponse): string[] {
     titles,
     ...rows,
     ...adviceLines(health),
+    ...ageLines(health),
   ]
+}
+
+function ageLines({ ageMs }: ClusterHealthResponse): string[] {
+  if (ageMs === 0) return []
+  const text = `These answers are ${Math.ceil(ageMs / 1_000)} s old, because so many hosts ask that the cluster's limit on surveys is reached.`
+  return ['', ...wrapText('', text)]
 }
 
 const columns: readonly TableColumn<HostHealthInfo>[] = [

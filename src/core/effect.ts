@@ -78,6 +78,8 @@ export type CommandResult =
       readonly isUnconfirmed?: true
       /** The health of each node, in reply to the `survey` command. */
       readonly health?: readonly NodeHealth[]
+      /** The age of the reports in `health`, if they come from an earlier survey. */
+      readonly ageMs?: number
     }
   /** A failure. `code` is a stable identifier for programs, and `message` tells the operator what to do. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }

@@ -113,6 +113,55 @@ story('a caller in a loop gets whole answers, and callers at once share a query'
   assert.ok(ids.every((id) => asker.replyTo(id)?.ok))
 })
 
+/** Every host asks every 5 s for a minute, all at the same moment. Returns the replies. */
+function surveyOnAllHosts({ hosts, world }: SimulatedCluster) {
+  const asked = Array.from({ length: 12 }, () => {
+    const commands = hosts.map((host) => ({ host, id: host.command({ type: 'survey' }) }))
+    world.runFor(5_000)
+    return commands
+  })
+  world.runFor(15_000)
+  return asked.flat().map(({ host, id }) => host.replyTo(id) ?? assert.fail('no reply'))
+}
+
+story('all hosts get right answers if a monitoring system asks each of them', 24, (cluster) => {
+  const replies = surveyOnAllHosts(cluster)
+  const wrong = replies.filter(
+    (reply) => !reply.ok || !toClusterHealthResponse(reply.health ?? []).well,
+  )
+  assert.deepEqual(wrong, [])
+  const ages = replies.map((reply) => (reply.ok ? (reply.ageMs ?? 0) : 0))
+  assert.ok(ages.some((ageMs) => ageMs > 0) && ages.every((ageMs) => ageMs <= 30_000))
+})
+
+story(
+  'at the limit, the command says so rather than reuse an answer that is outdated',
+  4,
+  (cluster) => {
+    const asker = cluster.host(0)
+    const flooder = cluster.host(1)
+    assert.ok(survey(cluster, asker).well)
+    cluster.powerOff(cluster.host(3))
+    const flood = (count: number) => {
+      const message = { type: 'survey', query: `flood-${count}` } as const
+      asker.deliver({ type: 'sync-received', peer: flooder.config.self, message })
+      if (count < 1_000) cluster.world.after(50, () => flood(count + 1))
+    }
+    flood(0)
+    cluster.world.runFor(10_000)
+    const id = asker.command({ type: 'survey' })
+    cluster.world.runFor(15_000)
+    const reply = asker.replyTo(id)
+    assert.ok(reply && !reply.ok)
+    assert.match(`${reply.code}: ${reply.message}`, /^busy: .* at most 240 surveys a minute/)
+  },
+)
+
+story('beyond the limit, no healthy host is called unknown', large, (cluster) => {
+  for (const reply of surveyOnAllHosts(cluster))
+    assert.ok(reply.ok ? toClusterHealthResponse(reply.health ?? []).well : reply.code === 'busy')
+})
+
 storyBehindNat(
   'a host behind NAT hears from the other sites',
   { nodes: 7, publicHostCount: 1 },

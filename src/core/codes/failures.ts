@@ -43,8 +43,9 @@ export const failureDefinitions = {
     fix: otherFileAdvice,
   },
   busy: {
-    meaning: 'Another starling set or starling key is running on this host.',
-    fix: 'Wait until it has ended.',
+    meaning:
+      'Another starling set or starling key is running on this host, or other hosts have used up the limit on runs of starling status --cluster.',
+    fix: 'Wait, and try again.',
   },
   configured: {
     meaning: 'The configuration announces the prefix.',

@@ -6,6 +6,7 @@
  * traffic until somebody asks.
  */
 
+import { type CommandResult, refusalResult } from '../effect.ts'
 import type {
   HealthReport,
   HealthReportCodec,
@@ -16,11 +17,11 @@ import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import { isLegacyAgentVersion, type NodeId, type NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { TokenBucket } from '../step/bucket.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type HealthMessage, syncLimits } from '../sync-message.ts'
+import { queryRateLimit, SurveyBudget } from './survey-budget.ts'
 
 /**
  * How long to wait for the nodes' health reports. It grows with the cluster's size, because each report's signature
@@ -34,8 +35,12 @@ const reportTimeout = { baseMs: 2_000, perNodeMs: 1 }
 const queryIntervalMsMin = 500
 /** Health reports are collected for this long before they are forwarded, so that one message carries many. */
 const reportBatchMs = 5
-/** Rate limit on incoming health queries, shared by all other nodes. */
-const queryRateLimit = { burst: 32, perMinute: 240 }
+/** While other nodes ask too, a query starts at random within this time. Monitoring systems ask all hosts at once. */
+const startJitterMs = 500
+/** If the cluster's budget has no room for a query, the reports of this node's last one serve for this long. */
+const reuseReportsMs = 30_000
+/** How long a command waits for room in the budget. */
+const budgetWaitMs = 10_000
 /** How long a query id is remembered. Late duplicates must be recognized, or they would circulate forever. */
 const queryIdRetentionMs = 60_000
 
@@ -59,9 +64,15 @@ interface HealthQuery {
   unsentReports: Uint8Array[]
 }
 
+interface WaitingCommand {
+  readonly id: number
+  readonly since: Millis
+}
+
 interface OwnQuery {
   readonly id: string
-  readonly commandIds: readonly number[]
+  readonly startedAt: Millis
+  readonly commands: readonly WaitingCommand[]
   readonly reports: Map<NodeId, HealthReport>
   readonly awaited: Set<NodeId>
 }
@@ -69,23 +80,21 @@ interface OwnQuery {
 export class ClusterHealthCollector {
   readonly #context: AgentContext
   readonly #deps: ClusterHealthCollectorDeps
-  readonly #queryRateLimiter = new TokenBucket(queryRateLimit)
+  readonly #budget = new SurveyBudget()
   readonly #queries = new Map<string, HealthQuery>()
   readonly #startTimer: Timer
   readonly #endTimer: Timer
   readonly #batchTimer: Timer
   #ownQuery: OwnQuery | undefined
-  /**
-   * The ids of the operator commands that are waiting for a cluster health report. The next query to the cluster
-   * answers them all.
-   */
-  #waitingCommandIds: number[] = []
+  #lastQuery: OwnQuery | undefined
+  /** The operator commands that are waiting for a cluster health report. The next query answers them all. */
+  #waitingCommands: WaitingCommand[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: AgentContext, deps: ClusterHealthCollectorDeps) {
     this.#context = context
     this.#deps = deps
-    this.#startTimer = context.createTimer('survey', () => this.#startQuery())
+    this.#startTimer = context.createTimer('survey', () => this.#startOrReuseQuery())
     this.#endTimer = context.createTimer('survey-end', () => this.#finishQuery())
     this.#batchTimer = context.createTimer('survey-batch', () => this.#sendReports())
   }
@@ -95,7 +104,7 @@ export class ClusterHealthCollector {
    * the timeout.
    */
   requestReports(commandId: number): void {
-    this.#waitingCommandIds.push(commandId)
+    this.#waitingCommands.push({ id: commandId, since: this.#context.now })
     this.#schedule()
   }
 
@@ -109,28 +118,64 @@ export class ClusterHealthCollector {
   }
 
   #schedule(): void {
-    if (this.#ownQuery || this.#waitingCommandIds.length === 0) return
-    this.#startTimer.dueBy(Math.max(this.#context.now, this.#startedAt + queryIntervalMsMin))
+    const { now, rng } = this.#context
+    if (this.#ownQuery || this.#startTimer.isSet || this.#waitingCommands.length === 0) return
+    const jitterMs = this.#budget.isContended(now) ? startJitterMs * rng() : 0
+    this.#startTimer.dueAt(Math.max(now + jitterMs, this.#startedAt + queryIntervalMsMin))
+  }
+
+  #startOrReuseQuery(): void {
+    const { now, rng } = this.#context
+    const recent = this.#reusableQuery
+    const { late = [], waiting = [] } = Object.groupBy(this.#waitingCommands, ({ since }) =>
+      now - since >= budgetWaitMs ? 'late' : 'waiting',
+    )
+    if (late.length === 0 && this.#budget.tryStart(recent ? 'spare' : 'urgent', now))
+      return this.#startQuery()
+    if (recent) {
+      const result = { ...this.#toResult(recent), ageMs: Math.round(now - recent.startedAt) }
+      return this.#reply(this.#waitingCommands.splice(0), result)
+    }
+    this.#reply(late, overLimitRefusal)
+    this.#waitingCommands = waiting
+    if (waiting.length > 0) this.#startTimer.dueIn(startJitterMs * (1 + rng()))
+  }
+
+  /** This node's last query, if it is recent and the same nodes would answer it now. */
+  get #reusableQuery(): OwnQuery | undefined {
+    const last = this.#lastQuery
+    if (!last || this.#context.now - last.startedAt >= reuseReportsMs) return undefined
+    const nodes = this.#nodesThatCanAnswer
+    const isSame =
+      nodes.length === last.reports.size + last.awaited.size &&
+      nodes.every((node) => last.reports.has(node) || last.awaited.has(node))
+    return isSame ? last : undefined
+  }
+
+  get #nodesThatCanAnswer(): NodeId[] {
+    const { records, peers } = this.#deps
+    const { self } = this.#context.config
+    return (peers.size > 0 ? records.records() : [])
+      .filter((record) => record.origin !== self && this.#whyNoReport(record) === 'no-answer')
+      .map(({ origin }) => origin)
+  }
+
+  #reply(commands: readonly WaitingCommand[], result: CommandResult): void {
+    for (const { id } of commands) this.#context.emit({ type: 'reply', id, result })
   }
 
   #startQuery(): void {
-    const { records, peers } = this.#deps
-    const { config, now, rng, wallMs } = this.#context
+    const { now, rng, wallMs } = this.#context
     // The id must be unique, so that an old report cannot be replayed as the answer to a new query.
     const id = `${Math.round(wallMs).toString(36)}-${Math.floor(rng() * 2 ** 52).toString(36)}`
-    const others = peers.size > 0 ? records.records() : []
-    const awaited = others
-      .filter(
-        (record) => record.origin !== config.self && this.#whyNoReport(record) === 'no-answer',
-      )
-      .map(({ origin }) => origin)
+    const awaited = this.#nodesThatCanAnswer
     this.#ownQuery = {
       id,
-      commandIds: this.#waitingCommandIds,
-      reports: new Map([[config.self, this.#ownReport(id)]]),
+      startedAt: now,
+      commands: this.#waitingCommands.splice(0),
+      reports: new Map(),
       awaited: new Set(awaited),
     }
-    this.#waitingCommandIds = []
     this.#startedAt = now
     if (awaited.length === 0) return this.#finishQuery()
     this.#flood(id, undefined)
@@ -138,12 +183,25 @@ export class ClusterHealthCollector {
   }
 
   #finishQuery(): void {
-    if (!this.#ownQuery) return
-    const { commandIds, reports } = this.#ownQuery
+    const query = this.#ownQuery
+    if (!query) return
+    this.#ownQuery = undefined
+    this.#endTimer.dueAt(Number.POSITIVE_INFINITY)
+    // The missing nodes may have ignored the query, so their silence says nothing about their health.
+    if (query.awaited.size > 0 && this.#budget.wasExceededSince(query.startedAt - startJitterMs))
+      this.#waitingCommands.unshift(...query.commands)
+    else {
+      this.#lastQuery = query
+      this.#reply(query.commands, this.#toResult(query))
+    }
+    this.#schedule()
+  }
+
+  #toResult({ id, reports }: OwnQuery): CommandResult & { readonly ok: true } {
     const { self, name, software } = this.#context.config
     const others = this.#deps.records.records().filter(({ origin }) => origin !== self)
     const health: NodeHealth[] = [
-      { node: self, name, software, report: reports.get(self) ?? 'no-answer' },
+      { node: self, name, software, report: this.#ownReport(id) },
       ...others.map((record) => ({
         node: record.origin,
         name: record.name,
@@ -151,11 +209,7 @@ export class ClusterHealthCollector {
         report: reports.get(record.origin) ?? this.#whyNoReport(record),
       })),
     ]
-    const result = { ok: true, message: 'asked all nodes', health } as const
-    for (const id of commandIds) this.#context.emit({ type: 'reply', id, result })
-    this.#ownQuery = undefined
-    this.#endTimer.dueAt(Number.POSITIVE_INFINITY)
-    this.#schedule()
+    return { ok: true, message: 'asked all nodes', health }
   }
 
   #whyNoReport({ origin, software }: NodeRecord): ReasonForMissingHealthReport {
@@ -182,7 +236,7 @@ export class ClusterHealthCollector {
 
   #handleQuery(peer: NodeId, id: string): void {
     const { config, now } = this.#context
-    if (this.#queries.has(id) || !this.#queryRateLimiter.tryTake(1, now)) return
+    if (this.#queries.has(id) || !this.#budget.tryAnswer(now)) return
     const query = this.#flood(id, peer)
     query.unsentReports.push(config.healthCodec.sign(this.#ownReport(id)))
     this.#batchTimer.dueIn(reportBatchMs)
@@ -229,3 +283,8 @@ export class ClusterHealthCollector {
     }
   }
 }
+
+const overLimitRefusal = refusalResult(
+  'busy',
+  `the cluster answers at most ${queryRateLimit.perMinute} surveys a minute, and other hosts use them up: let your monitoring run starling status --cluster on one host only, or starling status on each`,
+)

@@ -20,6 +20,11 @@ export class TokenBucket {
     this.#tokens = rate.burst
   }
 
+  tokensAt(now: Millis): number {
+    this.#refill(now)
+    return this.#tokens
+  }
+
   /** Takes `amount` tokens and returns true. If there are too few, takes none and returns false. */
   tryTake(amount: number, now: Millis): boolean {
     this.#refill(now)

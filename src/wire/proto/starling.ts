@@ -78,6 +78,7 @@ export type ClusterHealthRequest = Readonly<Record<never, never>>
 export interface ClusterHealthResponse {
   readonly well: boolean
   readonly hosts: readonly HostHealthInfo[]
+  readonly ageMs: number
 }
 
 export interface HostHealthInfo {
