@@ -16,7 +16,7 @@ export const longTierTestGlobs: readonly string[] = [
   'test/core/lists/pacing.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
   'test/features/names+policy+services/{full-host,lock-out,storms,table-parts}.test.ts',
-  'test/features/policy/core/{pods.prop,storms}.test.ts',
+  'test/features/policy/core/{pods.prop,restores,storms}.test.ts',
   'test/features/services/core/{election,many-addresses,services}.test.ts',
   'test/fuzz/*.test.ts',
 ]

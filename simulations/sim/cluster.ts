@@ -40,6 +40,8 @@ import { SimulatedWorld } from './world.ts'
 export interface SimulatedClusterOptions {
   readonly world: SimulatedWorld
   readonly nodes: number
+  /** The hosts' names. By default, the hosts are numbered. */
+  readonly names?: readonly string[]
   readonly faults: NetworkImpairments
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
@@ -120,7 +122,9 @@ export class SimulatedCluster {
       this.#allNodeIds.add(host.config.self)
       return host
     }
-    this.hosts = Array.from({ length: options.nodes }, (_, index) => this.#createHost(index))
+    this.hosts = Array.from({ length: options.nodes }, (_, index) =>
+      this.#createHost(index, { name: options.names?.[index] }),
+    )
     if (options.sampleIntervalMs !== undefined) this.#sampleEvery(options.sampleIntervalMs)
   }
 
@@ -128,7 +132,8 @@ export class SimulatedCluster {
   createFreshCluster(): SimulatedCluster {
     const { sampleIntervalMs: _, ...options } = this.#options
     const world = new SimulatedWorld(this.world.random.below(2 ** 31))
-    return new SimulatedCluster({ ...options, nodes: this.hosts.length, world })
+    const names = this.hosts.map(({ name }) => name)
+    return new SimulatedCluster({ ...options, nodes: names.length, names, world })
   }
 
   addTimelineMark(label: string): void {
@@ -196,6 +201,7 @@ export class SimulatedCluster {
     this.crash(host)
     this.monitor.allocations.leaseChecker.forgetHost(host)
     const replacement = this.#createHost(index, {
+      name: host.name,
       uplinkAddresses: host.uplinkAddresses,
       template: host,
     })
@@ -248,6 +254,16 @@ export class SimulatedCluster {
   /** Marks a host as stolen. Its agent keeps running, but the checkers expect the other nodes to exclude it. */
   markStolen(host: SimulatedHost): void {
     this.addTimelineMark(`${host.name} is stolen`)
+    this.#remove(host)
+  }
+
+  /** Switches a host off for good. The checkers expect the other nodes to forget it. */
+  scrap(host: SimulatedHost): void {
+    this.powerOff(host)
+    this.#remove(host)
+  }
+
+  #remove(host: SimulatedHost): void {
     this.hosts = this.hosts.filter((other) => other !== host)
     // Make up for the removed host, so that no address is reused. A new host's address is derived from `hosts.length +
     // #addressOffset`.
@@ -453,6 +469,18 @@ export class SimulatedCluster {
         .flatMap(loadRecordsAndTombstones)
         .filter(({ body }) => this.#allNodeIds.has(body.origin)),
     )
+  }
+
+  /**
+   * Makes the checkers expect no entry that restores have erased from all disks, and no node whose host is gone. A
+   * rotation of the key may drop such a node without a tombstone.
+   */
+  forgetLostEntries(): void {
+    this.forgetUnstored()
+    const present = new Set(this.hosts.map(({ config }) => config.self))
+    for (const node of this.#allNodeIds)
+      if (!present.has(node)) this.monitor.lockedOutNodes.add(node)
+    this.#handleAdmissionChange()
   }
 
   partition(groups: readonly (readonly SimulatedHost[])[]): void {

@@ -42,7 +42,8 @@ export const simulatedFaultInjectors = {
     for (const host of hosts) if (host.isRunning) cluster.powerOff(host)
     return () => {
       for (const host of hosts)
-        if (cluster.network.isPoweredOff(host.config.self)) cluster.powerOn(host)
+        if (cluster.hosts.includes(host) && cluster.network.isPoweredOff(host.config.self))
+          cluster.powerOn(host)
     }
   },
   freeze: (_swarm, hosts) => {
@@ -62,7 +63,7 @@ export const simulatedFaultInjectors = {
     const { network } = cluster
     const canReinstall =
       host && !network.isPoweredOff(host.config.self) && cluster.isRecordReplicated(host)
-    if (host?.isRunning && canReinstall) cluster.reinstall(host)
+    if (host?.isRunning && canReinstall && cluster.hosts.includes(host)) cluster.reinstall(host)
     return noopRepair
   },
   // Drops messages from the hosts, but delivers messages to them.

@@ -5,6 +5,7 @@ import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, StoredState } from '../../src/core/effect.ts'
 import type { AgentCommand, AgentEvent } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
+import { baseNftTables } from '../../src/core/kernel/tables/tables.ts'
 import type { LogNote } from '../../src/core/note.ts'
 import type { AgentConfig } from '../../src/core/parts.ts'
 import type { EntrySigner, SignedEntry } from '../../src/core/records/record.ts'
@@ -81,6 +82,12 @@ export interface SimulatedHostOptions {
   readonly clockSkewMs: Millis
 }
 
+/** The contents of a host's settings directory. */
+export type HostSettings = Pick<
+  SimulatedHost,
+  'encryption' | 'keyHistory' | 'configOverrides' | 'enforcedSettings'
+>
+
 export type AdapterFault = 'failing' | 'slow' | 'hung'
 
 interface AgentProcess {
@@ -109,6 +116,8 @@ export class SimulatedHost {
   keyHistory: KeyHistory | undefined
   /** Settings that override `config` at the next start. */
   configOverrides: Partial<AgentConfig> = {}
+  /** The settings that the agent lists as in effect beside its settings file. Undefined if it cannot write there. */
+  enforcedSettings: readonly string[] | undefined = []
   readonly kernel: FakeKernel
   readonly store: FakeStore
   readonly config: SimulatedHostOptions['config']
@@ -173,6 +182,15 @@ export class SimulatedHost {
     return this.config.name
   }
 
+  get settings(): HostSettings {
+    const { encryption, keyHistory, configOverrides, enforcedSettings } = this
+    return { encryption, keyHistory, configOverrides, enforcedSettings }
+  }
+
+  set settings(settings: HostSettings) {
+    Object.assign(this, settings)
+  }
+
   /** The multiaddrs at which the host can be dialled. */
   get addresses(): readonly string[] {
     const all = [this.location.publicAddress, ...this.#uplinkAddresses, this.#privateAddress]
@@ -227,7 +245,7 @@ export class SimulatedHost {
   /** Starts an agent process with the state stored on the host's disk. */
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
-    const snapshot = this.isDowngraded ? toLegacyState(this.store.load()) : this.store.load()
+    const snapshot = this.isDowngraded ? toLegacyState(this.store.load()) : this.#loadState()
     const transport = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
@@ -263,6 +281,15 @@ export class SimulatedHost {
   crash(): void {
     this.#trace('! crash')
     this.store.crash()
+    this.#endProcess()
+  }
+
+  /** Like SIGTERM: the agent stores all that it knows, and ends. */
+  stop(): void {
+    this.#trace('! stop')
+    const unsaved = this.agent?.unsavedState()
+    this.store.crash()
+    if (unsaved) this.store.save(unsaved)
     this.#endProcess()
   }
 
@@ -338,6 +365,14 @@ export class SimulatedHost {
     return address ? toMultiaddr(address, 1) : ''
   }
 
+  /** Returns the stored state, with the evidence of the kernel and the settings directory, as the daemon does. */
+  #loadState(): StoredState {
+    const stored = this.store.load()
+    const inEffect = [...(stored.own.inEffect ?? []), ...(this.enforcedSettings ?? [])]
+    const tables = this.kernel.readSets([...baseNftTables, ...(this.config.featureTables ?? [])])
+    return { ...stored, tables, own: { ...stored.own, ...(inEffect.length > 0 && { inEffect }) } }
+  }
+
   #createAgent(snapshot: StoredState, clock: HostClock): Agent {
     const { seeds, operator } = this.#options
     const { now } = this.#world
@@ -402,6 +437,7 @@ export class SimulatedHost {
       store: {
         persistOwnState: (own) => {
           if (own.entry) observer.onPersist(this, own.entry)
+          this.enforcedSettings &&= own.inEffect ?? []
           return this.#writeToDisk(() => this.store.persistOwn(own))
         },
         persistKnownEntries: (known) => this.store.persistKnown(known),

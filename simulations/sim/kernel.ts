@@ -36,6 +36,8 @@ import {
 } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
 import type { RecentTraffic } from '../../src/core/kernel/tables/activity.ts'
+import { flattenTableParts } from '../../src/core/kernel/tables/parts.ts'
+import type { NftSetElements, NftTableDefinition } from '../../src/core/kernel/tables/table.ts'
 import type { LastWrittenNftTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
@@ -93,6 +95,7 @@ export class FakeKernel {
   #routeWrites = 0
   /** The number of writes to the temporary routes with which the agent tests paths to other hosts. */
   probeRouteWrites = 0
+  boots = 1
 
   constructor(options: FakeKernelOptions) {
     this.#scope = options.scope
@@ -224,6 +227,28 @@ export class FakeKernel {
     if (resource === 'survey' || resource === 'transit') return {}
     this.firewall = { ...this.firewall, [resource]: desired }
     return {}
+  }
+
+  /** Returns the sets of those tables that exist and enforce a setting. */
+  readSets(tables: readonly NftTableDefinition[]): Map<string, NftSetElements> {
+    const states = new Map(Object.entries(this.firewall))
+    const found = tables.filter(({ name, enforces }) => enforces && states.get(name))
+    return new Map(
+      found.map((table) => {
+        const { sets } = flattenTableParts(table.contents(states.get(table.name)))
+        return [table.name, new Map(sets.map(({ name, elements }) => [name, new Set(elements)]))]
+      }),
+    )
+  }
+
+  /** Removes everything that an agent has set up, as a reboot does. */
+  reboot(): void {
+    for (const { name, kind } of [...this.#links.values()])
+      if (kind === 'tunnel' || name === 'starling0') this.removeLink(name)
+    for (const route of this.routes) if (route.owned) this.removeRoute(route)
+    this.firewall = {}
+    this.switchForwardingOff()
+    this.boots += 1
   }
 
   configureTunnel(

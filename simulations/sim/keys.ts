@@ -11,6 +11,10 @@ import {
   classifyKeyChange,
   createKeyChange,
   type KeyChangeClassification,
+  type KeyHistory,
+  keyRotationsInProgress,
+  shouldApplyKeyChange,
+  succeedsKey,
 } from '../../src/wire/key-history.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
@@ -19,9 +23,10 @@ const newKey = ({ world }: SimulatedCluster): string =>
   Buffer.from(world.random.bytes(32)).toString('hex')
 
 /** Gives all hosts the same new cluster key. Call it before they start. */
-export function distributeClusterKey(cluster: SimulatedCluster): void {
+export function distributeClusterKey(cluster: SimulatedCluster): string {
   const key = newKey(cluster)
   for (const host of cluster.hosts) host.keyHistory = { key, changes: [] }
+  return key
 }
 
 /**
@@ -40,9 +45,7 @@ export function rotateClusterKey(
   )
   const leaving = excluded.map(({ config }) => config.self)
   const change = createKeyChange(host.keyHistory, {
-    key: newKey(cluster),
-    // Pass microseconds despite the field's name, so that key rotations within the same millisecond are still ordered.
-    wallMs: cluster.world.now * 1_000,
+    random: newKey(cluster),
     keyIds: view.keyIds,
     staying: view.nodes.map(({ record }) => record.origin).filter((id) => !leaving.includes(id)),
     leaving,
@@ -57,14 +60,31 @@ export function switchClusterKey(
 ): KeyChangeClassification {
   const { keyHistory, agent } = host
   invariant(keyHistory !== undefined, 'the host has a key')
-  const classification = classifyKeyChange(change, keyHistory)
-  if (classification !== 'next' && classification !== 'winning-rival') return classification
+  const classification = classifyKeyChange(change, keyHistory, host.config.self)
+  if (!shouldApplyKeyChange(classification)) return classification
   // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
   // the agent to load the key.)
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === clusterKeyFromHex(keyHistory.key).id
-  const { key, changes } = applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined)
-  host.keyHistory = { key, changes }
-  host.command({ type: 'switch-key', keyring: createKeyring(key, changes) })
+  writeKeyFile(host, applyKeyChange(keyHistory, change, isCurrent ? keyIds : undefined))
   return classification
+}
+
+/** Replaces the key file of a host whose agent is stopped. Its history does not lead to that key, and is ignored. */
+export function copyKeyFile(key: string, host: SimulatedHost): void {
+  host.keyHistory = { key, changes: [] }
+}
+
+/** Runs `starling up --join` on `host`, with an invitation from `source`. */
+export function joinWithInvitation(source: SimulatedHost, host: SimulatedHost): void {
+  const { keyHistory, agent } = source
+  invariant(keyHistory !== undefined && agent !== undefined, 'a running host with a key invites')
+  const changes = keyRotationsInProgress(keyHistory.changes, agent.view().keyIds)
+  const invitation = { key: keyHistory.key, changes }
+  if (succeedsKey(invitation, host.keyHistory?.key ?? '')) writeKeyFile(host, invitation)
+}
+
+function writeKeyFile(host: SimulatedHost, history: KeyHistory): void {
+  host.keyHistory = history
+  host.command({ type: 'switch-key', keyring: createKeyring(history.key, history.changes) })
 }

@@ -59,6 +59,7 @@ const defaultFeatureParts = (
 export interface HostOverrides {
   readonly uplinkAddresses?: readonly Address[]
   readonly keys?: KeyPair
+  readonly name?: string | undefined
   /** An existing host whose network location, cluster keys and settings the new host shares. */
   readonly template?: SimulatedHost
 }
@@ -66,14 +67,14 @@ export interface HostOverrides {
 export function createSimulatedHost(
   index: number,
   deps: HostFactoryDeps,
-  { uplinkAddresses = uplinkAddressesOf(index), keys, template }: HostOverrides = {},
+  { uplinkAddresses = uplinkAddressesOf(index), keys, name, template }: HostOverrides = {},
 ): SimulatedHost {
   const { world, network, observer, pool, seeds, timing, operator, hostAt, allHosts } = deps
   const pair = keys ?? keyPairFromSeed(world.random.bytes(32))
   const random = world.random.fork()
   const config: SimulatedHostOptions['config'] = {
     self: pair.id,
-    name: `host-${String(index).padStart(3, '0')}`,
+    name: name ?? `host-${String(index).padStart(3, '0')}`,
     cluster: clusterName,
     software: 'starling/simulated',
     signEntry: createEntrySigner(pair),
@@ -128,6 +129,7 @@ export function createSimulatedHost(
     host.location = template.location
     host.keyHistory = template.keyHistory
     host.configOverrides = template.configOverrides
+    host.enforcedSettings = template.enforcedSettings
   }
   if (template?.location.natAddress) host.wireguard.externalPort = 1_024 + random.below(60_000)
   if (template?.encryption) enableEncryption(host, template.encryption.advertised, random.bytes(32))

@@ -61,12 +61,7 @@ class Rollout implements FaultStormHooks {
    */
   duringHarmlessFaults(): void {
     const count = 1 + this.#random.below(2)
-    for (const host of this.#random.sample(this.#cluster.hosts, count)) {
-      this.#rotateKey(host, [])
-      // Advance the clock slightly, so that the next key rotation gets a different serial number. Serial numbers come
-      // from the clock.
-      this.#cluster.world.runFor(0.01)
-    }
+    for (const host of this.#random.sample(this.#cluster.hosts, count)) this.#rotateKey(host, [])
     for (const keyChange of this.#keyChanges)
       this.#scheduleOnEachHost((host) => switchClusterKey(host, keyChange))
   }
@@ -173,11 +168,8 @@ class Rollout implements FaultStormHooks {
       const isStolen = view.nodes.some(({ record }) => this.#stolenNodeIds.has(record.origin))
       cluster.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // Once a host requires encryption, it must keep doing so, unless it was restored from an older backup.
-      // `isExempt` identifies restored hosts.
-      const mayForget = cluster.monitor.versionChecker.isExempt(host.config.self)
       cluster.expect(
-        isRequired || mayForget || !this.#hostsRequiringEncryption.has(host),
+        isRequired || !this.#hostsRequiringEncryption.has(host),
         'it fell back',
         host.name,
       )
@@ -189,7 +181,9 @@ class Rollout implements FaultStormHooks {
 
   #expectOnlyNewestKey(): void {
     const cluster = this.#cluster
-    const [newest] = this.#keyChanges.slice(-1).map(({ key }) => clusterKeyFromHex(key).id)
+    const [newest] = this.#keyChanges
+      .toSorted((a, b) => b.serial - a.serial)
+      .map(({ key }) => clusterKeyFromHex(key).id)
     for (const { name, agent } of cluster.hosts) {
       const keyIds = agent?.view().keyIds.join()
       cluster.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)

@@ -6,6 +6,7 @@ import type { ChaosSchedule } from '../chaos/plan/schedule.ts'
 import type { NetworkImpairments } from './network.ts'
 import { formatReport } from './report.ts'
 import { renderReportPage } from './report-page.ts'
+import { restoresScenario } from './restores.ts'
 import { rolloutUnderFaultsScenario } from './rollout.ts'
 import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
@@ -27,7 +28,7 @@ const usage = `npm run sim -- [options]
   --seeds N         play N seeds, beginning with --seed
   --swarm N         play N storms of random faults, beginning with --seed, and shrink what fails
   --times N         how often or how long a story is told that can be told so, default 1
-  --only A,B        of the scenarios storm and rollout: only the faults at these places
+  --only A,B        of the scenarios storm, rollout and restores: only the faults at these places
   --schedule FILE   play the schedule of a run of chaos, as npm run chaos stores it
   --report FILE     write one page of how it went: over time, and across --sizes where they are given
   --sizes A,B,C     play it once for each number of hosts, with --report
@@ -37,7 +38,7 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, guarantee }) => `  ${name.padEnd(29)}${guarantee}`).join('\n')}
+${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1), restoresScenario(1)].map(({ name, guarantee }) => `  ${name.padEnd(29)}${guarantee}`).join('\n')}
 `
 
 const nodesMax = 4_096
@@ -191,6 +192,7 @@ function scenarioNamed(
   only: ReadonlySet<number> | undefined,
 ): Scenario | undefined {
   if (scenario === 'rollout') return rolloutUnderFaultsScenario(Number(seed), only)
+  if (scenario === 'restores') return restoresScenario(Number(seed), only)
   return scenario === 'storm'
     ? faultStormScenario(Number(seed), only)
     : scenarios.find(({ name }) => name === scenario)

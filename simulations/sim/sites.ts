@@ -83,13 +83,7 @@ export const natSiteFaultInjectors = {
     crashAndDamageKernels(cluster, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
   'downed-device': (cluster, hosts) =>
     crashAndDamageKernels(cluster, hosts, (kernel) => kernel.setLink(wireguardDeviceName, 'down')),
-  reboot: (cluster, hosts) =>
-    crashAndDamageKernels(cluster, hosts, (kernel) => {
-      for (const link of [wireguardDeviceName, 'starling0']) kernel.removeLink(link)
-      for (const route of kernel.routes) if (route.owned) kernel.removeRoute(route)
-      kernel.firewall = {}
-      kernel.switchForwardingOff()
-    }),
+  reboot: (cluster, hosts) => crashAndDamageKernels(cluster, hosts, (kernel) => kernel.reboot()),
   'blocked-port': (_swarm, hosts) => {
     for (const { wireguard } of hosts) wireguard.isBlocked = true
     return () => {

@@ -1,7 +1,12 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
-import type { OwnNodeState, StoredContainerLists, StoredState } from '../../src/core/effect.ts'
+import type {
+  OwnNodeState,
+  StoredContainerLists,
+  StoredState,
+  UnsavedState,
+} from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
@@ -84,6 +89,14 @@ export class FakeStore {
     return this.#write(() => {
       this.#lists = replaceContainerListsOfNode(this.#lists, lists)
     })
+  }
+
+  /** Stores the state of a stopping agent at once, unless the disk is faulty. */
+  save({ own, known, lists }: UnsavedState): void {
+    if (this.#state !== 'well') return
+    this.#own = own ?? this.#own
+    this.#known = known
+    this.#lists = lists.reduce(replaceContainerListsOfNode, this.#lists)
   }
 
   crash(): void {

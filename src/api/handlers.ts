@@ -52,6 +52,8 @@ export interface HandlerDeps {
   readonly recentNotes: (count: number) => readonly TimestampedLogNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
+  /** Brings the problem `key-file-changed` up to date. */
+  readonly checkKeyFile?: () => Promise<void>
   readonly describe: LogNoteFormatter
   readonly features: readonly FeatureApi[]
   readonly offers: ApisOfferedByFeatures
@@ -71,6 +73,7 @@ export function operatorServiceHandlers(
       await waitForConvergence(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
       controller.abort()
     }
+    await deps.checkKeyFile?.()
     const view = await snapshotForStatus(agentControl.view())
     const [links, missingPrivileges] = await Promise.all([
       // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
-import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
+import { overwriteFile, replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import { readStoredPools } from '../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../api/client.ts'
 import { listenOnSocket, SocketError } from '../api/socket.ts'
@@ -170,7 +170,7 @@ export const temporaryFilePathOf = (path: string): string => `${path}.draft`
 
 /**
  * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its
- * target.
+ * target. A file that is a mount point cannot be replaced, and is overwritten.
  */
 export async function replaceFileKeepingPermissions(
   path: string,
@@ -183,8 +183,17 @@ export async function replaceFileKeepingPermissions(
     await replaceFileAtomically(target, contents, mode & 0o777, temporaryFilePathOf(target), {
       uid,
       gid,
+    }).catch((thrown) => {
+      // A writable file can also be mounted into a read-only directory.
+      if (!['EBUSY', 'EROFS'].includes(errorCodeOf(thrown))) throw thrown
+      return overwriteFile(target, contents)
     })
   } catch (thrown) {
+    if (errorCodeOf(thrown) === 'EROFS')
+      throw new CommandError(
+        'unwritable',
+        `cannot write ${path}, because it is mounted read-only: mount it writable, or change it where it comes from`,
+      )
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
   }

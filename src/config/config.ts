@@ -120,6 +120,7 @@ export function loadConfig(input: {
     ok: true,
     schema,
     config,
+    ...(path && { settingsFile: path }),
     settings: effectiveSettings(schema, parsed, readings),
     warnings: [...keyFiles, hasSecret && path].flatMap((file) =>
       file ? worldReadableWarnings(String(file)) : [],

@@ -5,14 +5,21 @@
  * between the two writes therefore leaves the host with its old key.
  */
 
-import { existsSync } from 'node:fs'
+import { existsSync, lstatSync, realpathSync } from 'node:fs'
 import { type AppliedKeyChange, encodeKeyChange, parseKeyChange } from '../wire/cluster-key.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
 import { readBytesOrProblem, readKeyFile } from './file.ts'
 import type { ConfigProblem } from './source.ts'
 
-export const keyChangesFileOf = (keyFile: string): string => `${keyFile}.changes`
+/** The history lies beside the file that holds the key, which is the target if `keyFile` is a symbolic link. */
+export const keyChangesFileOf = (keyFile: string): string =>
+  `${existsSync(keyFile) && lstatSync(keyFile).isSymbolicLink() ? realpathSync(keyFile) : keyFile}.changes`
+
+/** All places where a history may lie. Version 0.3.0 writes it beside a symbolic link. */
+export const keyChangesFilesOf = (keyFile: string): string[] => [
+  ...new Set([keyChangesFileOf(keyFile), `${keyFile}.changes`]),
+]
 
 /**
  * Reads the cluster key and its rotation history. `where` says where the key file was configured, for error messages.
@@ -20,17 +27,20 @@ export const keyChangesFileOf = (keyFile: string): string => `${keyFile}.changes
 export function readKeyHistory(keyFile: string, where: string): KeyHistory | ConfigProblem {
   const key = readKeyFile(keyFile, where)
   if (typeof key !== 'string') return key
-  const path = keyChangesFileOf(keyFile)
-  if (!existsSync(path)) return { key, changes: [] }
-  const bytes = readBytesOrProblem(path, where)
-  if ('mend' in bytes) return bytes
-  const all = parseKeyChanges(decodeLines(bytes))
-  if (all) return { key, changes: all.slice(0, all.findIndex((each) => each.key === key) + 1) }
-  return {
-    where: path,
-    message: 'is damaged',
-    mend: 'copy it from a host with the same key; if no host has the old key any more, remove it',
+  for (const path of keyChangesFilesOf(keyFile).filter(existsSync)) {
+    const bytes = readBytesOrProblem(path, where)
+    if ('mend' in bytes) return bytes
+    const all = parseKeyChanges(decodeLines(bytes))
+    if (!all)
+      return {
+        where: path,
+        message: 'is damaged',
+        mend: 'copy it from a host with the same key; if no host has the old key any more, remove it',
+      }
+    const changes = all.slice(0, all.findIndex((each) => each.key === key) + 1)
+    if (changes.length > 0) return { key, changes }
   }
+  return { key, changes: [] }
 }
 
 /** Formats one line per change: the previous key, a space, and the encoded key change. */

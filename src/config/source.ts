@@ -25,6 +25,8 @@ export interface LoadedConfig {
   readonly config: Config
   readonly settings: readonly EffectiveSetting[]
   readonly warnings: readonly string[]
+  /** The path of the settings file, if there is one. */
+  readonly settingsFile?: string
 }
 
 export interface EffectiveSetting {

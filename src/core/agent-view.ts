@@ -3,18 +3,23 @@
 import type { ClusterState } from './claims/cluster.ts'
 import { formatPrefixOwner, validateAnnouncedPrefix } from './claims/extras.ts'
 import { earliestValidTimestampMs } from './claims/ownership.ts'
+import type { ConvergenceWatch } from './convergence.ts'
 import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
 import { toPathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
 import { type AgentContext, flattenProblems, type ProblemsByTopic } from './step/context.ts'
-import type { AgentView, ConvergenceStatus, NodeView, SubnetClaimView } from './view.ts'
+import type { AgentView, NodeView, SubnetClaimView } from './view.ts'
 
 /**
  * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for
  * what it reads.
  */
-export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic): AgentView {
+export function createAgentView(
+  deps: AgentComponents,
+  reported: ProblemsByTopic,
+  convergence: ConvergenceWatch,
+): AgentView {
   const { context } = deps
   const { config } = context
   const { cluster, publisher, joiner, kernel, keptAddresses, admission, ipam } = deps
@@ -63,7 +68,8 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
     },
     lazily: () => ({ routes: kernel.router.states.views(), nodes: buildNodeViews(context, deps) }),
     get problems() {
-      return [...flattenProblems(reported), ...collectProblems(context, deps)]
+      const all = [...flattenProblems(reported), ...collectProblems(context, deps)]
+      return [...all, ...convergence.problems(all)]
     },
     get root() {
       return records.root
@@ -81,7 +87,7 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
       }))
     },
     get convergence() {
-      return convergenceStatus(context, deps)
+      return convergence.status
     },
   }
 }
@@ -160,18 +166,4 @@ function refusedAnnouncements(
     const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
     return [{ code: 'announcement-refused', prefix: extra.text, why: fault.why, by }]
   })
-}
-
-function convergenceStatus(
-  { isReady }: AgentContext,
-  { peers, antiEntropy, claimant, kernel, finder, features, lists }: AgentComponents,
-): ConvergenceStatus {
-  const claimed = isReady && claimant.hasSubnetInEveryPool
-  const digestsEqual =
-    isReady && !lists.isPending && peers.ids().every((peer) => antiEntropy.hasSameRecords(peer))
-  const kernelEqual =
-    isReady && kernel.matchesDesiredState && !features.some(({ isPending }) => isPending)
-  const pathsTested = finder.isSettled
-  const converged = claimed && digestsEqual && kernelEqual && pathsTested
-  return { claimed, digestsEqual, kernelEqual, pathsTested, converged }
 }

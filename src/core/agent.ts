@@ -1,7 +1,8 @@
 /** The agent's state machine: turns each event into effects, which the runtime performs. */
 
 import { createAgentView } from './agent-view.ts'
-import type { Effect, StoredState } from './effect.ts'
+import { ConvergenceWatch } from './convergence.ts'
+import type { Effect, StoredState, UnsavedState } from './effect.ts'
 import type { AgentEvent } from './event.ts'
 import type { JoinProgress } from './gossip/joining.ts'
 import { buildOwnHealthReport } from './health.ts'
@@ -37,6 +38,7 @@ export class Agent {
   readonly transportView: AgentViewForTransport
   readonly #context: AgentContext
   readonly #components: AgentComponents
+  readonly #convergence: ConvergenceWatch
   readonly #view: AgentView
 
   constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
@@ -53,7 +55,8 @@ export class Agent {
           (node) => this.#components.records.record(node)?.addresses ?? [],
         ),
     })
-    this.#view = createAgentView(this.#components, problems)
+    this.#convergence = new ConvergenceWatch(this.#components)
+    this.#view = createAgentView(this.#components, problems, this.#convergence)
     this.transportView = agentViewForTransport(this.#components)
     this.#restore(restored)
   }
@@ -75,6 +78,12 @@ export class Agent {
 
   view(): AgentView {
     return this.#view
+  }
+
+  /** Returns what the agent must store when it stops. Caches are written lazily, and would lose their last minute. */
+  unsavedState(): UnsavedState {
+    const { store, cache, lists } = this.#components
+    return { own: store.unsaved, known: cache.entriesToStore, lists: lists.unsaved }
   }
 
   get joinProgress(): JoinProgress {
@@ -256,7 +265,7 @@ export class Agent {
     identity.handleConnect()
     joiner.handleConnect()
     admission.handlePeerAdmitted(peer, address, certificate)
-    this.#components.rotation.handleConnect(peer, keyId)
+    this.#components.rotation.gate.handleConnect(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
     // Offer free subnets to the peer before anti-entropy starts, because a joining peer chooses its subnet as soon as
     // anti-entropy ends.
@@ -271,7 +280,7 @@ export class Agent {
     const { admission, liveness, antiEntropy, receiver, sponsor, overlay, finder } =
       this.#components
     admission.handleDisconnect(peer)
-    this.#components.rotation.handleDisconnect(peer)
+    this.#components.rotation.gate.handleDisconnect(peer)
     liveness.handlePeerDisconnected(peer)
     antiEntropy.handleDisconnect(peer)
     receiver.handleDisconnect(peer)
@@ -399,7 +408,7 @@ export class Agent {
       restored,
       ({ entry: { body }, remainMs }) =>
         !!admission.reasonToRefuseEntry(body, remainMs) ||
-        rotation.isEntryLockedOut(body, remainMs),
+        rotation.gate.refusesStoredEntry(body, remainMs),
     )
     this.#evaluateChangedPrefixes()
     cluster.holderTracker.restore(witnessed, this.#context.now)
@@ -417,6 +426,7 @@ export class Agent {
     overlay.recomputeIn(0)
     antiEntropy.start()
     identity.start()
+    this.#convergence.sample()
     this.#context.wake(...componentsInRunOrder)
   }
 }

@@ -17,6 +17,7 @@ import type {
   NextHopQuery,
   RouteChange,
 } from './kernel/route.ts'
+import type { NftSetElements } from './kernel/tables/table.ts'
 import type { PagedList } from './lists/pages.ts'
 import type { FailureCode, LogNote } from './note.ts'
 import type { StoredRelayChoice } from './paths/path.ts'
@@ -64,8 +65,17 @@ export interface StoredState {
   readonly own: OwnNodeState
   readonly known: readonly SignedEntryWithTtl[]
   readonly lists?: readonly StoredContainerLists[]
+  /** The tables that the last run has left in the kernel, by name. Only tables with `enforces` are read. */
+  readonly tables?: ReadonlyMap<string, NftSetElements>
   /** The stored leases, or an error message that explains why they cannot be read and what to do. */
   readonly leases: StoredLeases | string
+}
+
+/** The parts of the state whose latest changes may not be on the disk yet. */
+export interface UnsavedState {
+  readonly own: OwnNodeState | undefined
+  readonly known: readonly SignedEntryWithTtl[]
+  readonly lists: readonly StoredContainerLists[]
 }
 
 export type CommandResult =

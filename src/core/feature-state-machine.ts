@@ -5,6 +5,7 @@
 
 import type { Ipam } from './addresses/ipam.ts'
 import type { ClusterState } from './claims/cluster.ts'
+import type { StoredState } from './effect.ts'
 import type { FeatureEvent } from './event.ts'
 import type { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
@@ -13,6 +14,7 @@ import type { LivenessTracker } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { PathToPeer } from './paths/path.ts'
 import type { OwnRecord } from './records/own-record.ts'
+import type { ConnectedPeers } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 import type { RecordChange, RecordMap } from './records/record-map.ts'
 import type { SettingsRollout } from './records/staged-settings.ts'
@@ -55,6 +57,8 @@ export interface Base {
     'openOwnList' | 'subscribe' | 'hasDeliveredList' | 'isInSync' | 'stopAnnouncementDelayMsMax'
   >
   readonly own: ReadonlyPick<OwnRecord, 'uplink' | 'underlay' | 'extraPrefixes' | 'stateToStore'>
+  readonly peers: ReadonlyPick<ConnectedPeers, 'has' | 'size'>
+  readonly tablesAtStart: StoredState['tables']
   readonly paths: { get(node: NodeId, family: Family): Readonly<PathToPeer> | undefined }
   readonly staged: ReadonlyPick<SettingsRollout, 'add' | 'isWaiting'>
   /** The `view` objects of all enabled features, merged into one. It is empty until all features have been created. */

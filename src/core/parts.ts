@@ -28,6 +28,7 @@ import { HostKernel } from './host/kernel.ts'
 import { isSubnetOfPool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { HostInterfaces } from './kernel/networks.ts'
+import { killSwitchTable } from './kernel/tables/kill-switch.ts'
 import { ContainerListReplicator } from './lists/lists.ts'
 import { EvictionTracker } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
@@ -192,7 +193,7 @@ export function createAgentComponents(
     sponsor,
     overlay,
   }
-  const receiver = new GossipEntryReceiver(context, { ...gossip, scheduleEarlyRound })
+  const receiver = new GossipEntryReceiver(context, { ...gossip, staged, scheduleEarlyRound })
   const antiEntropy: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
   const survey = new ClusterHealthCollector(context, {
     ...membership,
@@ -211,6 +212,7 @@ export function createAgentComponents(
     own,
     liveness,
     finder,
+    killSwitchAtStart: restored.tables?.get(killSwitchTable.name),
     hasDevice: () => kernel.resources.hasWireguardDevice,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
@@ -235,6 +237,8 @@ export function createAgentComponents(
     liveness,
     lists,
     own,
+    peers,
+    tablesAtStart: restored.tables,
     staged,
     featureViews,
     ipam: addresses.ipam,

@@ -51,7 +51,7 @@ export function agentViewForTransport(parts: AgentComponents): AgentViewForTrans
     isInInventory: (address) => inventory.hasAddress(address),
     isJoining: () => !context.isInSync,
     keyIds: () => rotation.keyIds,
-    admitsKey: (peer, keyId) => rotation.admitsPeer(peer, keyId),
+    admitsKey: (peer, keyId) => rotation.gate.admitsPeer(peer, keyId),
     certificate: () => admission.trust.certificate,
     refusalReason: (peer, certificate) => admission.explainRefusal(peer, certificate),
   }

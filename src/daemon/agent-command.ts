@@ -36,5 +36,5 @@ export async function runAgentCommand(
   const loaded = await loadFeatures(features, result.config)
   if (!isDryRun) return runAgent(result, loaded, stop)
   const { dryRun } = await import('./dry-run/dry-run.ts')
-  return dryRun(result.config, loaded, { ...options, stop })
+  return dryRun(result, loaded, { ...options, stop })
 }

@@ -7,37 +7,64 @@ import { readKeyHistory } from '../config/key-changes.ts'
 import { formatConfigProblem } from '../config/source.ts'
 import type { Keyring } from '../core/admission/keyring.ts'
 import { clusterKeyFromHex, createKeyring } from '../wire/cluster-key.ts'
-import type { KeyHistory } from '../wire/key-history.ts'
+import { type KeyHistory, succeedsKey } from '../wire/key-history.ts'
 
 export class ClusterKeys {
   /** The keyring at start-up. Undefined without a cluster key. */
   readonly keyring: Keyring | undefined
   readonly #keyFile: string | undefined
-  readonly #additionalKeys: readonly Uint8Array[]
-  readonly #secretsById = new Map<string, Uint8Array>()
+  readonly #additionalKeys: readonly string[]
+  readonly #additionalSecrets: readonly Uint8Array[]
+  #history: KeyHistory | undefined
+  #secretsById = new Map<string, Uint8Array>()
 
   constructor(config: Config) {
     const { clusterKey: key, keyChanges: changes } = config
     this.#keyFile = config.clusterKeyFile
-    this.#additionalKeys = config.clusterKeysAccepted.map((each) => Buffer.from(each, 'hex'))
-    this.keyring = key === undefined ? undefined : this.#add({ key, changes })
+    this.#additionalKeys = config.clusterKeysAccepted
+    this.#additionalSecrets = this.#additionalKeys.map((each) => Buffer.from(each, 'hex'))
+    this.keyring = key === undefined ? undefined : this.#use({ key, changes })
   }
 
-  /** Reads the key file again. Returns an error message on failure. */
+  /** Reads the key file again. Returns an error message on failure. A running agent never returns to an older key. */
   reload(): Keyring | string {
     if (this.#keyFile === undefined) return 'this agent has no clusterKeyFile to read'
     const history = readKeyHistory(this.#keyFile, 'clusterKeyFile')
-    return 'mend' in history ? formatConfigProblem(history) : this.#add(history)
+    if ('mend' in history) return formatConfigProblem(history)
+    if (this.#isOlder(history)) return `${this.#keyFile} has an older key than the agent`
+    return this.#use(history.key === this.#history?.key ? this.#history : history)
+  }
+
+  /** Says what keeps the key file from giving the agent its key at the next start. Undefined if nothing does. */
+  findKeyFileFault(): string | undefined {
+    const key = this.#history?.key
+    if (this.#keyFile === undefined || key === undefined) return undefined
+    const history = readKeyHistory(this.#keyFile, 'clusterKeyFile')
+    if ('mend' in history) return `is unusable (${history.where}: ${history.message})`
+    // `starling key` writes a newer key just before it tells the agent.
+    if (history.key === key || succeedsKey(history, key)) return undefined
+    return `has ${this.#isOlder(history) ? 'an older' : 'another'} key than the agent`
   }
 
   /** Returns the keys with these ids, followed by the additional keys from `clusterKeyAccept`. */
   acceptedKeys(ids: readonly string[]): Uint8Array[] {
-    return [...ids.flatMap((id) => this.#secretsById.get(id) ?? []), ...this.#additionalKeys]
+    return [...ids.flatMap((id) => this.#secretsById.get(id) ?? []), ...this.#additionalSecrets]
   }
 
-  #add({ key, changes }: KeyHistory): Keyring {
-    for (const each of [key, ...changes.map(({ former }) => former)])
-      this.#secretsById.set(clusterKeyFromHex(each).id, Buffer.from(each, 'hex'))
-    return createKeyring(key, changes)
+  #isOlder(history: KeyHistory): boolean {
+    const current = this.#history
+    if (!current || succeedsKey(history, current.key)) return false
+    return succeedsKey(current, history.key)
+  }
+
+  #use(history: KeyHistory): Keyring {
+    const { key, changes } = history
+    // Keep the previous key, because the core switches only after this call has returned.
+    const keys = [key, ...changes.map(({ former }) => former), this.#history?.key ?? key]
+    this.#history = history
+    this.#secretsById = new Map(
+      keys.map((each) => [clusterKeyFromHex(each).id, Buffer.from(each, 'hex')]),
+    )
+    return createKeyring(key, changes, this.#additionalKeys)
   }
 }

@@ -52,9 +52,12 @@ import { EventLoop } from '../runtime/event-loop.ts'
 import { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import { deriveWireguardKey } from '../wire/wireguard-key.ts'
 import { ClusterKeys } from './cluster-keys.ts'
+import { addEnforcement, alsoStoreBesideSettings } from './enforcement.ts'
 import type { LoadedFeatures } from './feature.ts'
 import type { AgentExitCodeOrSignal, DaemonContext, RunningFeature } from './hooks.ts'
 import { watchHost } from './host-checks.ts'
+import { createKeyFileWatch } from './key-file-watch.ts'
+import { saveAtStop } from './last-save.ts'
 import {
   buildAgentConfig,
   buildLibp2pOptions,
@@ -69,10 +72,11 @@ import {
  * Failures have already been logged.
  */
 export async function runAgent(
-  { config, settings, warnings }: LoadedConfig,
+  loaded: LoadedConfig,
   features: LoadedFeatures,
   stop: AbortSignal,
 ): Promise<AgentExitCodeOrSignal> {
+  const { config, settings, warnings, settingsFile } = loaded
   const log = createLogger({ ...config.log, clock: systemClock, describe: features.describe })
   for (const warning of warnings) log.warn(warning)
   try {
@@ -94,7 +98,11 @@ export async function runAgent(
     const store = await openStore(config.stateDir, keys.id)
     const stored = await store.load()
     const leases = await openLeaseStore(config.stateDir, keys.id, hasEverGrantedAddress(stored.own))
-    const snapshot = { ...stored, leases: leases.stored }
+    const snapshot = await addEnforcement(
+      { ...stored, leases: leases.stored },
+      loaded,
+      features.ownTables,
+    )
     const admission = await loadAdmissionConfig({ config, keys, stored: stored.own })
     if (typeof admission === 'string') {
       log.error(admission)
@@ -109,7 +117,7 @@ export async function runAgent(
       wireguardKey:
         config.encryption &&
         deriveWireguardKey(await loadOrCreateWireguardSecret(config.stateDir), keys.id),
-      store,
+      store: await alsoStoreBesideSettings(store, settingsFile, log),
       leases,
       snapshot,
       bootId: await readBootId(),
@@ -146,6 +154,7 @@ class Daemon {
   readonly #discovery: Discovery | undefined
   readonly #featureEffects: FeatureEffectDispatcher
   readonly #runner: EffectRunner
+  readonly #agent: Agent
   readonly #loop: EventLoop
   readonly #commandChannel: AgentCommandChannel
   readonly #traffic = emptyTrafficCounters()
@@ -176,6 +185,7 @@ class Daemon {
     const firewallNeeds = listFirewallNeeds(deps.settings.map(stringifySetting), deps.features.all)
     const agentConfig = { ...buildAgentConfig(deps), firewallNeeds }
     const agent = new Agent(agentConfig, snapshot, Math.random, systemClock.now())
+    this.#agent = agent
     const options = buildLibp2pOptions(deps, agent, this.#traffic)
     this.#transport = createLibp2pTransport(options)
     this.#discovery = createDiscovery(deps, options)
@@ -233,6 +243,11 @@ class Daemon {
       describe,
       offers,
     }
+    const { clusterKeys } = this.#deps
+    const keyFile = createKeyFileWatch(clusterKeys, {
+      ...shared,
+      reportProblem: this.#reportProblem,
+    })
     // Start the API first: if another agent is already running, binding the socket fails and aborts this start-up.
     const api = await serveApi({
       ...shared,
@@ -253,7 +268,8 @@ class Daemon {
         traceHooks: features.hooks.flatMap(({ traceFlow }) => traceFlow ?? []),
       },
       features: apis,
-      readKeyring: () => this.#deps.clusterKeys.reload(),
+      readKeyring: () => clusterKeys.reload(),
+      checkKeyFile: keyFile.check,
       settings: settings.map(stringifySetting),
     })
     const context: DaemonContext = {
@@ -288,7 +304,7 @@ class Daemon {
           reason: `/${pool.subnetLength}`,
           active: true,
         })
-      running.push(watchHost(context))
+      running.push(watchHost(context), keyFile.start())
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       return await ended
     } finally {
@@ -300,7 +316,12 @@ class Daemon {
 
   /** Stops all adapters. Routes and the subnet claim remain, so a restart causes no outage. */
   async #stop(running: readonly (RunningFeature | undefined)[]): Promise<void> {
+    // The loop is closed already if the core has failed. Its state cannot be trusted then.
+    const shouldSave = !this.#loop.isClosed && this.#agent.view().phase !== 'left'
     this.#loop.close()
+    const { store, config, keys, log } = this.#deps
+    const destination = { store, stateDir: config.stateDir, self: keys.id }
+    const saved = shouldSave ? saveAtStop(this.#agent.unsavedState(), destination) : undefined
     this.#commandChannel.close()
     this.#probes.stop()
     const closed = running.map((each) => each?.close())
@@ -312,6 +333,8 @@ class Daemon {
       this.#firewall,
     ]
     await Promise.allSettled([...closed, ...ports.map((port) => port?.stop())])
+    const failure = await saved
+    if (failure) log.warn(`the latest changes of other nodes were not stored: ${failure}`)
   }
 
   #installSignalHandlers(stop: AbortSignal): () => void {

@@ -20,7 +20,7 @@ export interface Store {
   persistKnownEntries(known: readonly SignedEntryWithTtl[]): AsyncResult<void>
   /**
    * Replaces the stored copy of the lists that one node publishes, such as its container list. Removes the copy if the
-   * node has no lists. Calls must not overlap.
+   * node has no lists.
    */
   persistLists(lists: StoredContainerLists): AsyncResult<void>
 }

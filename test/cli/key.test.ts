@@ -1,7 +1,8 @@
 /** Tests which lines `starling key` takes, and what it writes. test/runtimes/changes.test.ts runs it on real hosts. */
 
 import assert from 'node:assert/strict'
-import { statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, renameSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { initialClusterKey, SettingsFixture } from './settings-place.ts'
@@ -48,7 +49,7 @@ test('a line that would split the cluster is refused with the cause', async (t) 
     assert.deepEqual([outcome.code, place.key], [code, keyOf(7)])
   }
   await switchTo(place, wordOf(8, keyOf(5)))
-  assert.equal(place.key, keyOf(8), 'the later of two rivals wins')
+  assert.equal(place.key, keyOf(8), 'of two routine rotations, the higher serial wins')
 })
 
 test('after a crash between its two writes, a host has the old key and takes the line again', async (t) => {
@@ -78,4 +79,26 @@ test('rotate changes nothing if a variable gives the agent its key', async (t) =
   const { code, err } = await place.run(['key', 'rotate'])
   assert.match(err, /change STARLING_CLUSTER_KEY where the agent is started.*"Change the key"/)
   assert.deepEqual([code, place.key], [1, initialClusterKey])
+})
+
+test('rotate refuses while the key file does not have the key of the agent', async (t) => {
+  const place = new SettingsFixture(t)
+  await place.startAgent()
+  writeFileSync(place.keyFile, keyOf(3))
+  const { code, err } = await place.run(['key', 'rotate'])
+  assert.match(err, /the agent does not use the key in .*cluster\.key/)
+  assert.deepEqual([code, place.key], [1, keyOf(3)])
+})
+
+test('the history of a linked key file lies beside its target, and moves there from the link', async (t) => {
+  const place = new SettingsFixture(t)
+  const target = join(place.directory, 'secrets/starling.key')
+  await switchTo(place, wordOf(1))
+  mkdirSync(join(place.directory, 'secrets'))
+  renameSync(place.keyFile, target)
+  symlinkSync(target, place.keyFile)
+  assert.equal((await place.run(['key', 'show'])).out, `starling key switch ${wordOf(1)}\n`)
+  await switchTo(place, wordOf(2, keyOf(1)))
+  assert.deepEqual([`${target}.changes`, `${place.keyFile}.changes`].map(existsSync), [true, false])
+  assert.match((await switchTo(place, wordOf(1))).err, /the line is from an earlier rotation/)
 })

@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import type { SettingInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
 import { type CliResult, runCliProcess } from './run.ts'
@@ -36,7 +37,8 @@ export class SettingsFixture {
   async startAgent(extraSettings: readonly SettingInfo[] = []): Promise<FakeAgent> {
     const read = { key: 'clusterKeyFile', values: [this.keyFile], from: 'file' }
     const settings = [{ ...read, where: `${this.file}:1` }, ...extraSettings]
-    const agent = await startFakeAgent(healthyView(), this.directory, () => [], settings)
+    const view = { ...healthyView(), keyIds: [clusterKeyFromHex(this.key).id] }
+    const agent = await startFakeAgent(view, this.directory, () => [], settings)
     this.#t.after(() => agent.stop())
     return agent
   }

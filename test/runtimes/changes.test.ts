@@ -73,6 +73,10 @@ test('a running cluster changes with one command on each host', (t) =>
     const withoutLoss = (addresses: readonly string[], act: () => Promise<unknown>) =>
       assertNoPingLost((script) => inApi(h1, script), addresses, act)
 
+    await h2.sh(
+      'systemctl stop starling; tar -czf backup.tgz -C / etc/starling var/lib/starling; systemctl start starling',
+    )
+
     await t.test('isolation waits for the last host, and the project loses nothing', async () => {
       const command = readCodeBlockFromGuide(
         'docs/guides/policy.md',
@@ -101,6 +105,21 @@ test('a running cluster changes with one command on each host', (t) =>
         await allAreWell()
       })
     })
+
+    await t.test(
+      'a restored host still isolates, and a new invitation brings it back',
+      async () => {
+        await h2.sh(`systemctl stop starling; rm -r /var/lib/starling
+        tar -xzf backup.tgz -C / var/lib/starling etc/starling/cluster.key; systemctl start --no-block starling`)
+        await shows(h2, /handshake-failed/)
+        assert.equal(await h2.sh('cat /etc/starling/starling.yaml.enforced'), 'isolate')
+        assert.ok(!(await reaches(h2, 'stranger', second)))
+        assert.match(await h2.sh(await invite()), /wrote the invitation's newer key/)
+        await allAreWell()
+        assert.ok(!(await reaches(h2, 'stranger', second)))
+        assert.ok(await reaches(h3, 'store-api-1', second))
+      },
+    )
 
     await t.test('a setting that the agent cannot start with is taken back', async () => {
       const read = 'cat /etc/starling/starling.yaml'

@@ -5,7 +5,9 @@ import { test } from 'node:test'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import {
+  copyKeyFile,
   distributeClusterKey,
+  joinWithInvitation,
   rotateClusterKey,
   switchClusterKey,
 } from '../../simulations/sim/keys.ts'
@@ -16,6 +18,8 @@ import {
   type Scenario,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
+import type { SignedEntry } from '../../src/core/records/record.ts'
+import type { DeltaMessage } from '../../src/core/sync-message.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import { randomSeed as first } from '../seed.ts'
 import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
@@ -54,6 +58,13 @@ const problemsOf = (host: SimulatedHost) => host.agent?.view().problems
 
 const routesTo = (host: SimulatedHost, subnet: string | undefined): boolean =>
   host.kernel.routes.some(({ prefix }) => prefix.text === subnet)
+
+const deltaOf = (entry: SignedEntry): DeltaMessage => ({
+  type: 'delta',
+  carried: [{ entry, remainMs: Number.POSITIVE_INFINITY }],
+  want: [],
+  last: false,
+})
 
 function assertFinished(cluster: SimulatedCluster, { key }: ClusterKeyChange): void {
   cluster.monitor.runUnmeasured(5_000)
@@ -191,29 +202,200 @@ story(
   },
 )
 
+story('a lock-out wins against a routine rotation of the same time', (cluster, [a, b, c, d]) => {
+  cluster.markStolen(d)
+  const lockOut = rotateClusterKey(cluster, a, [d])
+  const routine = rotateClusterKey(cluster, b)
+  cluster.monitor.withTrafficChecks(() => {
+    cluster.monitor.runUnmeasured(30_000)
+    assert.deepEqual(problemCodesOf(a), ['key-rotating'])
+    assert.deepEqual(problemCodesOf(b), ['key-outdated', 'key-rotating'])
+    assert.equal(switchClusterKey(a, routine), 'losing-rival')
+    assert.equal(switchClusterKey(b, lockOut), 'winning-rival')
+    assert.equal(switchClusterKey(c, lockOut), 'next')
+    assert.equal(switchClusterKey(b, routine), 'earlier')
+    assert.equal(switchClusterKey(b, lockOut), 'applied')
+    assertFinished(cluster, lockOut)
+  })
+})
+
 story(
-  "of two rotations at once the later wins everywhere, and keeps the other one's host out",
+  'a host that never switches can be locked out after any number of rotations',
   (cluster, [a, b, c, d]) => {
-    cluster.markStolen(d)
-    const earlier = rotateClusterKey(cluster, a, [d])
-    cluster.world.runFor(0.01)
-    const later = rotateClusterKey(cluster, b)
     cluster.monitor.withTrafficChecks(() => {
-      cluster.monitor.runUnmeasured(30_000)
-      assert.deepEqual(problemCodesOf(a), ['key-outdated', 'key-rotating'])
-      assert.deepEqual(problemCodesOf(b), ['key-rotating'])
-      assert.equal(switchClusterKey(b, earlier), 'losing-rival')
-      assert.equal(switchClusterKey(a, later), 'winning-rival')
-      assert.equal(switchClusterKey(c, later), 'next')
-      assert.equal(switchClusterKey(a, earlier), 'earlier')
-      assert.equal(switchClusterKey(a, later), 'applied')
-      cluster.monitor.runUnmeasured(30_000)
-      assert.equal(nodeAsSeenBy(a, d), undefined)
-      // The advice of the command that has replaced a lock-out.
-      const last = rotateClusterKey(cluster, a)
-      for (const host of [b, c]) assert.equal(switchClusterKey(host, last), 'next')
-      assertFinished(cluster, last)
+      for (let count = 0; count < 20; count += 1) {
+        const change = rotateClusterKey(cluster, a)
+        for (const host of [b, c]) switchClusterKey(host, change)
+        cluster.monitor.runUnmeasured(3_000)
+      }
+      crashAndRestart(cluster, d)
+      cluster.settle('rotated')
+      cluster.monitor.runUnmeasured(10_000)
     })
+    assert.equal(nodeAsSeenBy(a, d)?.connected, true)
+    assert.equal(a.agent?.view().keyIds.length, 8)
+    cluster.markStolen(d)
+    const change = rotateClusterKey(cluster, a, [d])
+    for (const host of [b, c]) switchClusterKey(host, change)
+    assertFinished(cluster, change)
+  },
+)
+
+/** Locks `stolen` out, and then rotates again, so that no host has that rotation in its history any more. */
+function lockOutLongAgo(cluster: SimulatedCluster, stolen: SimulatedHost): ClusterKeyChange {
+  cluster.markStolen(stolen)
+  const changes = [[stolen], []].map((excluded) => {
+    const change = rotateClusterKey(cluster, cluster.host(0), excluded)
+    for (const host of cluster.hosts) switchClusterKey(host, change)
+    assertFinished(cluster, change)
+    cluster.monitor.runUnmeasured(90_000)
+    return change
+  })
+  return changes[1] ?? assert.fail()
+}
+
+for (const way of ['line', 'invitation', 'key file'] as const)
+  for (const isRunning of way === 'key file' ? [false] : [false, true])
+    story(
+      `a restored host ${isRunning ? 'whose agent runs ' : ''}comes back by the current ${way}, without the host that was locked out`,
+      (cluster, [a, , c, d]) => {
+        const state = c.store.load()
+        const { settings } = c
+        const subnet = cluster.subnetOf(d)
+        const change = lockOutLongAgo(cluster, d)
+        cluster.crash(c)
+        cluster.restoreBackup(c, state)
+        c.settings = settings
+        c.kernel.reboot()
+        if (isRunning) {
+          cluster.start([c], 0)
+          cluster.monitor.runUnmeasured(60_000)
+          assert.ok(routesTo(c, subnet), 'with the old key, it knows no better')
+        }
+        if (way === 'line') assert.equal(switchClusterKey(c, change), 'later')
+        else if (way === 'invitation') joinWithInvitation(a, c)
+        else copyKeyFile(change.key, c)
+        cluster.start([c], 0)
+        cluster.world.runFor(50)
+        assert.ok(!routesTo(c, subnet))
+        cluster.monitor.runUnmeasured(30_000)
+        assertFinished(cluster, change)
+        for (const host of cluster.hosts) assert.equal(nodeAsSeenBy(host, d), undefined, host.name)
+      },
+    )
+
+story(
+  'no host takes a locked-out node from a member that passes its record on',
+  (cluster, [a, b, c, d]) => {
+    const entry = cluster.ownEntryOf(d) ?? assert.fail('no record')
+    const { key } = lockOutLongAgo(cluster, d)
+    crashAndRestart(cluster, b, () => copyKeyFile(key, b))
+    cluster.monitor.runUnmeasured(10_000)
+    for (const host of [a, b]) {
+      host.deliver({ type: 'sync-received', peer: c.config.self, message: deltaOf(entry) })
+      cluster.world.runFor(10)
+      assert.equal(nodeAsSeenBy(host, d), undefined, host.name)
+    }
+  },
+)
+
+story(
+  'a record without proofs that was stored under an old key admits nobody',
+  (cluster, [, , c, d]) => {
+    const { keys: _, ...stripped } = cluster.ownEntryOf(d)?.body ?? assert.fail('no record')
+    const state = c.store.load()
+    const known = [
+      ...state.known.filter(({ entry }) => entry.body.origin !== d.config.self),
+      { entry: d.config.signEntry(stripped), remainMs: Number.POSITIVE_INFINITY },
+    ]
+    const change = lockOutLongAgo(cluster, d)
+    crashAndRestart(cluster, c, () => {
+      cluster.restoreBackup(c, { ...state, known })
+      copyKeyFile(change.key, c)
+    })
+    cluster.monitor.runUnmeasured(30_000)
+    assertFinished(cluster, change)
+  },
+)
+
+story(
+  'a host whose settings alone are restored keeps its routes, and the stolen host out',
+  (cluster, [a, , c, d]) => {
+    const { settings } = c
+    const change = lockOutLongAgo(cluster, d)
+    crashAndRestart(cluster, c, () => {
+      c.settings = settings
+    })
+    cluster.monitor.runUnmeasured(60_000)
+    crashAndRestart(cluster, c)
+    cluster.monitor.runUnmeasured(60_000)
+    d.connectNow(c)
+    cluster.monitor.runUnmeasured(10_000)
+    assert.equal(nodeAsSeenBy(c, d), undefined)
+    assert.ok(canReach(cluster, a, c) && problemCodesOf(c)?.includes('key-restored'))
+    switchClusterKey(c, change)
+    cluster.monitor.runUnmeasured(30_000)
+    assertFinished(cluster, change)
+  },
+)
+
+story(
+  'a host from the middle of a rotation follows the majority, which has finished without a node',
+  (cluster, [a, b, c, d]) => {
+    cluster.powerOff(d)
+    const change = rotateClusterKey(cluster, a)
+    for (const host of [b, c]) switchClusterKey(host, change)
+    cluster.monitor.runUnmeasured(5_000)
+    const state = c.store.load()
+    cluster.command(a, { type: 'evict', node: d.name })
+    cluster.markStolen(d)
+    cluster.monitor.runUnmeasured(hourMs / 6)
+    crashAndRestart(cluster, c, () => cluster.restoreBackup(c, state))
+    cluster.network.setPower(d.config.self, true)
+    d.start()
+    cluster.monitor.runUnmeasured(10_000)
+    assert.ok(nodeAsSeenBy(c, d), 'the roster has it')
+    cluster.monitor.runUnmeasured(60_000)
+    assert.equal(nodeAsSeenBy(c, d), undefined)
+    assertFinished(cluster, change)
+  },
+)
+
+story('one member that claims to have finished cuts off no host', (cluster, [a, b, c, d]) => {
+  const change = rotateClusterKey(cluster, a)
+  switchClusterKey(c, change)
+  cluster.monitor.runUnmeasured(5_000)
+  const { body } = cluster.ownEntryOf(c) ?? assert.fail('no record')
+  cluster.crash(c)
+  const keys = { serial: change.serial, proofs: body.keys?.proofs.slice(0, 1) ?? [] }
+  const version = { ...body.version, seqno: body.version.seqno + 1 }
+  const entry = c.config.signEntry({ ...body, keys, version })
+  switchClusterKey(b, change)
+  a.deliver({ type: 'sync-received', peer: b.config.self, message: deltaOf(entry) })
+  cluster.monitor.runUnmeasured(120_000)
+  assert.equal(nodeAsSeenBy(a, c)?.record.keys?.proofs.length, 1)
+  assert.ok(canReach(cluster, a, d))
+})
+
+story(
+  'no packet is lost if all agents restart with a key that was replaced by hand',
+  (cluster, [, , , d]) => {
+    const key = '34'.repeat(32)
+    const subnet = cluster.subnetOf(d)
+    cluster.markStolen(d)
+    cluster.monitor.withTrafficChecks(() => {
+      for (const host of cluster.hosts) {
+        cluster.crash(host)
+        copyKeyFile(key, host)
+      }
+      for (const host of cluster.hosts) {
+        cluster.start([host], 0)
+        cluster.monitor.runUnmeasured(10_000)
+      }
+      cluster.monitor.runUnmeasured(30_000)
+      cluster.settle('replaced')
+    })
+    assert.ok(cluster.hosts.every((host) => !routesTo(host, subnet)))
   },
 )
 

@@ -4,8 +4,10 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
+import { DecisionChecker } from '../../simulations/sim/decisions.ts'
 import { compareWithFreshCluster } from '../../simulations/sim/fresh-cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { distributeClusterKey, rotateClusterKey } from '../../simulations/sim/keys.ts'
 import type { Violation } from '../../simulations/sim/observed.ts'
 import {
   defaultScenarioPool,
@@ -17,6 +19,7 @@ import {
   spreadHostsOverNatSites,
   startCheckingForPlaintextLeaks,
 } from '../../simulations/sim/sites.ts'
+import { stagedEncryption } from '../../simulations/sim/stageable-setting.ts'
 import { loadOwnSignedRecord } from '../../simulations/sim/stored.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
@@ -102,6 +105,50 @@ const encrypted: Story = {
     cluster.settle('after', settleMs)
   },
 }
+
+/** Plays `act` while the checkers of the operator's decisions watch. */
+function withDecisions(cluster: SimulatedCluster, act: (checker: DecisionChecker) => void): void {
+  const checker = new DecisionChecker(cluster, [stagedEncryption])
+  checker.start()
+  act(checker)
+  checker.stop()
+}
+
+const lockOut: Story = {
+  play: (cluster, harm) => {
+    distributeClusterKey(cluster)
+    start(cluster)
+    harm()
+    withDecisions(cluster, (checker) => {
+      const stolen = cluster.host(2)
+      cluster.markStolen(stolen)
+      const line = rotateClusterKey(cluster, cluster.host(1), [stolen])
+      cluster.world.runFor(100)
+      checker.recordLockOut(line.key)(stolen)
+      cluster.world.runFor(settleMs)
+    })
+  },
+}
+
+const restartAfterRollout: Story = {
+  play: (cluster, harm) => {
+    for (const host of cluster.hosts) {
+      stagedEncryption.set(host, cluster.world.random)
+      host.configOverrides = { staged: ['encrypt'] }
+    }
+    start(cluster)
+    withDecisions(cluster, () => {
+      cluster.crash(cluster.host(1))
+      harm()
+      cluster.start([cluster.host(1)], 0)
+      cluster.world.runFor(settleMs)
+    })
+  },
+}
+
+const watchedMinutes = later((cluster) =>
+  withDecisions(cluster, () => cluster.world.runFor(180_000)),
+)
 
 const sabotages: Readonly<Record<string, Sabotage>> = {
   'hears no news': {
@@ -299,6 +346,53 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     story: quietMinute,
     harm: (host) =>
       onView(host, ({ convergence }) => ({ convergence: { ...convergence, digestsEqual: false } })),
+  },
+  'keeps the record of a locked-out host': {
+    checker: 'locked-out',
+    reports: /it admits/,
+    story: lockOut,
+    harm: (host) => {
+      const nodes = host.agent?.view().nodes ?? []
+      onView(host, () => ({ nodes }))
+    },
+  },
+  'keeps its route to a locked-out host': {
+    checker: 'locked-out',
+    reports: /it sends packets/,
+    story: lockOut,
+    harm: (host) => {
+      onEffect(host, (effect) => (effect.type === 'apply-routes' ? [] : [effect]))
+      onView(host, ({ convergence }) => ({ convergence: { ...convergence, kernelEqual: true } }))
+    },
+  },
+  'forgets that a setting is in effect': {
+    checker: 'in-effect',
+    reports: /waits for the other hosts again/,
+    story: restartAfterRollout,
+    harm: (host) => {
+      const { own, ...rest } = host.store.load()
+      host.store.restoreFrom({ ...rest, own: { ...own, inEffect: [] } })
+      host.enforcedSettings = []
+      host.kernel.reboot()
+    },
+  },
+  'removes the rules of a setting': {
+    checker: 'in-effect',
+    reports: /removed the rules/,
+    story: restartAfterRollout,
+    harm: (host) =>
+      onEffect(host, (effect) => [
+        effect.type === 'reconcile' && effect.resource === 'killSwitch'
+          ? ({ ...effect, desired: undefined } as Effect)
+          : effect,
+      ]),
+  },
+  'does not converge, and does not say why': {
+    checker: 'explained',
+    reports: /names no problem/,
+    story: watchedMinutes,
+    harm: (host) =>
+      onView(host, ({ convergence }) => ({ convergence: { ...convergence, converged: false } })),
   },
   'ends by itself': {
     checker: 'running',

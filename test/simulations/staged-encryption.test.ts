@@ -8,6 +8,7 @@ import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { startWireguardKeepalives } from '../../simulations/sim/sites.ts'
+import { stagedEncryption } from '../../simulations/sim/stageable-setting.ts'
 import { canReach, crashAndRestart, problemCodesOf } from './stories.ts'
 
 function story(
@@ -105,3 +106,20 @@ story('the full effect waits until the decision is on the disk', (cluster, [a, b
   cluster.monitor.runUnmeasured(10_000)
   assert.ok(requires(a))
 })
+
+for (const evidence of ['the kernel', 'the settings directory', 'a peer'] as const)
+  story(`after a restore, ${evidence} shows that encryption is required`, (cluster, [a, b, c]) => {
+    const state = a.store.load()
+    if (evidence !== 'the settings directory') a.enforcedSettings = undefined
+    for (const host of cluster.hosts) set(cluster, host, 'required')
+    set(cluster, c, 'off')
+    if (evidence !== 'a peer') for (const host of [b, c]) cluster.crash(host)
+    crashAndRestart(cluster, a, () => {
+      cluster.restoreBackup(a, state)
+      if (evidence !== 'the kernel') a.kernel.reboot()
+    })
+    cluster.world.runFor(evidence === 'a peer' ? 1_000 : 1)
+    assert.ok(requires(a))
+    cluster.monitor.runUnmeasured(60_000)
+    assert.ok(stagedEncryption.isInKernel(a))
+  })

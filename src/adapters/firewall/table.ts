@@ -5,6 +5,7 @@
 
 import { flattenTableParts, prepareTablesForDiff } from '../../core/kernel/tables/parts.ts'
 import type {
+  NftSetElements,
   NftTableContents,
   NftTableDefinition,
   NftTableObjects,
@@ -243,6 +244,29 @@ async function listTable(table: string): Promise<string | undefined> {
   if (outcome.exitCode === 0) return outcome.stdout
   if (outcome.stderr.includes('No such file or directory')) return undefined
   throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)
+}
+
+/** Reads the sets of a table. Returns undefined if it does not exist. Rejects with a ProgramError if nft cannot run. */
+export async function readTableSets(
+  name: string,
+  table: NftTableDefinition,
+): Promise<NftSetElements | undefined> {
+  const [inet = ''] = kernelTableNames(name, table)
+  const { exitCode, stdout } = await runProgramAllowingNonzeroExit([
+    'nft',
+    '-s',
+    'list',
+    'table',
+    ...inet.split(' '),
+  ])
+  if (exitCode !== 0) return undefined
+  const sets = stdout.matchAll(/^\tset (\S+) \{[^{}]*(?:elements = \{([^}]*)\}\s*)?\}/gm)
+  return new Map(
+    sets.map(([, set = '', elements]) => [
+      set,
+      new Set(elements?.split(',').map((element) => element.trim())),
+    ]),
+  )
 }
 
 /** Returns the family and name of each kernel table that makes up a `NftTableDefinition`. */

@@ -1,6 +1,6 @@
-/** Writes files atomically. */
+/** Writes files atomically, or in place where a file cannot be replaced. */
 
-import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promises'
+import { chmod, chown, constants, link, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCodeOf } from '../../ports/errors.ts'
 
@@ -43,3 +43,15 @@ export const replaceFileAtomically: AtomicWriter = createAtomicWriter(rename)
 
 /** Creates a file atomically. Rejects with EEXIST if it already exists. */
 export const createNewFileAtomically: AtomicWriter = createAtomicWriter(link)
+
+/**
+ * Creates or overwrites a small file in place, as a bind mount requires. The file is never empty in between, because
+ * it is truncated last.
+ */
+export async function overwriteFile(path: string, contents: string | Buffer): Promise<void> {
+  const bytes = Buffer.from(contents)
+  await using file = await open(path, constants.O_WRONLY | constants.O_CREAT, 0o600)
+  await file.writeFile(bytes)
+  await file.truncate(bytes.length)
+  await file.sync()
+}

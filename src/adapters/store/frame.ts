@@ -5,7 +5,7 @@
 
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
-import type { KeyRotationProgress } from '../../core/admission/keyring.ts'
+import type { KeyLineage, KeyRotationProgress } from '../../core/admission/keyring.ts'
 import type { OwnNodeState } from '../../core/effect.ts'
 import type { IpAddressOnInterface } from '../../core/kernel/route.ts'
 import type { StoredRelayChoice } from '../../core/paths/path.ts'
@@ -156,8 +156,9 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
 }
 
 function decodeKeyRotation(value: unknown): KeyRotationProgress {
-  const { keyId, sharedKeyId, awaited } = expectMap(value, 'the rotation')
+  const { keyId, sharedKeyId, awaited, newest } = expectMap(value, 'the rotation')
   return {
+    ...(newest !== undefined && { newest: decodeKeyLineage(newest) }),
     keyId: expectShortString(keyId),
     sharedKeyId: expectShortString(sharedKeyId),
     awaited: expectList(awaited, maxCachedNodeEntries, 'awaited nodes', (each) => {
@@ -168,6 +169,14 @@ function decodeKeyRotation(value: unknown): KeyRotationProgress {
         name: expectShortString(name),
       }
     }),
+  }
+}
+
+function decodeKeyLineage(value: unknown): KeyLineage {
+  const { lineage, serial } = expectMap(value, 'the newest key')
+  return {
+    lineage: expectShortString(lineage),
+    serial: expectNonNegativeInteger(serial, 'a serial'),
   }
 }
 

@@ -40,6 +40,8 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
   const known = new DurableFile({ directory, name: 'known' })
   const encodeFile = (kind: StateFileKind, contents: unknown) =>
     encodeStateFile({ kind, owner: self, contents })
+  // The agent's last writes can overlap one that is in progress, and must not be overtaken by it.
+  const listWrites = new Map<NodeId, Promise<void>>()
   return {
     load: async () => {
       const stored = await readStoredState(directory, self)
@@ -49,7 +51,14 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
     persistOwnState: (state) => own.replace(() => encodeFile('own', packOwnState(state))),
     persistKnownEntries: (entries) =>
       known.replace(() => encodeFile('known', packCachedNodeEntries(entries))),
-    persistLists: (lists) => writeContainerLists(directory, self, lists),
+    persistLists(lists) {
+      const write = () => writeContainerLists(directory, self, lists)
+      const written = (listWrites.get(lists.node)?.then(write, write) ?? write()).finally(() => {
+        if (listWrites.get(lists.node) === written) listWrites.delete(lists.node)
+      })
+      listWrites.set(lists.node, written)
+      return written
+    },
   }
 }
 

@@ -7,10 +7,11 @@ import { isContainerListFile, isStateFile } from '../../adapters/store/state-fil
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
+import { enforcedSettingsFileOf } from '../../config/enforced-settings.ts'
 import type { Environment } from '../../config/environment.ts'
 import { readKeyListFile } from '../../config/file.ts'
 import { parseSettingsFromFlags } from '../../config/flags.ts'
-import { keyChangesFileOf } from '../../config/key-changes.ts'
+import { keyChangesFilesOf } from '../../config/key-changes.ts'
 import { configFileEnvVarName, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { formatConfigProblem } from '../../config/source.ts'
@@ -129,8 +130,8 @@ export async function removeSettings(
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [
-    ...(path ? [path] : []),
-    ...[...ownKeys].flatMap((each) => [each, keyChangesFileOf(each)]),
+    ...(path ? [path, enforcedSettingsFileOf(path)] : []),
+    ...[...ownKeys].flatMap((each) => [each, ...keyChangesFilesOf(each)]),
   ]
     .flatMap((each) => [each, temporaryFilePathOf(each)])
     .filter(existsSync)

@@ -1,8 +1,9 @@
 /** Finds and rewrites this host's cluster key file, and makes the agent reload it. */
 
+import { rm } from 'node:fs/promises'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
+import { formatKeyChanges, keyChangesFileOf, keyChangesFilesOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
 import {
@@ -51,15 +52,19 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
  * crash in between leaves the old key in force.
  */
 export async function writeClusterKeyFile(
-  { path }: ClusterKeyFile,
+  path: string,
   { key, changes }: KeyHistory,
 ): Promise<void> {
-  await replaceFileKeepingPermissions(
-    keyChangesFileOf(path),
-    `${formatKeyChanges(changes).join('\n')}\n`,
-    path,
-  )
+  // An invitation has no finished rotations. The history on disk stays valid if it leads to the same key.
+  if (changes.length > 0)
+    await replaceFileKeepingPermissions(
+      keyChangesFileOf(path),
+      `${formatKeyChanges(changes).join('\n')}\n`,
+      path,
+    )
   await replaceFileKeepingPermissions(path, `${key}\n`)
+  const [, besideLink] = keyChangesFilesOf(path)
+  if (changes.length > 0 && besideLink) await rm(besideLink, { force: true })
 }
 
 export async function askAgentToReloadClusterKey(socket: string): Promise<void> {
@@ -69,7 +74,7 @@ export async function askAgentToReloadClusterKey(socket: string): Promise<void> 
   if (!(answer instanceof ApiError)) return
   throw new CommandError(
     answer.code,
-    `the agent has not read the key file (${answer.message}): restart the agent, and starling key show prints the line of the key in that file`,
+    `the agent has not read the key file (${answer.message}): starling status says what is wrong with the file; if it names nothing, restart the agent`,
   )
 }
 

@@ -4,10 +4,11 @@ import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { ProblemCode } from '../../core/note.ts'
-import { isLegacyAgentVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
-import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { isLegacyAgentVersion, type NodeId } from '../../core/records/record.ts'
+import { formatShortList } from '../../core/text/listed.ts'
 import {
   type ClusterKeyChange,
+  clusterKeyFromHex,
   encodeKeyChange,
   hashNodeIdsWithKey,
   parseKeyChange,
@@ -51,11 +52,10 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
       )
     const nodes = await fetchNodes(options.socket)
     const leaving = (options.without ?? []).map((text) => findNode(text, nodes))
-    assertReadyToRotate(status, leaving, steps)
+    assertReadyToRotate({ ...file, status }, leaving, steps)
     const staying = nodes.filter((node) => !leaving.includes(node))
     const change = createKeyChange(file, {
-      key: randomBytes(32).toString('hex'),
-      wallMs: Date.now(),
+      random: randomBytes(32).toString('hex'),
       keyIds: status.keyIds,
       staying: idsOf(staying),
       leaving: idsOf(leaving),
@@ -84,23 +84,17 @@ export async function switchToNewClusterKey(
       `the new key ${change}: copy it whole from starling key show on a host that has it`,
     )
   await withKeyFile(options, async (file) => {
-    const classification = classifyKeyChange(change, file)
-    const refusal = refusalMessages[classification]
+    const nodes = file.status ? await fetchNodes(options.socket) : []
+    const classification = classifyOnThisHost(change, file)
+    const refusal = explainRefusal(classification, change, nodes)
     if (refusal) throw new CommandError('key-refused', `nothing was changed, because ${refusal}`)
     if (change.lockedOut.some((node) => node === file.nodeId))
       throw new CommandError(
         'key-refused',
         'nothing was changed, because the line locks this host out: if somebody else may control it, rotate the key again on another host',
       )
-    const nodes = file.status ? await fetchNodes(options.socket) : []
     if (classification === 'applied') steps.print('key', 'this host has the new key already')
     else await writeAndActivateKey(change, file, { steps, nodes })
-    const forgotten = file.changes.at(-1)?.lockedOut.filter((id) => !change.lockedOut.includes(id))
-    if (classification === 'winning-rival' && forgotten?.length)
-      steps.print(
-        'warning',
-        `this line replaces another rotation, but does not lock out ${formatShortList(forgotten)}: run starling key rotate here, and its line on all other hosts`,
-      )
   })
   if (options.json) printJson({ steps: steps.reported })
   return exitCode.success
@@ -111,19 +105,44 @@ export async function printCommandToSwitchKey(options: CommonOptions): Promise<n
   if (!change)
     throw new CommandError(
       'key-refused',
-      "this host's key does not come from a rotation: run starling key show on a host that has switched",
+      "this host's key does not come from a rotation on this host: run starling key show on a host that has switched, or starling up for an invitation",
     )
   if (options.json) printJson(switchCommandJson(formatSwitchCommand(change)))
   else console.log(formatSwitchCommand(change))
   return exitCode.success
 }
 
-const refusalMessages: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
-  earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
-  'losing-rival':
-    'two rotations began at once, and this host has the key of the later one: run the line from starling key show on all other hosts',
-  foreign:
-    "the line does not replace this host's key: it is from an earlier rotation or another cluster, or this host has missed a rotation and needs that line first",
+function classifyOnThisHost(
+  change: ClusterKeyChange,
+  file: KeyFileWithAgentStatus,
+): KeyChangeClassification {
+  const { status, nodeId } = file
+  if (change.key !== file.key && status?.keyIds[0] === clusterKeyFromHex(change.key).id)
+    return 'later'
+  // Keys of version 0.3.0 have no serial, so without a history any old line that names this host would seem newer.
+  const mayBeOldLine =
+    change.base === undefined && file.changes.length === 0 && (status?.peersConnected ?? 0) > 0
+  return classifyKeyChange(change, file, mayBeOldLine ? undefined : (nodeId as NodeId | undefined))
+}
+
+/** Returns undefined if the host takes the line, or has taken it already. */
+function explainRefusal(
+  classification: KeyChangeClassification,
+  change: ClusterKeyChange,
+  nodes: readonly PeerInfo[],
+): string | undefined {
+  const stillHere = change.lockedOut.filter(
+    (id) => nodes.length === 0 || nodes.some(({ node }) => node === id),
+  )
+  const refusals: Partial<Record<KeyChangeClassification, string>> = {
+    earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
+    'losing-rival':
+      'two rotations began at once, and the one of this host wins: run the line from starling key show on all other hosts',
+    'conflicting-rival': `two rotations began at once, and each keeps a host that the other locks out: run starling key rotate ${stillHere.map((id) => `--without ${id}`).join(' ')} here, and its line on all other hosts`,
+    foreign:
+      "the line does not replace this host's key: it is from an earlier rotation, from another cluster, or from a host that has missed a lock-out. Get the line from starling key show on a host whose status is OK; if this host refuses that too, copy that host's key file, and restart the agent",
+  }
+  return refusals[classification]
 }
 
 const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
@@ -155,11 +174,20 @@ function withKeyFile<T>(
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
     const file = await loadClusterKeyFile(options)
-    // Make the agent reload the key file first. An earlier command may have been interrupted after writing a new key
-    // but before notifying the agent.
-    if (file.isAgentRunning && !dryRun) await askAgentToReloadClusterKey(socket)
-    const status = file.isAgentRunning ? await withApiClient(socket, fetchStatus) : undefined
-    if (status instanceof ApiError) throw new CommandError(status.code, status.message)
+    const readStatus = async () => {
+      const answer = await withApiClient(socket, fetchStatus)
+      if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
+      return answer
+    }
+    let status = file.isAgentRunning ? await readStatus() : undefined
+    // An earlier command may have been interrupted after writing a new key, but before notifying the agent.
+    const isInterrupted = file.changes.some(
+      ({ former }) => clusterKeyFromHex(former).id === status?.keyIds[0],
+    )
+    if (isInterrupted && !dryRun) {
+      await askAgentToReloadClusterKey(socket)
+      status = await readStatus()
+    }
     return use({ ...file, socket, status, nodeId: status?.node ?? (await readOwnNodeId(file)) })
   }
   return dryRun ? run() : withSettingsLock(socket, run)
@@ -189,7 +217,7 @@ function findNode(text: string, nodes: readonly PeerInfo[]): PeerInfo {
 }
 
 function assertReadyToRotate(
-  status: StatusResponse,
+  { status, key, path }: KeyFileWithAgentStatus & { readonly status: StatusResponse },
   leaving: readonly PeerInfo[],
   steps: StepReporter,
 ): void {
@@ -197,10 +225,8 @@ function assertReadyToRotate(
     new CommandError('key-refused', `nothing was changed, because ${text}`)
   if (status.phase === 'joining')
     throw refuse('this host has not yet learned who is in the cluster: run starling status --wait')
-  if (status.keyIds.length >= recordLimits.keyProofs)
-    throw refuse(
-      `${formatCountedNoun(status.keyIds.length - 1, 'rotation')} are unfinished: starling status names the hosts that have not switched`,
-    )
+  if (status.keyIds.length > 0 && status.keyIds[0] !== clusterKeyFromHex(key).id)
+    throw refuse(`the agent does not use the key in ${path}: starling status says what to do`)
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
@@ -209,7 +235,7 @@ function assertReadyToRotate(
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',
-    `${problem.message}; this rotation replaces that one, so it must name all hosts that are to go`,
+    `${problem.message}; this rotation replaces that one, unless that one locks out a host that stays here`,
   )
 }
 
@@ -219,7 +245,7 @@ async function writeAndActivateKey(
   { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {
   await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
-    writeClusterKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
+    writeClusterKeyFile(file.path, applyKeyChange(file, change, file.status?.keyIds)),
   )
   if (!file.isAgentRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')

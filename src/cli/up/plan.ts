@@ -1,4 +1,4 @@
-/** Decides which settings `starling up` writes. Existing settings are never overwritten. */
+/** Decides which settings `starling up` writes. Of the existing settings, it replaces only an outdated key. */
 
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
@@ -31,6 +31,7 @@ import { doesPoolOverlapUsedPrefix, findUnusedPool } from '../../core/ip/unused-
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
+import { type KeyHistory, succeedsKey } from '../../wire/key-history.ts'
 import { CommandError } from '../session.ts'
 import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'
 
@@ -57,6 +58,8 @@ export interface UpCommandPlan extends LoadedConfig {
    * its existing settings.
    */
   readonly filesToCreate: ReadonlyMap<string, string>
+  /** Set if the host has missed rotations of the key, and takes the invitation's key. `config` has that key already. */
+  readonly newerKey?: KeyHistory & { readonly file: string }
 }
 
 /**
@@ -105,13 +108,19 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
       new Map(),
       hasFile ? { ...serviceEnv, [configFileEnvVarName]: path } : serviceEnv,
     )
+    const newerKey = request.invitation && findNewerKey(kept, request.invitation)
+    const update = newerKey && {
+      newerKey,
+      config: { ...kept.config, clusterKey: newerKey.key, keyChanges: newerKey.changes },
+    }
+    const plan = { ...kept, ...update, path: hasFile ? path : undefined, filesToCreate: new Map() }
     assertSettingsMatch(
-      kept,
+      plan,
       mandatoryValues,
       [...mandatoryValues.keys()],
       hasFile ? path : serviceEnvironmentFile,
     )
-    return { ...kept, path: hasFile ? path : undefined, filesToCreate: new Map() }
+    return plan
   }
   const envWithoutFile = { ...serviceEnv, [configFileEnvVarName]: '' }
   assertSettingsMatch(
@@ -127,6 +136,18 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
     if (!tryLoad(schema, values.set(key, [valueForNewHost]), envWithoutFile).ok) values.delete(key)
   }
   return planNewSettings(values, path, { ...request, serviceEnv: envWithoutFile })
+}
+
+/** Returns the invitation's key if rotations have led to it from the key in this host's key file. */
+function findNewerKey(
+  { config }: LoadedConfig,
+  invitation: RawSettingValues,
+): UpCommandPlan['newerKey'] {
+  const { clusterKey: former, clusterKeyFile: file } = config
+  const [key] = invitation.get('clusterKey') ?? []
+  const changes = parseKeyChanges(invitation.get(keyChangesFieldName) ?? [])
+  if (!former || !file || !key || !changes) return undefined
+  return succeedsKey({ key, changes }, former) ? { key, changes, file } : undefined
 }
 
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
@@ -282,7 +303,7 @@ function settingsConflictAdvice(
   sourceName: string,
 ): string {
   if (requestedValues.has('clusterKey'))
-    return 'if this host has missed a change of the key, run the line from starling key show here; if the invitation is old, get a new one; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
+    return 'if the invitation is old, get a new one; if this host has missed a change of the key, run here the line that starling key show prints on another host; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
   const isVariable = settings.some(
     ({ key, from }) => requestedValues.has(key) && from === 'environment',
   )

@@ -17,6 +17,7 @@ import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
 import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
+import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import {
@@ -142,6 +143,16 @@ async function bringUp(
   if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
+  const { newerKey } = plan
+  if (newerKey)
+    await steps.perform(
+      'key',
+      ['write', `the invitation's newer key to ${newerKey.file}`],
+      async () => {
+        await writeClusterKeyFile(newerKey.file, newerKey)
+        if (isRunning) await askAgentToReloadClusterKey(plan.config.socket)
+      },
+    )
   await adviseOnFirewall(
     { loaded: plan, features: options.features, mayOpen: options.args.includes(openFirewallFlag) },
     steps,

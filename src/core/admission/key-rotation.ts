@@ -2,9 +2,8 @@
  * Changes the cluster's shared key while the cluster runs. This is also how a compromised host is locked out.
  *
  * The operator gives each host the new key and a roster of the legitimate members. Each node publishes proof of which
- * keys it has. A host with the new key admits a node only if that node has the new key too, or is on the roster. The
- * rule applies to gossiped records as well as connections. So a compromised host cannot return under a new identity,
- * or through a host that has not switched yet.
+ * keys it has, and key-admission.ts decides whom that admits. So a compromised host cannot return under a new identity,
+ * through a host that has not switched yet, or from a backup.
  *
  * A host stops accepting the old key once every node on the roster has switched, left, or been evicted by the
  * operator.
@@ -13,20 +12,19 @@
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import type { ConnectedPeers } from '../records/peers.ts'
 import {
   type NodeId,
   type NodeRecord,
   type RecordOrTombstone,
   recordLimits,
+  recordUnlessTombstone,
 } from '../records/record.ts'
-import type { RecordDiskCache } from '../records/record-cache.ts'
-import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { RecordChange } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
-import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { isOnRoster, KeyAdmission, provesKey } from './key-admission.ts'
+import { KeyGate, type KeyGateDeps } from './key-gate.ts'
 import {
-  type ClusterKey,
   type KeyRotationSpec,
   type Keyring,
   keyedHashOfNodeId,
@@ -38,30 +36,27 @@ import {
  * long after the last node has switched keys, to allow for node records that are still in transit.
  */
 const rosterLingerMs = 60_000
+/**
+ * How long most members must have finished a rotation before this node follows them, although it knows nodes without
+ * the new key. The records with which those nodes have switched may still be on their way.
+ */
+const followMajorityAfterMs = 30_000
 
-export interface KeyRotationDeps {
-  readonly records: RecordMap
-  readonly cache: RecordDiskCache
-  readonly peers: ConnectedPeers
+export interface KeyRotationDeps extends KeyGateDeps {
   readonly own: OwnRecord
-  readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
-  /** Called after a key rotation has removed nodes from the cluster. */
-  onNodesExpelled(): void
 }
 
 export class KeyRotation {
+  readonly gate: KeyGate
   readonly #context: AgentContext
   readonly #deps: KeyRotationDeps
   readonly #lingerTimer: Timer
+  readonly #majorityTimer: Timer
   /** The cluster key and the rotations that led to it. Undefined if the cluster has no key. */
   #keyring: Keyring | undefined
   #sharedKeyId = ''
-  /** The key rotations whose old keys are still accepted, oldest first. */
-  #unfinishedRotations: readonly KeyRotationSpec[] = []
-  /** The key rotations that currently restrict admission. Each lists the nodes that were members when it began. */
-  #enforcedRotations: readonly KeyRotationSpec[] = []
   /**
    * The members that the latest key rotation is still waiting for, because they have not switched to the new key.
    * Indexed by `keyedHashOfNodeId`.
@@ -73,17 +68,15 @@ export class KeyRotation {
   readonly #nodesWithNewerKey = new Set<NodeId>()
   /** The nodes that have the new key and no longer accept the old key. */
   readonly #nodesDoneRotating = new Set<NodeId>()
-  /** The id of the key with which each peer connected. */
-  readonly #keyIdByPeer = new Map<NodeId, string>()
 
   constructor(context: AgentContext, deps: KeyRotationDeps) {
     this.#context = context
     this.#deps = deps
-    this.#lingerTimer = context.createTimer('roster', () => {
-      this.#enforcedRotations = this.#unfinishedRotations
-    })
+    this.#lingerTimer = context.createTimer('roster', () => this.#endLinger())
+    this.#majorityTimer = context.createTimer('rotation', () => this.#followMajority())
     const { keyring } = context.config
-    const stored = deps.store.stored.rotation
+    const { rotation: stored } = deps.store.stored
+    this.gate = new KeyGate(context, deps)
     this.#sharedKeyId = stored?.sharedKeyId ?? ''
     if (keyring) this.#applyKeyring(keyring)
     if (stored && stored.keyId === keyring?.key.id)
@@ -92,18 +85,21 @@ export class KeyRotation {
 
   /** The ids of the cluster keys that this node accepts, newest first. */
   get keyIds(): string[] {
-    return this.#acceptedKeys.map(({ id }) => id)
+    return this.gate.admission?.keys.map(({ id }) => id) ?? []
   }
 
   /** The progress of the key rotation, which is saved to disk so that it survives a restart. */
   get progressToStore(): Pick<OwnStateStore['stored'], 'rotation'> {
-    if (!this.#keyring?.rotations.length) return {}
-    const keyId = this.#keyring.key.id
+    const { rotation: stored } = this.#deps.store.stored
+    if (this.gate.isKeyRestored && stored) return { rotation: stored }
+    if (!this.#keyring || !this.gate.admission?.isKeyFromRotation) return {}
+    const { id: keyId, lineage, serial } = this.#keyring.key
     return {
       rotation: {
         keyId,
         sharedKeyId: this.#sharedKeyId,
         awaited: [...this.#awaitedMembers.values()],
+        newest: { lineage, serial },
       },
     }
   }
@@ -120,60 +116,21 @@ export class KeyRotation {
 
   /** Switches to the keyring that the operator has written, and removes the nodes that it locks out. */
   switchTo(keyring: Keyring): void {
-    if (keyring.key.id === this.#keyring?.key.id) return
-    const { records, peers, cache, store, onNodesExpelled } = this.#deps
-    const { config, now } = this.#context
-    this.#applyKeyring(keyring)
+    const formerKeyId = this.#keyring?.key.id ?? ''
+    if (keyring.key.id === formerKeyId) return
+    this.gate.isKeyRestored = false
+    const admission = this.#applyKeyring(keyring)
     this.#context.note({ code: 'key-switched' })
-    for (const { entry, remainMs } of records.allEntriesWithTtl(now)) {
-      const { body } = entry
-      if (body.origin === config.self || !this.isEntryLockedOut(body, remainMs)) continue
-      records.forget(body.origin)
-      if (body.kind === 'record')
-        this.#context.note({ code: 'node-locked-out', node: body.origin, name: body.name })
-    }
-    for (const peer of peers.ids()) this.#disconnectIfRefused(peer)
-    for (const { body } of records.entries()) this.#updateNodeKeyStatus(body.origin, body)
+    this.gate.expelLockedOutNodes(admission.accepts(formerKeyId) ? 'accepted' : 'retired')
+    for (const { body } of this.#deps.records.entries())
+      this.#updateNodeKeyStatus(body.origin, body)
     this.retireUnneededKeys()
-    store.markChanged()
-    cache.storeSoon(0)
-    onNodesExpelled()
+    this.#deps.store.markChanged()
     this.#context.wake('record')
   }
 
-  /**
-   * True if another node's record or tombstone must be rejected because a key rotation has locked out its author.
-   * `remainMs` is the entry's remaining lifetime, which is 0 for an expired tombstone.
-   */
-  isEntryLockedOut(body: RecordOrTombstone, remainMs: Millis): boolean {
-    if (!this.hasRotated) return false
-    if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Check the author only if the tombstone evicts a current member. Accept every other tombstone, because all nodes
-    // need the same tombstones to agree on which prefixes are free.
-    if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
-      return false
-    const { author } = body
-    const isKnown = author === this.#context.config.self || this.#deps.records.record(author)
-    return !isKnown && !this.#admits(author, () => false)
-  }
-
-  /** True if `peer` may connect using the cluster key identified by `keyId`. */
-  admitsPeer(peer: NodeId, keyId: string): boolean {
-    if (!this.hasRotated || this.#deps.records.record(peer)) return true
-    return this.#admits(peer, ({ id }) => id === keyId)
-  }
-
-  handleConnect(peer: NodeId, keyId = ''): void {
-    this.#keyIdByPeer.set(peer, keyId)
-    // Check the peer again, because this node may have switched keys during the handshake.
-    this.#disconnectIfRefused(peer)
-  }
-
-  handleDisconnect(peer: NodeId): void {
-    this.#keyIdByPeer.delete(peer)
-  }
-
   handleRecordChange({ node, after }: RecordChange): void {
+    this.gate.handleRecordChange(node, recordUnlessTombstone(after))
     this.#updateNodeKeyStatus(node, after?.body)
     this.retireUnneededKeys()
   }
@@ -209,30 +166,23 @@ export class KeyRotation {
 
   /** Retires the old keys once no node needs them. */
   retireUnneededKeys(): void {
-    if (
-      !this.#keyring ||
-      this.#unfinishedRotations.length === 0 ||
-      this.#nodesWithoutNewKey.size > 0
-    )
+    if (this.#unfinishedRotations.length === 0) return
+    if (this.#nodesWithoutNewKey.size > 0) {
+      if (this.#hasMajorityFinished) this.#majorityTimer.dueIn(followMajorityAfterMs)
+      else this.#majorityTimer.dueAt(Number.POSITIVE_INFINITY)
       return
+    }
     // Wait for the members that we have no record of (`#awaitedMembers`), unless another node has already finished the
     // key rotation. A node finishes only after every member has switched keys.
     const hasAnotherNodeFinished = this.#nodesDoneRotating.size > 0 && this.#context.isInSync
-    if (this.#awaitedMembers.size > 0 && !hasAnotherNodeFinished) return
-    this.#sharedKeyId = this.#keyring.key.id
-    this.#unfinishedRotations = []
-    this.#awaitedMembers.clear()
-    this.#updateOwnKeyProofs()
-    this.#lingerTimer.dueIn(rosterLingerMs)
-    this.#context.note({ code: 'key-retired' })
-    this.#deps.store.markChanged()
-    this.#deps.publishLater()
+    if (this.#awaitedMembers.size === 0 || hasAnotherNodeFinished) this.#finishRotations()
   }
 
   problems(): Problem[] {
     const namesOf = (nodes: Iterable<NodeId>) =>
       [...nodes].map((node) => this.#deps.records.nameOf(node)).sort()
     const problems: Problem[] = []
+    if (this.gate.isKeyRestored) problems.push({ code: 'key-restored' })
     if (this.#nodesWithNewerKey.size > 0)
       problems.push({ code: 'key-outdated', nodes: namesOf(this.#nodesWithNewerKey) })
     if (this.#unfinishedRotations.length === 0) return problems
@@ -250,35 +200,72 @@ export class KeyRotation {
     return [...this.#awaitedMembers.values()].filter(({ tag }) => !present.has(tag))
   }
 
-  /** The current key and the old keys that are still accepted, newest first. */
-  get #acceptedKeys(): ClusterKey[] {
-    if (!this.#keyring) return []
-    return [
-      this.#keyring.key,
-      ...this.#unfinishedRotations.map(({ previousKey }) => previousKey).reverse(),
-    ]
+  get #unfinishedRotations(): readonly KeyRotationSpec[] {
+    return this.gate.admission?.stage.unfinished ?? []
   }
 
-  #applyKeyring(keyring: Keyring): void {
+  /**
+   * True if the members that have finished the rotation outnumber those without the new key. Only nodes on the roster
+   * count, so a compromised member cannot add votes.
+   */
+  get #hasMajorityFinished(): boolean {
+    const latest = this.#unfinishedRotations.at(-1)
+    const lacking = this.#nodesWithoutNewKey.size
+    if (!latest || !this.#context.isInSync || this.#nodesDoneRotating.size <= lacking) return false
+    return [...this.#nodesDoneRotating].filter((node) => isOnRoster(latest, node)).length > lacking
+  }
+
+  /**
+   * Finishes a rotation that the cluster has finished without some of the nodes that this node knows. The operator has
+   * evicted those nodes, and they have come back with this node's restored state.
+   */
+  #followMajority(): void {
+    if (!this.#hasMajorityFinished) return
+    this.#finishRotations()
+    this.gate.expelLockedOutNodes('retired')
+  }
+
+  #finishRotations(): void {
+    if (!this.#keyring) return
+    this.#sharedKeyId = this.#keyring.key.id
+    const enforced = this.#unfinishedRotations
+    this.gate.admission = new KeyAdmission(this.#keyring, { unfinished: [], enforced })
+    this.#awaitedMembers.clear()
+    this.#updateOwnKeyProofs()
+    this.#lingerTimer.dueIn(rosterLingerMs)
+    this.#majorityTimer.dueAt(Number.POSITIVE_INFINITY)
+    this.#context.note({ code: 'key-retired' })
+    this.#deps.store.markChanged()
+    this.#deps.publishLater()
+  }
+
+  #endLinger(): void {
+    const unfinished = this.#unfinishedRotations
+    if (this.#keyring)
+      this.gate.admission = new KeyAdmission(this.#keyring, { unfinished, enforced: unfinished })
+  }
+
+  #applyKeyring(keyring: Keyring): KeyAdmission {
     const { key, rotations } = keyring
     const lastFinished = rotations.findLastIndex((each) => each.key.id === this.#sharedKeyId)
+    const unfinished = this.gate.isKeyRestored ? [] : rotations.slice(lastFinished + 1)
     this.#keyring = keyring
+    this.gate.admission = new KeyAdmission(keyring, { unfinished, enforced: unfinished })
     this.#nodesDoneRotating.clear()
-    this.#unfinishedRotations = rotations.slice(lastFinished + 1)
-    this.#enforcedRotations = this.#unfinishedRotations
     this.#awaitedMembers = indexByTag(
-      [...(this.#unfinishedRotations.at(-1)?.roster ?? [])].map(placeholderForUnseenNode),
+      [...(unfinished.at(-1)?.roster ?? [])].map(placeholderForUnseenNode),
     )
     // Do not wait for this node itself. Do not wait for locked-out nodes either, because they will never switch to the
     // new key.
-    const lockedOut = this.#unfinishedRotations.flatMap((rotation) => rotation.lockedOut)
+    const lockedOut = unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaitedMembers.delete(keyedHashOfNodeId(key, node))
     this.#updateOwnKeyProofs()
+    return this.gate.admission
   }
 
   #updateOwnKeyProofs(): void {
-    const proofs = this.#acceptedKeys
+    const proofs = (this.gate.admission?.keys ?? [])
       .slice(0, recordLimits.keyProofs)
       .map((key) => key.proofFor(this.#context.config.self))
     this.#deps.own.keys = { serial: this.#serial, proofs }
@@ -286,28 +273,6 @@ export class KeyRotation {
 
   get #serial(): number {
     return this.#keyring?.rotations.at(-1)?.serial ?? 0
-  }
-
-  #admitsRecord(record: NodeRecord): boolean {
-    return this.#admits(record.origin, (key) => provesKey(record, key))
-  }
-
-  /**
-   * True unless a key rotation has locked the node out. To pass a rotation, the node must be on the rotation's member
-   * list (the roster), or have a key at least as new as the rotation's key.
-   */
-  #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
-    for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {
-      if (hasKey(rotation.key)) return true
-      if (rotation.lockedOut.includes(node)) return false
-      if (this.#enforcedRotations.includes(rotation) && !isOnRoster(rotation, node)) return false
-    }
-    return true
-  }
-
-  #disconnectIfRefused(peer: NodeId): void {
-    if (!this.admitsPeer(peer, this.#keyIdByPeer.get(peer) ?? ''))
-      this.#context.emit({ type: 'disconnect', peer })
   }
 
   /** Updates which cluster keys a node is known to have, from its latest record or tombstone. */
@@ -368,9 +333,3 @@ const placeholderForUnseenNode = (tag: string): NodeAwaitingNewKey => ({
 
 const indexByTag = (nodes: readonly NodeAwaitingNewKey[]): Map<string, NodeAwaitingNewKey> =>
   new Map(nodes.map((node) => [node.tag, node]))
-
-const provesKey = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
-  keys?.proofs.includes(key.proofFor(origin)) === true
-
-const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>
-  roster.has(keyedHashOfNodeId(key, node))

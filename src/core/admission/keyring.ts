@@ -5,7 +5,18 @@
 
 import type { NodeId } from '../records/record.ts'
 
-export interface ClusterKey {
+/** The place of a key among the keys of its cluster. */
+export interface KeyLineage {
+  /** The same for all keys that descend from one key by rotations. */
+  readonly lineage: string
+  /** 0 if the key does not come from a rotation, or if version 0.3.0 has generated it. */
+  readonly serial: number
+}
+
+export const isNewerKey = (key: KeyLineage, than: KeyLineage): boolean =>
+  key.lineage === than.lineage && key.serial > than.serial
+
+export interface ClusterKey extends KeyLineage {
   /** Identifies the key without revealing it. */
   readonly id: string
   /**
@@ -31,6 +42,8 @@ export interface Keyring {
   readonly key: ClusterKey
   /** The rotations of the cluster key, oldest first. The last one introduced `key`. */
   readonly rotations: readonly KeyRotationSpec[]
+  /** The keys of the setting `clusterKeyAccept`, with which the operator changes the key by hand. */
+  readonly additionalKeys: readonly ClusterKey[]
 }
 
 /** The stored progress of the latest key rotation. */
@@ -41,6 +54,8 @@ export interface KeyRotationProgress {
   readonly sharedKeyId: string
   /** The nodes that have not yet switched to the new key. */
   readonly awaited: readonly NodeAwaitingNewKey[]
+  /** The newest key that this node has used. Absent if version 0.3.0 has stored the progress. */
+  readonly newest?: KeyLineage
 }
 
 export interface NodeAwaitingNewKey {

@@ -8,11 +8,13 @@ import {
   exampleNodeId,
   exampleNodeName,
   infoMessage,
+  type ReportedProblemFields,
   secondExampleNodeName,
   warningMessage,
 } from './code.ts'
 
 const rotateOutputPhrase = 'the line that starling key rotate printed'
+const currentLinePhrase = 'the line that starling key show prints on another host'
 
 export const keyRotationEventDefinitions = {
   /**
@@ -49,6 +51,31 @@ export const keyRotationEventDefinitions = {
         `here, run ${rotateOutputPhrase} (starling key show prints it again on ${nodes[0]})`,
       ),
     check: '`starling status` on one of those hosts',
+  }),
+  'key-restored': defineProblem({
+    meaning:
+      'The settings have an older cluster key than this host has used before, as after a [restore](../guides/operations.md#back-up-and-restore). Hosts that were locked out have that key too.',
+    examples: [{}],
+    describe: () =>
+      warningMessage(
+        'this host is back on an old cluster key, so it admits only the nodes that it knows',
+        `here, run ${currentLinePhrase}`,
+      ),
+    check: '`starling key show` on another host',
+    fix: '`starling up --join INVITATION` with a new invitation works too. If no host has the newer key any more, run `starling key rotate`.',
+  }),
+  /** `subject` is the key file. */
+  'key-file-changed': defineProblem<ReportedProblemFields>({
+    meaning:
+      'The key file does not hold the key that the agent uses. The agent would start with what the file holds, and lose contact with the other hosts.',
+    examples: [{ subject: '/etc/starling/cluster.key', reason: 'has an older key than the agent' }],
+    describe: ({ subject, reason }) =>
+      warningMessage(
+        `${subject} ${reason}, so a restart would cut this host off`,
+        `here, run ${currentLinePhrase}, or copy the file from there`,
+      ),
+    check: '`sha256sum /etc/starling/cluster.key` here and on another host',
+    fix: 'If you are [changing the key by hand](../guides/security.md#by-hand), restart the agent.',
   }),
   'key-switched': defineLogEvent({
     meaning: 'The operator has given this host a new cluster key.',

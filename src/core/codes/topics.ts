@@ -5,6 +5,7 @@
 
 import { leaseEventDefinitions } from './addresses.ts'
 import { admissionEventDefinitions } from './admission.ts'
+import { convergenceEventDefinitions } from './convergence.ts'
 import { encryptionEventDefinitions } from './encryption.ts'
 import { hostEventDefinitions } from './host.ts'
 import { keyRotationEventDefinitions } from './keys.ts'
@@ -25,4 +26,5 @@ export const eventDefinitionsByTopic = {
   Admission: admissionEventDefinitions,
   'Changes of the key': keyRotationEventDefinitions,
   'Changes of settings': settingsEventDefinitions,
+  Convergence: convergenceEventDefinitions,
 }

@@ -44,7 +44,10 @@ export class ClusterJoiner {
   readonly #deps: ClusterJoinerDeps
   readonly #joinTimer: Timer
   readonly #nonMemberDialTimer: Timer
+  readonly #postponedSyncTimer: Timer
   readonly #onInSync: () => void
+  /** Why the initial sync would be complete, if this node did not wait for the hosts to restart with a new key. */
+  #postponedSync: InitialSyncEndReason = 'peer'
   #discoveredHosts: readonly DiscoveredHost[] = []
   /** The hosts that this node dials. They were discovered on the LAN or listed in the orchestrator's inventory. */
   #dialTargets: readonly DiscoveredHost[] = []
@@ -72,6 +75,9 @@ export class ClusterJoiner {
     this.#deps = deps
     this.#onInSync = onInSync
     this.#joinTimer = context.createTimer('join', () => this.#handleJoinTimeout())
+    this.#postponedSyncTimer = context.createTimer('join', () =>
+      this.completeInitialSync(this.#postponedSync),
+    )
     this.#nonMemberDialTimer = context.createTimer('seek', () => this.#dialNonMembers())
   }
 
@@ -160,8 +166,13 @@ export class ClusterJoiner {
 
   completeInitialSync(by: InitialSyncEndReason): void {
     if (this.#context.isInSync) return
-    const { joinTimeoutMs } = this.#context.config.timing
-    this.progress = { state: 'in-sync', by, at: this.#context.now }
+    const { config, now, startedAt } = this.#context
+    const { joinTimeoutMs } = config.timing
+    if (this.#deps.rotation.gate.awaitsMembersOfFormerKey && now < startedAt + joinTimeoutMs) {
+      this.#postponedSync = by
+      return this.#postponedSyncTimer.dueIn(joinRecheckIntervalMs)
+    }
+    this.progress = { state: 'in-sync', by, at: now }
     this.#context.markMet('cluster')
     this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.reportProblems('join-held')

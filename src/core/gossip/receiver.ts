@@ -25,6 +25,7 @@ import {
   type SignedEntry,
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
+import type { SettingsRollout } from '../records/staged-settings.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
@@ -55,6 +56,7 @@ export interface GossipEntryReceiverDeps {
   readonly lists: Pick<ContainerListReplicator, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
+  readonly staged: Pick<SettingsRollout, 'handleLaterOwnRecord'>
   readonly evictions: EvictionTracker
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
@@ -121,7 +123,7 @@ export class GossipEntryReceiver {
     if (node === this.#context.config.self) return this.#receiveEntryAboutSelf(entry)
     // Drop an entry if a key rotation has locked out its author. Return `ignore`, because `reject` would penalize the
     // peer that forwarded the entry. That peer may simply not have the new cluster key yet.
-    if (rotation.isEntryLockedOut(body, remainMs))
+    if (rotation.gate.refusesReceivedEntry(body, remainMs, from))
       return { verdict: 'ignore', hasChangedState: false }
     const admitted = validateReceivedEntry(entry, {
       cluster: this.#context.config.cluster,
@@ -232,6 +234,7 @@ export class GossipEntryReceiver {
     const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handleForeignEntry(body)
+    if (!isOld && body.kind === 'record') this.#deps.staged.handleLaterOwnRecord(body)
     return { verdict: 'ignore', hasChangedState: hasFreedPrefixes }
   }
 

@@ -48,6 +48,13 @@ export class ContainerListDiskCache {
     return this.#nodesOnDisk
   }
 
+  /** The lists that wait to be written, or are being written. */
+  get unsaved(): StoredContainerLists[] {
+    const nodes = new Set(this.#writeDueAt.keys())
+    if (this.#writeInProgress) nodes.add(this.#writeInProgress.node)
+    return [...nodes].map((node) => ({ node, lists: this.#readLists(node) }))
+  }
+
   scheduleWrite(node: NodeId): void {
     const { config, now } = this.#context
     const isEmpty = this.#readLists(node).length === 0

@@ -209,6 +209,10 @@ export class ContainerListReplicator {
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.unfetchedLists].some(isAwaited)
   }
 
+  get unsaved(): StoredContainerLists[] {
+    return this.#cache.unsaved
+  }
+
   /** True if the node changes its container lists faster than a well-behaved agent would. */
   isFlooding(node: NodeId): boolean {
     return this.#rateLimiter.isOverRateLimit(node)

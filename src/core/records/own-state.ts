@@ -51,6 +51,11 @@ export class OwnStateStore {
     return this.#stored
   }
 
+  /** The node's state, unless the disk has it already. */
+  get unsaved(): OwnNodeState | undefined {
+    return this.isStored ? undefined : this.#readState()
+  }
+
   markChanged(): void {
     this.#revision += 1
     this.#context.wake('own-state')

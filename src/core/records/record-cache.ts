@@ -47,8 +47,9 @@ export class RecordDiskCache {
       const { body } = carried.entry
       const isOwn = body.origin === config.self
       if (body.cluster !== config.cluster) continue
-      if (!(isOwn && body.kind === 'record') && isRefused(carried)) continue
-      if (isOwn || records.get(body.origin) || records.hasRoom(body.kind))
+      // Remove a refused entry from the disk at once. This node's next record has the new key, and would vouch for it.
+      if (!(isOwn && body.kind === 'record') && isRefused(carried)) this.storeSoon(0)
+      else if (isOwn || records.get(body.origin) || records.hasRoom(body.kind))
         records.merge(carried, now)
     }
   }
@@ -82,14 +83,17 @@ export class RecordDiskCache {
   }
 
   /**
-   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. A tombstone
-   * from an earlier eviction of this node is written too, because it shows which prefixes were released.
+   * All records and tombstones, except this node's own record, which has a separate file. A tombstone from an earlier
+   * eviction of this node is included, because it shows which prefixes were released.
    */
-  #store(): void {
+  get entriesToStore(): SignedEntryWithTtl[] {
     const { config, now } = this.#context
-    const known = this.#records
+    return this.#records
       .allEntriesWithTtl(now)
       .filter(({ entry: { body } }) => body.origin !== config.self || body.kind === 'tombstone')
-    this.#context.emit({ type: 'persist-known', known })
+  }
+
+  #store(): void {
+    this.#context.emit({ type: 'persist-known', known: this.entriesToStore })
   }
 }

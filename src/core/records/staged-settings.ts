@@ -5,7 +5,8 @@
  * plaintext.
  *
  * Each node decides for itself when to enter the second stage, and saves the decision before acting on it. The setting
- * then stays enforced, even after a restart or if a node without the setting joins.
+ * then stays enforced, even after a restart or if a node without the setting joins. A restored state may lack the
+ * decision, so the kernel's rules count as well, and so does a later record of this node that a peer still has.
  */
 
 import type { Problem } from '../note.ts'
@@ -21,6 +22,10 @@ import type { RecordMap } from './record-map.ts'
 export interface RolloutRules {
   readonly setting: string
   readonly value: string
+  /** True if the agent's last run has left the rules of the enforced setting in the kernel. */
+  readonly isInKernel: boolean
+  /** True if the record's node has the setting. The record's field `staged` says whether the setting still waits. */
+  isShownBy(record: NodeRecord): boolean
   /** True if this host is ready to enforce the setting. */
   isReadyHere(): boolean
   /** True if the node that published `record` would keep working after the setting takes full effect on this host. */
@@ -66,13 +71,24 @@ export class SettingsRollout {
    */
   add(stage: RolloutRules): void {
     const { staged = [] } = this.#context.config
-    if (!staged.includes(stage.setting) || this.#readySettings.has(stage.setting)) return
+    if (!staged.includes(stage.setting)) return
+    if (stage.isInKernel) this.#readySettings.add(stage.setting)
+    if (this.#readySettings.has(stage.setting)) return
     this.#pendingSettings.push(stage)
     this.#deps.own.staged = this.#pendingSettings.map(({ setting }) => ({
       setting,
       isReady: false,
     }))
     this.#timer.dueIn(readinessPollMs)
+  }
+
+  /** Called with a record that this node has published after the state with which it has started. */
+  handleLaterOwnRecord(record: NodeRecord): void {
+    for (const { setting, isShownBy } of this.#pendingSettings) {
+      if (!isShownBy(record) || record.staged?.some((each) => each.setting === setting)) continue
+      this.#readySettings.add(setting)
+      this.#deps.store.markChanged()
+    }
   }
 
   isWaiting(setting: string): boolean {

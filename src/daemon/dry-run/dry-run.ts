@@ -12,6 +12,7 @@ import { readWireguardSecret } from '../../adapters/store/wireguard-secret.ts'
 import { hasListener } from '../../api/socket.ts'
 import { reportFailure } from '../../cli/session.ts'
 import type { Config } from '../../config/derived.ts'
+import type { LoadedConfig } from '../../config/source.ts'
 import { version } from '../../config/version.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
@@ -21,24 +22,27 @@ import type { Store } from '../../ports/store.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import { deriveWireguardKey } from '../../wire/wireguard-key.ts'
 import { ClusterKeys } from '../cluster-keys.ts'
+import { addEnforcement } from '../enforcement.ts'
 import type { LoadedFeatures } from '../feature.ts'
 import type { CoreDeps } from '../wiring.ts'
 import { type SimulatedStartResult, simulateAgentStart } from './trial.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
 export async function dryRun(
-  config: Config,
+  loaded: LoadedConfig,
   features: LoadedFeatures,
   options: { readonly json?: true; readonly stop: AbortSignal },
 ): Promise<number> {
+  const { config } = loaded
   try {
     const stored = await readIdentity(config.stateDir)
     const keys = stored ?? keyPairFromSeed(randomBytes(32))
-    const snapshot = {
+    const state = {
       ...(stored ? await readStoredState(config.stateDir, keys.id) : emptyStoredState),
       // A dry run does not depend on containers' address leases, so start with none.
       leases: { leases: [], resting: [] },
     }
+    const snapshot = await addEnforcement(state, loaded, features.ownTables)
     const admission = await loadAdmissionConfig({ config, keys, stored: snapshot.own })
     if (typeof admission === 'string') {
       return reportFailure(options, 'usage', admission)

@@ -621,6 +621,7 @@ describe('what an operator sees', () => {
     host.push({ type: 'peer-connected', peer: b.id, address: '10.0.1.9:5' })
     table.settle()
     assert.equal(codes(host).length, 15)
+    host.push({ type: 'peer-disconnected', peer: b.id })
     table.advance(700_000)
     assert.deepEqual(codes(host), [])
   })

@@ -495,7 +495,8 @@ export class TestHost {
     const random = this.#cluster.random.fork()
     const rng = () => random.next()
     this.#isLegacyAgent = isLegacyAgent
-    if (!isLegacyAgent) return new Agent(config, this.stored, rng, this.#cluster.now)
+    const tables = this.kernel.readSets(config.featureTables ?? [])
+    if (!isLegacyAgent) return new Agent(config, { ...this.stored, tables }, rng, this.#cluster.now)
     const legacyConfig = { ...config, signEntry: signerThatMimicsOlderAgent(config.signEntry) }
     return new Agent(legacyConfig, toLegacyState(this.stored), rng, this.#cluster.now)
   }

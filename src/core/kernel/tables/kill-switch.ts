@@ -4,6 +4,7 @@ import type { Prefix } from '../../ip/prefix.ts'
 import {
   buildNftPrefixSets,
   families,
+  type NftSetElements,
   type NftTableContents,
   type NftTableDefinition,
   nftKeywordByFamily,
@@ -42,8 +43,13 @@ export const killSwitchTable: NftTableDefinition<DesiredKillSwitchState> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
+  enforces: 'encrypt',
   contents: buildKillSwitchTable,
 }
+
+/** True if the table was written under `encrypt=required`. Only then does it cover the whole pools. */
+export const requiresEncryption = (sets: NftSetElements | undefined): boolean =>
+  families.some((v) => (sets?.get(`pools${v}`)?.size ?? 0) > 0)
 
 function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =

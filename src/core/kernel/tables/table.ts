@@ -24,8 +24,16 @@ export interface NftTableDefinition<State = unknown> {
    * the next update does not wait for it to start.
    */
   readonly isUrgent?: true
+  /**
+   * The stageable setting that this table enforces. While the setting has its strict value, the agent reads the table
+   * at its start, because the kernel can be more recent than the state directory.
+   */
+  readonly enforces?: string
   contents(state: State): NftTableContents
 }
+
+/** The elements of each set of a table, by the set's name. */
+export type NftSetElements = ReadonlyMap<string, ReadonlySet<string>>
 
 export interface NftTableContents extends NftTableObjects {
   /**

@@ -1,5 +1,7 @@
 /** Decides when a host may go from offering encryption to requiring it. */
 
+import { requiresEncryption } from '../../kernel/tables/kill-switch.ts'
+import type { NftSetElements } from '../../kernel/tables/table.ts'
 import { isAgentOrHostDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
@@ -12,6 +14,7 @@ interface EncryptionStageDeps {
   readonly own: OwnRecord
   readonly liveness: LivenessTracker
   readonly finder: PathFinder
+  readonly killSwitchAtStart: NftSetElements | undefined
   hasDevice(): boolean
 }
 
@@ -20,12 +23,14 @@ interface EncryptionStageDeps {
  * plaintext still works, so the change can be rolled back safely.
  */
 export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): void {
-  const { staged, own, liveness, finder, hasDevice } = deps
+  const { staged, own, liveness, finder, killSwitchAtStart, hasDevice } = deps
   const isDoubtful = (path: PathToPeer): boolean =>
     path.isSilent || path.isUndecided || (path.state === 'untested' && !finder.isSettled)
   staged.add({
     setting: 'encrypt',
     value: 'required',
+    isInKernel: requiresEncryption(killSwitchAtStart),
+    isShownBy: ({ wireguard }) => wireguard?.isRequired === true,
     isReadyHere: hasDevice,
     isCompatibleWith: ({ origin, wireguard }) =>
       wireguard !== undefined &&

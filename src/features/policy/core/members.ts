@@ -9,12 +9,14 @@
  */
 
 import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { type PagedList, splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { InvertedIndex, type PageId } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
+import type { CachedMemberGuard } from './cached-members.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
   extractSearchKeys,
@@ -47,6 +49,7 @@ export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
   readonly index = new InvertedIndex(extractSearchKeys)
   readonly #base: Base
+  readonly #cachedMembers: CachedMemberGuard
   /**
    * The addresses that each page (a chunk of a node's container list) has added to each address group. Used to remove
    * a page's old addresses when the page changes.
@@ -66,8 +69,9 @@ export class ProjectAddressGroups {
   #mayHaveMovedAddresses = false
   #hadKeepers = false
 
-  constructor(base: Base) {
+  constructor(base: Base, cachedMembers: CachedMemberGuard) {
     this.#base = base
+    this.#cachedMembers = cachedMembers
   }
 
   /**
@@ -120,6 +124,8 @@ export class ProjectAddressGroups {
   }
 
   flush(): void {
+    for (const node of this.#cachedMembers.update())
+      for (const place of this.index.pageIdsOfNode(node)) this.#stalePages.add(place)
     if (this.#mayHaveMovedAddresses) this.#markMovedPagesStale()
     for (const group of this.#rereadStalePages()) {
       const spelling = this.#exactMatches.get(group)
@@ -146,7 +152,7 @@ export class ProjectAddressGroups {
         .pages.flatMap(splitPageIntoLines)
         .map(parseProjectMember)) {
         for (const spelling of member.exactNames.filter(fits).map(toAllowlistName)) {
-          const texts = this.#filterRoutedTo(node, member.addresses)
+          const texts = this.#filterRoutedTo(node, member.addresses).map(({ text }) => text)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
       }
@@ -223,14 +229,15 @@ export class ProjectAddressGroups {
           ? this.#groupsByKey.get(searchKeyForProject(word, member))
           : undefined
         const names = this.#groupsByKey.get(searchKeyForName(word))
-        const texts = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
-        if (texts.length === 0) continue
+        const addresses = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
+        if (addresses.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
           if (encodedNameEquals(word, group.text)) spelling?.pageIds.add(place)
           else if (spelling?.hasExactMatch) continue
           const all = added.get(group) ?? new Set()
-          for (const text of texts) all.add(text)
+          for (const address of addresses)
+            if (this.#cachedMembers.admits(page.node, group, address)) all.add(address.text)
           added.set(group, all)
         }
       }
@@ -242,7 +249,7 @@ export class ProjectAddressGroups {
    * Takes the container addresses that `node` has published (`texts`), and returns those that the cluster routes to
    * `node`. This stops a node from passing off another node's addresses as its own.
    */
-  #filterRoutedTo(node: NodeId, texts: readonly string[]): string[] {
+  #filterRoutedTo(node: NodeId, texts: readonly string[]): Address[] {
     const held = this.#subnetsByNode.get(node) ?? this.#subnetsOf(node)
     this.#subnetsByNode.set(node, held)
     return texts.flatMap((text) => {
@@ -251,7 +258,7 @@ export class ProjectAddressGroups {
       const isOwn = this.#base.cluster.keptAddressOwners.isEmpty
         ? held.some((subnet) => containsAddress(subnet, address))
         : nodeOwningAddress(this.#base, address) === node
-      return isOwn ? address.text : []
+      return isOwn ? address : []
     })
   }
 

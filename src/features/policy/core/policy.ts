@@ -17,6 +17,7 @@ import {
   type Prefix,
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
+import { publishesContainerList } from '../../../core/lists/list-kind.ts'
 import type { Problem } from '../../../core/note.ts'
 import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -188,6 +189,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     base.staged.add({
       setting: 'isolate',
       value: source.mode,
+      isInKernel: base.tablesAtStart?.has(policyTable.name) === true,
+      isShownBy: (record) => publishesContainerList(record, legacyMembersField),
       isReadyHere: () => this.#isReadyToEnforce,
       isCompatibleWith: (record) => base.lists.hasDeliveredList(record, legacyMembersField),
       takeEffect: () => this.#scheduleReevaluation(),

@@ -15,6 +15,7 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
+import { CachedMemberGuard } from './cached-members.ts'
 import { legacyMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
@@ -57,6 +58,7 @@ class ProjectPolicySource implements PolicySource {
   readonly mode = 'projects'
   readonly #context: AgentContext
   readonly #base: Base
+  readonly #cachedMembers: CachedMemberGuard
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
   readonly #legacyHosts = new HostsRunningLegacyAgent()
@@ -79,7 +81,8 @@ class ProjectPolicySource implements PolicySource {
     const kind = defineMemberList((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
-    this.#members = new ProjectAddressGroups(base)
+    this.#cachedMembers = new CachedMemberGuard(context, base)
+    this.#members = new ProjectAddressGroups(base, this.#cachedMembers)
     this.#collisions = new NameCollisionDetector(this.#members.index)
     this.#list = base.lists.openOwnList(kind)
     this.#list.isPublishedWhenEmpty = true
@@ -105,6 +108,7 @@ class ProjectPolicySource implements PolicySource {
 
   handleRecordChange({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
+    this.#cachedMembers.handleRecordChange(node)
     if (node === this.#context.config.self) return false
     const record = recordUnlessTombstone(after)
     if (record && !publishesContainerList(record, legacyMembersField))

@@ -20,5 +20,6 @@ export const policyTable: NftTableDefinition<DesiredPolicyTable> = {
   part: 'network policy',
   frames: 'bridge',
   filtersBridge: true,
+  enforces: 'isolate',
   contents: ({ contents }) => contents,
 }

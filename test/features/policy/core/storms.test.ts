@@ -8,22 +8,13 @@ import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { loadStoredLeases } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
-import type { FeatureStateMachineFactory } from '../../../../src/core/feature-state-machine.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
-import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
 import { randomSeed as first } from '../../../seed.ts'
-import { fakeBridgeAndPortsEvent } from '../links.ts'
 import { makeNomadWorkload } from './hosts.ts'
+import { stagedIsolation } from './staged-isolation.ts'
 
 const rolloutMs = 60_000
-
-/** The simulator has no adapter that reads the bridge's ports. */
-const withLinks: FeatureStateMachineFactory = (context, base) => {
-  const part = createStateMachine(context, base)
-  context.createTimer('links', () => part.handle(fakeBridgeAndPortsEvent())).dueIn(1)
-  return part
-}
 
 /** Every host has a container of one project from before the storm. */
 class IsolationRollout implements FaultStormHooks {
@@ -75,10 +66,8 @@ class IsolationRollout implements FaultStormHooks {
     for (const index of cluster.hosts.keys())
       world.after(world.random.between(0, rolloutMs), () => {
         const host = cluster.host(index)
-        host.configOverrides = {
-          parts: [...(host.config.parts ?? []), withLinks],
-          staged: ['isolate'],
-        }
+        host.configOverrides = { staged: ['isolate'] }
+        stagedIsolation.set(host)
         if (!host.isRunning) return
         cluster.crash(host)
         startStoppedHosts(cluster, [host])
@@ -100,13 +89,7 @@ class IsolationRollout implements FaultStormHooks {
     const cluster = this.#cluster
     const { policy } = host.agent?.view() ?? {}
     const isEnforcing = policy !== undefined && !policy.isStaged
-    // An older copy of the state takes the decision with it.
-    const mayForget = cluster.monitor.versionChecker.isExempt(host.config.self)
-    cluster.expect(
-      isEnforcing || mayForget || !this.#enforcing.has(host),
-      'it fell back',
-      host.name,
-    )
+    cluster.expect(isEnforcing || !this.#enforcing.has(host), 'it fell back', host.name)
     if (isEnforcing) this.#enforcing.add(host)
     for (const { ingress, addresses, identity } of policy?.containersInKernel ?? []) {
       const [server] = addresses

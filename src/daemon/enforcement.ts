@@ -1,0 +1,67 @@
+/** Keeps what the agent has enforced in places that a restore of the state directory does not reach. */
+
+import { ProgramError } from '../adapters/firewall/program.ts'
+import { readTableSets } from '../adapters/firewall/table.ts'
+import type { Log } from '../adapters/telemetry/log.ts'
+import {
+  enforcedSettingsFileOf,
+  readEnforcedSettings,
+  writeEnforcedSettings,
+} from '../config/enforced-settings.ts'
+import type { LoadedConfig } from '../config/source.ts'
+import type { StoredState } from '../core/effect.ts'
+import type { NftSetElements, NftTableDefinition } from '../core/kernel/tables/table.ts'
+import { firewallTableName } from '../core/text/device-names.ts'
+import { errorCodeOf } from '../ports/errors.ts'
+import type { Store } from '../ports/store.ts'
+
+/** Adds the evidence of the kernel and of the settings directory to the stored state. */
+export async function addEnforcement(
+  stored: StoredState,
+  { config, settings, schema, settingsFile }: LoadedConfig,
+  ownTables: readonly NftTableDefinition[],
+): Promise<StoredState> {
+  const isStrict = (setting: string | undefined) =>
+    settings.some(({ key, value }) => key === setting && value === schema.fieldOf(key).stagedValue)
+  const tables = new Map<string, NftSetElements>()
+  for (const table of ownTables.filter(({ enforces }) => isStrict(enforces))) {
+    const sets = await readTableSets(firewallTableName(config.protocol), table).catch(
+      ignoreProgramError,
+    )
+    if (sets) tables.set(table.name, sets)
+  }
+  const listed = settingsFile ? await readEnforcedSettings(settingsFile) : []
+  const inEffect = [...new Set([...(stored.own.inEffect ?? []), ...listed])]
+  return { ...stored, tables, own: { ...stored.own, ...(inEffect.length > 0 && { inEffect }) } }
+}
+
+/** The agent reports a missing or broken nft when it writes the table. */
+function ignoreProgramError(thrown: unknown): undefined {
+  if (thrown instanceof ProgramError) return undefined
+  throw thrown
+}
+
+/** Returns a store that also lists the settings in effect beside the settings file. */
+export async function alsoStoreBesideSettings(
+  store: Store,
+  settingsFile: string | undefined,
+  log: Pick<Log, 'warn'>,
+): Promise<Store> {
+  if (!settingsFile) return store
+  let listed: readonly string[] = await readEnforcedSettings(settingsFile)
+  return {
+    ...store,
+    async persistOwnState(own) {
+      const { inEffect = [] } = own
+      if (inEffect.join() !== listed.join()) {
+        listed = inEffect
+        await writeEnforcedSettings(settingsFile, inEffect).catch((thrown) =>
+          log.warn(
+            `cannot write ${enforcedSettingsFileOf(settingsFile)} (${errorCodeOf(thrown)}): once status no longer reports setting-staged, remove the setting staged`,
+          ),
+        )
+      }
+      await store.persistOwnState(own)
+    },
+  }
+}
