@@ -361,21 +361,26 @@ story(
   },
 )
 
-story('one member that claims to have finished cuts off no host', (cluster, [a, b, c, d]) => {
-  const change = rotateClusterKey(cluster, a)
-  switchClusterKey(c, change)
-  cluster.monitor.runUnmeasured(5_000)
-  const { body } = cluster.ownEntryOf(c) ?? assert.fail('no record')
-  cluster.crash(c)
-  const keys = { serial: change.serial, proofs: body.keys?.proofs.slice(0, 1) ?? [] }
-  const version = { ...body.version, seqno: body.version.seqno + 1 }
-  const entry = c.config.signEntry({ ...body, keys, version })
-  switchClusterKey(b, change)
-  a.deliver({ type: 'sync-received', peer: b.config.self, message: deltaOf(entry) })
-  cluster.monitor.runUnmeasured(120_000)
-  assert.equal(nodeAsSeenBy(a, c)?.record.keys?.proofs.length, 1)
-  assert.ok(canReach(cluster, a, d))
-})
+story(
+  'a minority that claims to have finished cuts off no host',
+  (cluster, [a, b, c, d]) => {
+    const change = rotateClusterKey(cluster, a)
+    for (const host of cluster.hosts) if (host !== d) switchClusterKey(host, change)
+    cluster.monitor.runUnmeasured(5_000)
+    for (const liar of [b, c]) {
+      const { body } = cluster.ownEntryOf(liar) ?? assert.fail('no record')
+      cluster.crash(liar)
+      const keys = { serial: change.serial, proofs: body.keys?.proofs.slice(0, 1) ?? [] }
+      const version = { ...body.version, seqno: body.version.seqno + 1 }
+      const entry = liar.config.signEntry({ ...body, keys, version })
+      a.deliver({ type: 'sync-received', peer: d.config.self, message: deltaOf(entry) })
+    }
+    cluster.monitor.runUnmeasured(120_000)
+    assert.equal(nodeAsSeenBy(a, c)?.record.keys?.proofs.length, 1)
+    assert.ok(canReach(cluster, a, d))
+  },
+  6,
+)
 
 story(
   'no packet is lost if all agents restart with a key that was replaced by hand',

@@ -205,14 +205,14 @@ export class KeyRotation {
   }
 
   /**
-   * True if the members that have finished the rotation outnumber those without the new key. Only nodes on the roster
-   * count, so a compromised member cannot add votes.
+   * True if most other nodes have finished the rotation. Only nodes on the roster count as finished, so a compromised
+   * member cannot add votes during the rotation.
    */
   get #hasMajorityFinished(): boolean {
     const latest = this.#unfinishedRotations.at(-1)
-    const lacking = this.#nodesWithoutNewKey.size
-    if (!latest || !this.#context.isInSync || this.#nodesDoneRotating.size <= lacking) return false
-    return [...this.#nodesDoneRotating].filter((node) => isOnRoster(latest, node)).length > lacking
+    const half = (this.#deps.records.size - 1) / 2
+    if (!latest || !this.#context.isInSync || this.#nodesDoneRotating.size <= half) return false
+    return [...this.#nodesDoneRotating].filter((node) => isOnRoster(latest, node)).length > half
   }
 
   /**
