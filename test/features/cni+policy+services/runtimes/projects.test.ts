@@ -103,7 +103,12 @@ test('projects', (t) =>
       'of Compose reach themselves on another host from their first moment',
       async () => {
         await compose(h1, 'shop', 'web', `${bothNetworks}\n${command(calling(db))}`)
-        assert.match(await h1.sh('docker exec shop-web-1 ip route'), /default via \S+ dev eth0/)
+        // Docker 28 numbers a container's interfaces in no fixed order, so the gateway tells the network.
+        const gateway = await h1.sh(
+          "docker inspect -f '{{.NetworkSettings.Networks.shop_default.Gateway}}' shop-web-1",
+        )
+        const routes = await h1.sh('docker exec shop-web-1 ip route')
+        assert.equal(/^default via (\S+)/m.exec(routes)?.[1], gateway.trim())
         const own = await addressOf(h1, 'web.shop')
         assert.ok((await firstCall(h1, 'docker exec shop-web-1')).includes(` ${own}\n`))
         assert.equal(
