@@ -91,6 +91,24 @@ test('a revoked host is routed again with a new certificate, although an older s
   assert.deepEqual(swarm.violations, [])
 })
 
+test('a host that is restored from before a revocation learns it again from its first peer', () => {
+  const swarm = cluster(4, { isSigned: true })
+  const revoked = swarm.host(3)
+  const members = swarm.hosts.filter((host) => host !== revoked)
+  const backups = new Map(members.map((host) => [host, host.store.load()]))
+  swarm.revoke(revoked)
+  swarm.world.runFor(5_000)
+  // One after the other, so that no host is left that has had the revocation all along.
+  for (const [host, backup] of backups) {
+    crashAndRestart(swarm, host, () => swarm.restoreBackup(host, backup))
+    swarm.world.runFor(5_000)
+    assert.deepEqual(
+      members.filter((each) => canReach(swarm, each, revoked)).map(({ name }) => name),
+      [],
+    )
+  }
+})
+
 test('the checker of agreement waits for the answer on a connection that has just opened', () => {
   const swarm = cluster(34)
   const host = swarm.host(1)
