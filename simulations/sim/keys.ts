@@ -13,7 +13,6 @@ import {
   type KeyChangeClassification,
   type KeyHistory,
   keyRotationsInProgress,
-  shouldApplyKeyChange,
   succeedsKey,
 } from '../../src/wire/key-history.ts'
 import type { SimulatedCluster } from './cluster.ts'
@@ -61,7 +60,7 @@ export function switchClusterKey(
   const { keyHistory, agent } = host
   invariant(keyHistory !== undefined, 'the host has a key')
   const classification = classifyKeyChange(change, keyHistory, host.config.self)
-  if (!shouldApplyKeyChange(classification)) return classification
+  if (!['next', 'later', 'winning-rival'].includes(classification)) return classification
   // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
   // the agent to load the key.)
   const keyIds = agent?.view().keyIds
@@ -87,4 +86,21 @@ export function joinWithInvitation(source: SimulatedHost, host: SimulatedHost): 
 function writeKeyFile(host: SimulatedHost, history: KeyHistory): void {
   host.keyHistory = history
   host.command({ type: 'switch-key', keyring: createKeyring(history.key, history.changes) })
+}
+
+/** Runs `starling evict` on every host, for the nodes that are gone or that a rotation waits for in vain. */
+export function evictGoneNodes(
+  cluster: SimulatedCluster,
+  isSpared: (node: string) => boolean = () => false,
+): void {
+  const present = new Set(cluster.hosts.map(({ config }) => config.self))
+  for (const host of cluster.running) {
+    const { problems = [], nodes = [] } = host.agent?.view() ?? {}
+    const absent = problems.flatMap((each) =>
+      each.code === 'key-rotating' ? each.absent.map(({ id }) => id) : [],
+    )
+    const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
+    for (const node of [...absent, ...gone])
+      if (!isSpared(node)) host.command({ type: 'evict', node })
+  }
 }

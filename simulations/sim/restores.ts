@@ -12,6 +12,7 @@ import type { HostSettings, SimulatedHost } from './host.ts'
 import {
   copyKeyFile,
   distributeClusterKey,
+  evictGoneNodes,
   joinWithInvitation,
   rotateClusterKey,
   switchClusterKey,
@@ -105,7 +106,7 @@ class Restores implements FaultStormHooks {
     }
     cluster.world.runFor(rolloutMs)
     cluster.forgetLostEntries()
-    this.#evictGoneNodes()
+    evictGoneNodes(cluster, (node) => this.#checker.isLockedOut(node))
     cluster.world.runFor(evictionMs)
   }
 
@@ -215,20 +216,6 @@ class Restores implements FaultStormHooks {
     cluster.scrap(gone)
     for (const host of this.#random.sample(cluster.hosts, 1))
       this.#later(host, rolloutMs, () => host.command({ type: 'evict', node: gone.config.self }))
-  }
-
-  #evictGoneNodes(): void {
-    const cluster = this.#cluster
-    const present = new Set(cluster.hosts.map(({ config }) => config.self))
-    for (const host of cluster.running) {
-      const { problems = [], nodes = [] } = host.agent?.view() ?? {}
-      const absent = problems.flatMap((each) =>
-        each.code === 'key-rotating' ? each.absent.map(({ id }) => id) : [],
-      )
-      const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
-      for (const node of [...absent, ...gone])
-        if (!this.#checker.isLockedOut(node)) host.command({ type: 'evict', node })
-    }
   }
 
   #stage(host: SimulatedHost, setting: StageableSetting): void {

@@ -8,7 +8,7 @@ import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster
 import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
-import { distributeClusterKey, rotateClusterKey, switchClusterKey } from './keys.ts'
+import { distributeClusterKey, evictGoneNodes, rotateClusterKey, switchClusterKey } from './keys.ts'
 import { enableEncryption } from './make-host.ts'
 import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
@@ -93,15 +93,7 @@ class Rollout implements FaultStormHooks {
 
   afterRecovery(): void {
     const cluster = this.#cluster
-    const present = new Set(cluster.hosts.map(({ config }) => config.self))
-    for (const host of cluster.running) {
-      const { problems = [], nodes = [] } = host.agent?.view() ?? {}
-      const absent = problems.flatMap((each) =>
-        each.code === 'key-rotating' ? each.absent.map(({ id }) => id) : [],
-      )
-      const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
-      for (const node of [...absent, ...gone]) host.command({ type: 'evict', node })
-    }
+    evictGoneNodes(cluster)
     cluster.world.runFor(failureReportExpiryMs)
     this.#expectOnlyNewestKey()
     for (const { name, agent } of cluster.hosts)

@@ -83,7 +83,7 @@ const serialOf = ({ key, changes }: KeyHistory): number =>
  * - `applied`: it is the host's latest change.
  * - `earlier`: the host applied it before its latest change.
  * - `winning-rival`, `losing-rival`: it is concurrent with the host's latest change.
- * - `conflicting-rival`: it is concurrent too, and each change keeps a node that the other one locks out.
+ * - `conflicting-rival`: it is concurrent with the host's latest change, and the two lock out different nodes.
  * - `foreign`: it belongs to another cluster, is older than the host's key, or has missed a lock-out.
  */
 export type KeyChangeClassification =
@@ -95,9 +95,6 @@ export type KeyChangeClassification =
   | 'losing-rival'
   | 'conflicting-rival'
   | 'foreign'
-
-export const shouldApplyKeyChange = (classification: KeyChangeClassification): boolean =>
-  classification === 'next' || classification === 'later' || classification === 'winning-rival'
 
 /** `self` is the host's node id, or undefined if the host must not rely on the change's roster. */
 export function classifyKeyChange(
@@ -111,7 +108,7 @@ export function classifyKeyChange(
   if (replaces(change, key)) return 'next'
   const latest = changes.at(-1)
   if (latest && changes.some(({ former }) => replaces(change, former))) {
-    const isWeaker = findReadmittedNodes(change, history).length > 0
+    const isWeaker = readmitsNode(change, history)
     const isStronger = change.lockedOut.some((node) => keeps(latest, node))
     if (isWeaker) return isStronger ? 'conflicting-rival' : 'losing-rival'
     const order = change.serial - latest.serial || (change.key > key ? 1 : -1)
@@ -128,14 +125,12 @@ export function classifyKeyChange(
   return isLater && isSameCluster ? 'later' : 'foreign'
 }
 
-/** Returns the nodes that this host has locked out, and that the change would admit again. */
-export const findReadmittedNodes = (
-  change: ClusterKeyChange,
-  { changes }: KeyHistory,
-): NodeId[] => {
-  const lockedOut = new Set(changes.flatMap((each) => each.lockedOut))
+/** True if the change would admit a node that this host has locked out. */
+function readmitsNode(change: ClusterKeyChange, { changes }: KeyHistory): boolean {
   const latest = changes.at(-1)
-  return [...lockedOut].filter((node) => keeps(change, node) && !(latest && keeps(latest, node)))
+  return changes
+    .flatMap(({ lockedOut }) => lockedOut)
+    .some((node) => keeps(change, node) && !(latest && keeps(latest, node)))
 }
 
 const replaces = (change: ClusterKeyChange, key: string): boolean =>

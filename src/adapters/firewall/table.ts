@@ -230,13 +230,16 @@ async function listObjects(table: string): Promise<string | undefined> {
 }
 
 /**
- * Lists a table, such as `inet starling`, without its set elements. Returns undefined if it does not exist. On any
- * other error, rejects with a ProgramError.
+ * Lists a table, such as `inet starling`, by default without its set elements. Returns undefined if it does not exist.
+ * On any other error, rejects with a ProgramError.
  */
-async function listTable(table: string): Promise<string | undefined> {
+async function listTable(
+  table: string,
+  { withElements = false } = {},
+): Promise<string | undefined> {
   const outcome = await runProgramAllowingNonzeroExit([
     'nft',
-    '-st',
+    withElements ? '-s' : '-st',
     'list',
     'table',
     ...table.split(' '),
@@ -246,21 +249,15 @@ async function listTable(table: string): Promise<string | undefined> {
   throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)
 }
 
-/** Reads the sets of a table. Returns undefined if it does not exist. Rejects with a ProgramError if nft cannot run. */
+/** Reads the sets of a table. Returns undefined if it does not exist. On any other error, rejects with a ProgramError. */
 export async function readTableSets(
   name: string,
   table: NftTableDefinition,
 ): Promise<NftSetElements | undefined> {
   const [inet = ''] = kernelTableNames(name, table)
-  const { exitCode, stdout } = await runProgramAllowingNonzeroExit([
-    'nft',
-    '-s',
-    'list',
-    'table',
-    ...inet.split(' '),
-  ])
-  if (exitCode !== 0) return undefined
-  const sets = stdout.matchAll(/^\tset (\S+) \{[^{}]*(?:elements = \{([^}]*)\}\s*)?\}/gm)
+  const listed = await listTable(inet, { withElements: true })
+  if (listed === undefined) return undefined
+  const sets = listed.matchAll(/^\tset (\S+) \{[^{}]*(?:elements = \{([^}]*)\}\s*)?\}/gm)
   return new Map(
     sets.map(([, set = '', elements]) => [
       set,
