@@ -29,7 +29,6 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['label-on-shared-network', 'projects of real runtimes'],
   ['lists-missing', 'lists in the core'],
   ['not-converged', 'convergence in the core'],
-  ['records-differ', 'convergence in the core'],
   ['monitor-died', "netlink's monitor"],
   ['network-preceded', "CNI's kept network"],
   ['network-unwritten', "CNI's kept network"],

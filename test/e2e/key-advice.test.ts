@@ -1,0 +1,121 @@
+/** Gets real hosts stuck in changes of the key, and runs the commands that starling then advises. */
+
+import assert from 'node:assert/strict'
+import { copyFile, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import {
+  buildEarlierVersion,
+  latestReleaseCommit,
+} from '../../simulations/chaos/earlier-version.ts'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { runAllowingFailure } from '../../simulations/lab/programs.ts'
+import { backUp, keyFileOf, rotateKey, settingsFileOf, writeSettings } from './backups.ts'
+import {
+  fetchPeerNames,
+  fetchProblems,
+  isHealthy,
+  routeDestinations,
+  subnetOf,
+  until,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
+
+const start = (host: LabHost, program?: string) =>
+  host.startAgent(['--config', settingsFileOf(host)], program)
+
+/** Returns the flags of the `starling key rotate` command that a message advises. */
+const advisedFlags = (message: string): string[] =>
+  /starling key rotate ((?:--without \w+ ?)+)/.exec(message)?.[1]?.trim().split(' ') ??
+  assert.fail(message)
+
+async function assertOnlyMembers(members: readonly LabHost[]): Promise<void> {
+  const names = members.map(({ name }) => name)
+  for (const host of members) await until(`${host.name} is well`, () => isHealthy(host))
+  for (const host of members) assert.deepEqual(await fetchPeerNames(host), names)
+}
+
+test('the advice leads out of a stuck rotation', (t) =>
+  withLab('key-advice', async (lab) => {
+    const hosts: LabHost[] = []
+    while (hosts.length < 5) hosts.push(await lab.addHost())
+    const [a, b, c, d, e] = hosts as [LabHost, LabHost, LabHost, LabHost, LabHost]
+    for (const host of hosts) {
+      await writeSettings(host, a)
+      await start(host)
+    }
+    await waitUntilReady(hosts)
+
+    await t.test('a host that has ignored eight rotations is locked out', async () => {
+      for (let count = 0; count < 8; count += 1) await rotateKey([a, b, c, d])
+      const { stderr } = await a.cli('evict', e.name)
+      await rotateKey([a, b, c, d], ...advisedFlags(stderr))
+      await assertOnlyMembers([a, b, c, d])
+    })
+
+    await t.test('two lock-outs at once end with both hosts out', async () => {
+      await rotateKey([a], '--without', c.name)
+      const { stderr } = await a.cli('key', 'switch', await rotateKey([b], '--without', d.name))
+      await rotateKey([a, b], ...advisedFlags(stderr))
+      await assertOnlyMembers([a, b])
+    })
+
+    await t.test('a rotation helps if all hosts are back on an old key', async () => {
+      const previous = await readFile(keyFileOf(a))
+      await rotateKey([a, b])
+      await assertOnlyMembers([a, b])
+      for (const host of [a, b]) await host.stopAgent()
+      for (const host of [a, b]) {
+        await writeFile(keyFileOf(host), previous)
+        await start(host)
+      }
+      await waitUntilReady([a, b])
+      assert.ok((await fetchProblems(a)).has('key-restored'))
+      await rotateKey([a, b])
+      await assertOnlyMembers([a, b])
+    })
+  }))
+
+test('the advice removes a locked-out host that the latest release has restored', (t) =>
+  withLab('records-differ', async (lab) => {
+    const released = await buildEarlierVersion(join(lab.directory, 'released'), latestReleaseCommit)
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const [a, old, stolen] = hosts as [LabHost, LabHost, LabHost]
+    const runOldCommand = (...args: string[]) =>
+      runAllowingFailure([process.execPath, released, ...args, '--socket', old.socket])
+    for (const host of hosts) {
+      await writeSettings(host, a)
+      await start(host, host === old ? released : undefined)
+    }
+    await waitUntilReady(hosts)
+    const stolenSubnet = await subnetOf(stolen)
+    await until('the released agent has stored all nodes', async () => {
+      const known = await readFile(join(old.directory, 'state/known'), 'latin1').catch(() => '')
+      return known.includes(stolenSubnet)
+    })
+    await old.stopAgent()
+    const restore = await backUp(old)
+    await start(old, released)
+    await runOldCommand('key', 'switch', await rotateKey([a], '--without', stolen.name))
+    await assertOnlyMembers([a, old])
+
+    await old.stopAgent()
+    await restore('state', 'settings')
+    await copyFile(keyFileOf(a), keyFileOf(old))
+    await start(old, released)
+    await until(
+      'the difference is reported',
+      async () => (await fetchProblems(a)).has('records-differ'),
+      200_000,
+    )
+    assert.deepEqual(await fetchPeerNames(a), [a.name, old.name])
+    assert.ok((await routeDestinations(old)).includes(stolenSubnet))
+
+    const { stdout, stderr } = await runOldCommand('key', 'rotate', '--without', stolen.name)
+    const word = /starling-key:\S+/.exec(stdout)?.[0] ?? assert.fail(stderr)
+    assert.equal((await a.cli('key', 'switch', word)).stderr, '')
+    await assertOnlyMembers([a, old])
+    assert.ok(!(await routeDestinations(old)).includes(stolenSubnet))
+  }))
