@@ -37,7 +37,10 @@ export async function applyFilterTableChanges(
  * error, rejects with a ProgramError.
  */
 export async function readFilterTables(families: readonly Family[]): Promise<FilterTable[]> {
-  const usual = await readFilter(4, 'iptables').catch(ignoreMissingProgram)
+  // starling's image has both variants, but no plain `iptables`.
+  const usual =
+    (await readFilter(4, 'iptables').catch(ignoreMissingProgram)) ??
+    (await readFilter(4, 'iptables-nft').catch(ignoreMissingProgram))
   if (!usual) return []
   const ipv4 = hasDockerChains(usual) ? usual : ((await findDockersFilter()) ?? usual)
   if (!families.includes(6)) return [ipv4]
