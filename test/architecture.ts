@@ -29,6 +29,7 @@ const sharedCoreFiles =
 
 /** The only imports that are allowed between features. */
 const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
+  image: ['docker'],
   podman: ['cni'],
   policy: ['kubernetes'],
 }
@@ -127,7 +128,7 @@ const projectImportRules: readonly ImportRule[] = [
     from: '^src/adapters/doctor/',
     to: [
       '^src/core/',
-      '^src/(wire/files/|ports/errors[.]ts$)',
+      '^src/(wire/files/|ports/(errors|host-path)[.]ts$)',
       '^src/adapters/(doctor/|host/limitations[.]ts$)',
       '^src/adapters/firewall/(iptables-variants|forwarded|nft-chains|program|transit/transit|verdict)[.]ts$',
     ],
@@ -139,7 +140,7 @@ const projectImportRules: readonly ImportRule[] = [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
       '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(firewall-needs|resources|tables/table)|host/transit|note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
-      '^src/ports/(clock|system-clock|errors)[.]ts$',
+      '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
       '^src/adapters/host/(mtu|probe|atomic-file)[.]ts$',
       '^src/adapters/firewall/(frontends/\\w+|iptables-variants|iptables-chains|nft|own-tables|program|leftovers|refusals|survey|transit/transit|verdict)[.]ts$',

@@ -3,6 +3,7 @@
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/errors.ts'
+import { hostRoot } from '../ports/host-path.ts'
 import type { EventInfo, RpcMethods, WatchRequest } from '../wire/proto/starling.ts'
 import {
   buildOperatorGrpcService,
@@ -118,6 +119,9 @@ function describeConnectError(
   { code = '', message }: NodeJS.ErrnoException,
   socket: string,
 ): string {
+  // The container that `starling up` makes starts its agent by itself.
+  if (hostRoot !== '' && (code === 'ENOENT' || code === 'ECONNREFUSED'))
+    return `no agent listens on ${socket}: see docker logs starling`
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no agent listens on ${socket}: start one (starling agent), or name its socket (--socket)`,
     ECONNREFUSED: `the agent of ${socket} is gone: start it again (starling agent)`,

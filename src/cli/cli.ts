@@ -30,6 +30,11 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   if (args.length === 0) return (await import('./first-steps.ts')).printGettingStarted()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
+  if ((command === 'up' || command === 'down') && !asksForHelp)
+    for (const feature of features) {
+      const code = await (await feature.installer?.())?.launch(command, rest)
+      if (code !== undefined) return code
+    }
   if (command === 'up' && !asksForHelp)
     return (await import('./up/up.ts')).upCommand(rest, features)
   if (command === 'down' && !asksForHelp)

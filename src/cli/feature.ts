@@ -12,6 +12,7 @@ import type { FeatureMessageCodes } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
 import type { FeatureDoctorHooks } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
+import type { Service } from './service.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
@@ -23,6 +24,15 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
   checks?(): Promise<FeatureDoctorHooks>
+  installer?(): Promise<Installer>
+}
+
+/** Another way to install the agent than as a service of systemd. */
+export interface Installer {
+  /** Runs `starling up` or `down` elsewhere, and returns its exit code. Returns undefined to let it run here. */
+  launch(command: 'up' | 'down', args: readonly string[]): Promise<number | undefined>
+  /** Returns undefined unless this process belongs to such an installation. */
+  findService(features: CliFeatures): Promise<Service | undefined>
 }
 
 export interface FeatureCommands {

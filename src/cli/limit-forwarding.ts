@@ -15,13 +15,14 @@ import type { Config } from '../config/derived.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
 import { describeDropPolicy } from '../core/codes/host.ts'
 import { sourcePrefixesOfClusterTraffic } from '../core/host/transit.ts'
+import type { Family } from '../core/ip/address.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../core/kernel/resources.ts'
 import { recordUnlessTombstone } from '../core/records/record.ts'
 import { firewallTableName, wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
-import { readServiceEnvironment } from './up/service.ts'
+import { findSystemdService } from './systemd.ts'
 
 type Trigger = 'before-docker' | 'after-docker' | 'after-upgrade'
 
@@ -34,20 +35,15 @@ export async function limitForwarding(
   const serviceConfig = loadConfig({
     schema,
     args: [],
-    env: { ...(await readServiceEnvironment()), ...process.env },
+    env: { ...(await findSystemdService())?.environment, ...process.env },
   })
   // Fall back to the defaults: invalid settings must not leave forwarding unrestricted.
   const loaded = serviceConfig.ok ? serviceConfig : loadConfig({ schema, args: [], env: {} })
   if (!loaded.ok)
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
-  const forwardPolicy = await reconstructForwardPolicy(loaded.config)
-  const rules = new ForwardPolicyInstaller({
-    name: firewallTableName(loaded.config.protocol),
-    isGuess: !serviceConfig.ok || !forwardPolicy.traffic,
-    expectsDocker: trigger === 'before-docker',
-  })
+  const circumstances = { isGuess: !serviceConfig.ok, expectsDocker: trigger === 'before-docker' }
   try {
-    for (const family of await rules.reconcile(forwardPolicy))
+    for (const family of await installForwardPolicy(loaded.config, circumstances))
       console.log(describeDropPolicy(family))
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
@@ -55,6 +51,19 @@ export async function limitForwarding(
     throw new CommandError('unwritable', `cannot limit forwarding (${thrown.message}): ${fix}`)
   }
   return exitCode.success
+}
+
+/** Does what the agent would do about the policy of FORWARD. Returns the families in which it has set DROP. */
+export async function installForwardPolicy(
+  config: Config,
+  { isGuess = false, expectsDocker = false } = {},
+): Promise<Family[]> {
+  const forwardPolicy = await reconstructForwardPolicy(config)
+  return new ForwardPolicyInstaller({
+    name: firewallTableName(config.protocol),
+    isGuess: isGuess || !forwardPolicy.traffic,
+    expectsDocker,
+  }).reconcile(forwardPolicy)
 }
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
 import { toPrintable } from '../core/text/printable.ts'
-import { CodedError } from '../ports/errors.ts'
+import { CodedError, errorCodeOf } from '../ports/errors.ts'
 import type { RpcMethods } from '../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from './feature.ts'
 
@@ -21,6 +21,12 @@ export const exitCode = {
 
 /** An expected failure of a command. Like any CodedError, it is printed as one line without a stack trace. */
 export class CommandError extends CodedError<FailureCode> {}
+
+export const wrapWriteErrors = (path: string, write: () => Promise<void>): Promise<void> =>
+  write().catch((thrown) => {
+    const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
+    throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
+  })
 
 export interface CommonOptions {
   readonly socket: string

@@ -16,20 +16,17 @@ import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
 import type { SettingInfo } from '../wire/proto/starling.ts'
+import { findService } from './find-service.ts'
+import { defaultSettingsPath, type Service } from './service.ts'
 import { CommandError, type CommonOptions, queryTimeoutMs } from './session.ts'
-import {
-  defaultSettingsPath,
-  readServiceEnvironment,
-  serviceEnvironmentFile,
-} from './up/service.ts'
 
 export interface SettingsFile {
   readonly schema: SettingsSchema
   readonly path: string
   /** The running agent's settings. Undefined if no agent runs. */
   readonly runningAgentSettings: readonly SettingInfo[] | undefined
-  /** True if starling's systemd service reads its settings from this file. */
-  readonly isReadByService: boolean
+  /** The service that reads its settings from this file, if there is one. */
+  readonly service: Service | undefined
   /**
    * Loads the settings as the agent would at start-up, optionally with `text` as the file's contents. Throws a
    * CommandError on failure.
@@ -53,21 +50,18 @@ export async function findSettingsFile(
     settingNotEditableError(cause, extraAdvice ? `${fix}; ${extraAdvice}` : fix)
   const [runningAgentSettings, service] = await Promise.all([
     fetchRunningSettings(socket),
-    readServiceEnvironment(),
+    findService(features),
   ])
-  const servicePath = service?.[configFileEnvVarName] && resolve(service[configFileEnvVarName])
+  const namedByService = service?.environment[configFileEnvVarName]
+  const servicePath = namedByService && resolve(namedByService)
   const pathFromEnvironment = normalizeEnvironment(process.env)[configFileEnvVarName]
   const path = runningAgentSettings
     ? settingsFilePathOf(runningAgentSettings)
     : pathFromEnvironment
       ? resolve(pathFromEnvironment)
       : servicePath || defaultSettingsPath
-  const isReadByService = path !== undefined && path === servicePath
-  const env: Environment = isReadByService
-    ? (service ?? {})
-    : runningAgentSettings
-      ? {}
-      : process.env
+  const reader = path !== undefined && path === servicePath ? service : undefined
+  const env: Environment = reader?.environment ?? (runningAgentSettings ? {} : process.env)
   const overrides = (runningAgentSettings ?? []).filter(
     ({ from }) => from === 'flag' || from === 'environment',
   )
@@ -78,7 +72,9 @@ export async function findSettingsFile(
       if (variables.has(key))
         throw refusal(
           `${environmentVariableOf(key)} overrides the settings file`,
-          `change that variable${isReadByService ? ` in ${serviceEnvironmentFile}` : ''}, and restart the agent`,
+          reader && !reader.environmentFile
+            ? 'this installation depends on that value'
+            : `change that variable${reader ? ` in ${reader.environmentFile}` : ''}, and restart the agent`,
         )
       const { where } = overrides.find((each) => each.key === key) ?? {}
       if (where)
@@ -100,10 +96,10 @@ export async function findSettingsFile(
     )
   if (path === undefined || !existsSync(path)) {
     assertNotOverridden([settingKey])
-    if (!runningAgentSettings && !service)
+    if (!runningAgentSettings && !service?.environmentFile)
       throw refusal(`there is no ${path}`, 'run starling up first')
-    const place = service
-      ? `in ${serviceEnvironmentFile}`
+    const place = service?.environmentFile
+      ? `in ${service.environmentFile}`
       : `or ${flagNameOf(settingKey)} where it is started`
     throw refusal(
       'the agent reads no settings file',
@@ -126,7 +122,7 @@ export async function findSettingsFile(
     if (result.ok) return result
     throw new CommandError('usage', result.problems.map(formatConfigProblem).join('. '))
   }
-  return { schema, path, runningAgentSettings, isReadByService, load, assertNotOverridden }
+  return { schema, path, runningAgentSettings, service: reader, load, assertNotOverridden }
 }
 
 export const settingNotEditableError = (cause: string, fix: string): CommandError =>

@@ -19,9 +19,15 @@ const pastTense = {
   disable: 'disabled',
   add: 'added',
   install: 'installed',
+  replace: 'replaced',
+  restart: 'restarted',
+  restore: 'restored',
   run: 'ran',
+  start: 'started',
   write: 'wrote',
 } as const
+
+export type StepAction = readonly [verb: keyof typeof pastTense, object: string]
 
 export class StepReporter {
   readonly reported: Step[] = []
@@ -60,7 +66,7 @@ export class StepReporter {
   /** Performs a step and prints it. In a dry run, only prints what would be done. */
   async perform(
     subject: string,
-    [verb, object]: readonly [keyof typeof pastTense, string],
+    [verb, object]: StepAction,
     action: () => Promise<unknown>,
   ): Promise<void> {
     if (!this.isDryRun) await action()

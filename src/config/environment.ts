@@ -1,5 +1,6 @@
 /** Reads settings from environment variables. */
 
+import { hostRootEnvVarName } from '../ports/host-path.ts'
 import {
   configFileEnvVarName,
   didYouMean,
@@ -31,7 +32,8 @@ export function parseSettingsFromEnvironment(
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
     if (!variable.startsWith(environmentVariablePrefix) || !value) continue
-    if (variable === configFileEnvVarName || variable === invitationEnvVarName) continue
+    if ([configFileEnvVarName, invitationEnvVarName, hostRootEnvVarName].includes(variable))
+      continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
       problems.push(unknownVariableProblem(variable, value, [...keyByVariable.keys()]))

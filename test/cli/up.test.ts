@@ -248,8 +248,8 @@ describe('the settings', () => {
       const serviceEnv = { STARLING_CONFIG: join(directory, "the host's.yaml") }
       const command = commandToChangeSetting(
         applied({ invitation, args, serviceEnv }),
-        'encrypt',
-        'required',
+        'starling',
+        ['encrypt', 'required'],
       )
       const { code, err } = await runCliProcess(command.split(' ').slice(1), {
         ...places(),

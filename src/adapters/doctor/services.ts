@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
+import { hostPath, hostRoot } from '../../ports/host-path.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import {
   canSeeHostProcesses,
@@ -39,7 +40,7 @@ export async function readNetworkdFacts(bridge: string): Promise<HostFact<Networ
   const running = await checkIsRunning('/run/systemd/netif/state', 'systemd-networkd')
   if (!running.isKnown) return running
   const places = ['/etc/systemd', '/run/systemd', '/usr/local/lib/systemd', '/usr/lib/systemd']
-  const texts = await readConfigFiles('networkd.conf', places)
+  const texts = await readConfigFiles('networkd.conf', places.map(hostPath))
   const values = texts.flatMap((text) =>
     [...text.matchAll(/^\s*ManageForeignRoutes\s*=\s*(\S+)\s*$/gim)].map(([, value = '']) => value),
   )
@@ -59,7 +60,7 @@ export async function readNetworkManagerFacts(): Promise<HostFact<NetworkManager
   const running = await checkIsRunning('/run/NetworkManager', 'NetworkManager')
   if (!running.isKnown) return running
   const places = ['/etc/NetworkManager', '/run/NetworkManager', '/usr/lib/NetworkManager']
-  const texts = await readConfigFiles('NetworkManager.conf', places, 'conf.d')
+  const texts = await readConfigFiles('NetworkManager.conf', places.map(hostPath), 'conf.d')
   const unmanaged = texts.flatMap((text) =>
     [...text.matchAll(/^\s*unmanaged-devices\s*[+]?=\s*(.+)$/gim)].flatMap(([, list = '']) =>
       [...list.matchAll(/interface-name:=?([^;,\s]+)/g)].map(([, name = '']) => name),
@@ -71,12 +72,12 @@ export async function readNetworkManagerFacts(): Promise<HostFact<NetworkManager
 export async function readDockerFacts(
   links: ReadonlyMap<string, number>,
 ): Promise<HostFact<DockerFacts>> {
-  const text = await readFileAsHostFact('/etc/docker/daemon.json')
+  const text = await readFileAsHostFact(hostPath('/etc/docker/daemon.json'))
   if (!text.isKnown) return text
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
     // Inside a container, the host's daemon.json may exist without being visible, so report the settings as unknown.
-    if (isThere && !(await canSeeHostProcesses())) return unknownInContainer("Docker's settings")
+    if (isThere && !(await canSeeHostFiles())) return unknownInContainer("Docker's settings")
     return knownFact({ isThere, pools: undefined })
   }
   const parsed = parseJson(text.value || '{}')
@@ -98,10 +99,10 @@ export async function readDockerFacts(
  */
 async function checkIsRunning(runtimePath: string, name: string): Promise<HostFact<boolean>> {
   if (existsSync(runtimePath)) return knownFact(true)
-  return (await canSeeHostProcesses())
-    ? knownFact(false)
-    : unknownInContainer(`whether ${name} runs`)
+  return (await canSeeHostFiles()) ? knownFact(false) : unknownInContainer(`whether ${name} runs`)
 }
+
+const canSeeHostFiles = async (): Promise<boolean> => hostRoot !== '' || canSeeHostProcesses()
 
 const unknownInContainer = (what: string): HostFact<never> =>
   unknownFact(`this container cannot see ${what}`, 'run starling doctor on the host itself')

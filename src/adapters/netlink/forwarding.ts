@@ -7,6 +7,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import type { ForwardingCheckResult } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
+import { hostPath } from '../../ports/host-path.ts'
 
 const sysctlFamilyNames = { 4: 'ipv4', 6: 'ipv6' } as const
 
@@ -129,7 +130,7 @@ export interface SysctlAccess {
   write(path: string, value: string): Promise<void>
 }
 
-const sysctlRoot = '/proc/sys/'
+const sysctlRoot = hostPath('/proc/sys/')
 
 /** The real sysctls. A dry run uses a recording implementation. */
 export const kernelSysctls: SysctlAccess = {

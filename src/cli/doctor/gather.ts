@@ -34,6 +34,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
+import { hostPath } from '../../ports/host-path.ts'
 import type { SettingInfo } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { type CliFeatures, loadFeatureChecks, loadFeatureProtos } from '../feature.ts'
@@ -83,7 +84,7 @@ export async function gatherFacts(
     readKernelModules(),
     measureFsync(state.isKnown ? state.value.path : setup.stateDir),
     readSysctls(present),
-    canWrite('/proc/sys/net/ipv4/ip_forward'),
+    canWrite(hostPath('/proc/sys/net/ipv4/ip_forward')),
   ])
   const [networkd, networkManager, docker, iptables] = await Promise.all([
     readNetworkdFacts(setup.bridge),

@@ -8,12 +8,12 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
+import { findService } from '../find-service.ts'
 import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import { unrestrictedForwardingWarning } from '../unlimited-forwarding.ts'
-import { disableService, isServiceActiveOrEnabled } from '../up/service.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { listInterfacesOnOwnBridge, removeKernelState, usesStarlingBridge } from './kernel.ts'
@@ -29,6 +29,7 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     settingsSchemaOf(features),
     args.filter((arg) => !commandFlags.includes(arg)),
     commandFlags,
+    await findService(features),
   )
   await takeDown(installation, features, steps)
   if (args.includes('--delete-settings')) await removeSettings(installation, steps)
@@ -55,8 +56,7 @@ async function takeDown(
     for (const each of leftovers) await each.removeBeforeLeave?.(steps)
     await leaveCluster(installation, steps)
   })
-  if (installation.hasService && (await isServiceActiveOrEnabled()))
-    await steps.perform('service', ['disable', 'starling.service'], disableService)
+  await installation.service?.disable(steps)
   for (const each of leftovers) await each.removeAfterAgentExit?.(steps)
   await removeKernelState(installation.config, listOwnNftTables(features), steps)
   await closeOpenedFirewallRules(installation.config, steps)

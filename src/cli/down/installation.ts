@@ -18,14 +18,10 @@ import { formatConfigProblem } from '../../config/source.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
+import { defaultSettingsPath, type Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import { temporaryFilePathOf } from '../settings-file.ts'
 import type { StepReporter } from '../steps.ts'
-import {
-  defaultSettingsPath,
-  readServiceEnvironment,
-  serviceEnvironmentFile,
-} from '../up/service.ts'
 
 export interface Installation extends InstalledAgent {
   /** The flags and environment variables with which to start the agent. */
@@ -33,7 +29,8 @@ export interface Installation extends InstalledAgent {
   readonly env: Environment
   /** The settings file. Undefined if there is none. */
   readonly path: string | undefined
-  readonly hasService: boolean
+  /** Undefined if the agent is started by hand. */
+  readonly service: Service | undefined
 }
 
 /**
@@ -44,6 +41,7 @@ export async function findInstallation(
   schema: SettingsSchema,
   args: readonly string[],
   commandFlags: readonly string[],
+  service: Service | undefined,
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): Config => {
     const loaded = loadConfig({ schema, args: words, env: given, commandFlags })
@@ -67,15 +65,14 @@ export async function findInstallation(
     parseSettingsFromFlags(schema, args, commandFlags).settingsFilePath === undefined
   )
     load([], { [configFileEnvVarName]: own })
-  const service = await readServiceEnvironment()
-  const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
+  const usual = settingsOf(args, { ...service?.environment, ...process.env }, defaultSettingsPath)
   // A host can run several agents. This command targets the main agent if its socket is the same as the socket in the
   // default settings.
-  const mainAgent = settingsOf([], service ?? {}, defaultSettingsPath)
+  const mainAgent = settingsOf([], service?.environment ?? {}, defaultSettingsPath)
   const isMainAgent = usual.config.socket === mainAgent.config.socket
   const written = isMainAgent
-    ? { ...usual, isMainAgent, hasService: service !== undefined }
-    : { ...settingsOf(args, process.env), isMainAgent, hasService: false }
+    ? { ...usual, isMainAgent, service }
+    : { ...settingsOf(args, process.env), isMainAgent, service: undefined }
   const { socket } = written.config
   const answers = await withApiClient(socket, (agent) =>
     Promise.all([fetchStatus(agent), agent.call('Settings', {}, queryTimeoutMs)]),
@@ -114,7 +111,7 @@ function assertNoSharedResources(additionalAgent: Config, mainAgent: Config): vo
 }
 
 export async function removeSettings(
-  { config, path, isMainAgent, hasService }: Installation,
+  { config, path, isMainAgent, service }: Installation,
   steps: StepReporter,
 ): Promise<void> {
   const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
@@ -143,10 +140,8 @@ export async function removeSettings(
     ]),
   ].filter((each) => existsSync(each) && !written.includes(each))
   const state = await findStateFiles(stateDir)
-  const variables =
-    hasService && existsSync(serviceEnvironmentFile)
-      ? await readFile(serviceEnvironmentFile, 'utf8')
-      : ''
+  const environmentFile = service?.environmentFile ?? ''
+  const variables = existsSync(environmentFile) ? await readFile(environmentFile, 'utf8') : ''
   const remainingVariables = variables.replace(/^\s*STARLING_.*\n?/gm, '')
   const remove = (what: string, act: () => Promise<void>) =>
     steps.perform('settings', ['remove', what], () =>
@@ -159,8 +154,8 @@ export async function removeSettings(
     )
   if (state.length > 0) await remove(`the node's state in ${stateDir}`, () => removeFiles(state))
   if (remainingVariables !== variables)
-    await remove(`the variables in ${serviceEnvironmentFile}`, () =>
-      writeFile(serviceEnvironmentFile, remainingVariables),
+    await remove(`the variables in ${environmentFile}`, () =>
+      writeFile(environmentFile, remainingVariables),
     )
   if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
   if (others.length > 0)

@@ -10,7 +10,6 @@ import { pollUntil } from '../../ports/clock.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { CommandError, fetchStatus, mutatingCallTimeoutMs, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { stopService } from '../up/service.ts'
 import type { Installation } from './installation.ts'
 import { usesStarlingBridge } from './kernel.ts'
 
@@ -22,13 +21,13 @@ const agentPollingOptions = { everyMs: 100, withinMs: 20_000 }
  * callback finishes.
  */
 export async function withAgentRunning(
-  { config, args, env, hasService, status }: Installation,
+  { config, args, env, service, status }: Installation,
   steps: StepReporter,
   task: () => Promise<void>,
 ): Promise<void> {
   if (status || steps.isDryRun || !(await isClusterMember(config))) return task()
-  // Stop the systemd service first. It may be about to restart, and would then clash with the temporary agent.
-  if (hasService) await stopService()
+  // Stop the service first. It may be about to restart, and would then clash with the temporary agent.
+  await service?.stop()
   const words = [process.argv[1] ?? '', 'agent', ...args]
   const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
   const ended = once(agent, 'exit')

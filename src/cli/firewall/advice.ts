@@ -16,6 +16,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import { describeFirewallNeed, type FirewallSite } from '../../core/kernel/firewall-needs.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import type { CliFeatures } from '../feature.ts'
+import type { Service } from '../service.ts'
 import type { StepReporter } from '../steps.ts'
 import { guessHostAddresses } from '../up/host-networks.ts'
 import { runFirewallSteps } from './opened-rules.ts'
@@ -25,13 +26,14 @@ export const openFirewallFlag = '--open-firewall'
 export interface FirewallAdviceRequest {
   readonly loaded: LoadedConfig
   readonly features: CliFeatures
+  readonly service: Service | undefined
   /** True if the operator has given `--open-firewall`. */
   readonly mayOpen: boolean
 }
 
 /** Opens the firewall if allowed, and prints the commands for the rest. */
 export async function adviseOnFirewall(
-  { loaded, features, mayOpen }: FirewallAdviceRequest,
+  { loaded, features, service, mayOpen }: FirewallAdviceRequest,
   steps: StepReporter,
 ): Promise<void> {
   const { config } = loaded
@@ -52,18 +54,24 @@ export async function adviseOnFirewall(
     return []
   }
   let openings = await findOpenings()
-  if (mayOpen && openings.some(canBeRun)) {
+  const canOpen = service?.canRunHostPrograms !== false
+  if (mayOpen && !canOpen && openings.some(canBeRun))
+    steps.print(
+      'warning',
+      `${openFirewallFlag} has no effect, because a container cannot run the host's programs`,
+    )
+  if (mayOpen && canOpen && openings.some(canBeRun)) {
     for (const opening of openings) await runFirewallSteps(opening.steps, config, steps)
     openings = steps.isDryRun ? openings.filter((each) => !canBeRun(each)) : await findOpenings()
   }
-  for (const opening of openings) printOpening(opening, mayOpen, steps)
+  for (const opening of openings) printOpening(opening, canOpen && !mayOpen, steps)
 }
 
 const isCommand = ({ type }: FirewallStep): boolean => type === 'command'
 
 const canBeRun = (opening: FirewallOpening): boolean => opening.steps.some(isCommand)
 
-function printOpening(opening: FirewallOpening, hasFlag: boolean, steps: StepReporter): void {
+function printOpening(opening: FirewallOpening, offersFlag: boolean, steps: StepReporter): void {
   const { firewall, refusals } = opening
   const refused = [...new Set(refusals.map(({ need }) => describeFirewallNeed(need)))].join(', ')
   if (opening.steps.length === 0) {
@@ -72,7 +80,7 @@ function printOpening(opening: FirewallOpening, hasFlag: boolean, steps: StepRep
     return
   }
   const remarks = opening.steps.flatMap((step) => (step.type === 'manual' && step.remark) || [])
-  const orFlag = !hasFlag && opening.steps.every(isCommand) ? `, or add ${openFirewallFlag}` : ''
+  const orFlag = offersFlag && opening.steps.every(isCommand) ? `, or add ${openFirewallFlag}` : ''
   const sentences = [`${firewall} refuses ${refused}.`, ...new Set(remarks)]
   steps.print('firewall', `${sentences.join(' ')} Run these commands${orFlag}:`)
   steps.printCommands(opening.steps.map(formatStep))

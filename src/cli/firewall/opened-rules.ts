@@ -20,9 +20,9 @@ import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import type { Config } from '../../config/derived.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
+import { defaultSettingsPath } from '../service.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { defaultSettingsPath } from '../up/service.ts'
 
 /** Runs the steps that need no operator. Throws a CommandError if one fails. */
 export async function runFirewallSteps(

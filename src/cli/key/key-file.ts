@@ -5,6 +5,7 @@ import { readIdentity } from '../../adapters/store/identity.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf, keyChangesFilesOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
+import { shellOf } from '../find-service.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
 import {
   findSettingsFile,
@@ -16,6 +17,8 @@ export interface ClusterKeyFile extends KeyHistory {
   readonly path: string
   readonly stateDir: string
   readonly isAgentRunning: boolean
+  /** What the operator types for `starling` on this host. */
+  readonly starling: string
 }
 
 const manualKeyChangeAdvice = 'see "Change the key" in docs/guides/security.md'
@@ -44,7 +47,14 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
   const running = settings.runningAgentSettings?.find((each) => each.key === 'clusterKeyFile')
   if (running && running.values.join() !== path)
     throw settingNotEditableError(`the running agent does not read ${path}`, 'restart it first')
-  return { path, key, changes, stateDir, isAgentRunning: running !== undefined }
+  return {
+    path,
+    key,
+    changes,
+    stateDir,
+    isAgentRunning: running !== undefined,
+    starling: shellOf(settings.service).starling,
+  }
 }
 
 /**

@@ -43,7 +43,7 @@ export interface RotateKeyOptions extends KeyCommandOptions {
 
 export async function rotateKey(options: RotateKeyOptions): Promise<number> {
   const steps = StepReporter.fromOptions(options)
-  const change = await withKeyFile(options, async (file) => {
+  const { change, command } = await withKeyFile(options, async (file) => {
     const { status } = file
     if (!status)
       throw new CommandError(
@@ -62,9 +62,9 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
     })
     await writeAndActivateKey(change, file, { steps, nodes })
     reportPendingHosts(staying, steps)
-    return change
+    return { change, command: formatSwitchCommand(change, file) }
   })
-  const line = steps.isDryRun ? '' : formatSwitchCommand(change)
+  const line = steps.isDryRun ? '' : command
   if (options.json) printJson({ steps: steps.reported, ...switchCommandJson(line) })
   else if (line) console.log(`\n${switchInstructions(change)}\n\n    ${line}`)
   return exitCode.success
@@ -101,14 +101,15 @@ export async function switchToNewClusterKey(
 }
 
 export async function printCommandToSwitchKey(options: CommonOptions): Promise<number> {
-  const change = (await loadClusterKeyFile(options)).changes.at(-1)
+  const file = await loadClusterKeyFile(options)
+  const change = file.changes.at(-1)
   if (!change)
     throw new CommandError(
       'key-refused',
       "this host's key does not come from a rotation on this host: run starling key show on a host that has switched, or starling up for an invitation",
     )
-  if (options.json) printJson(switchCommandJson(formatSwitchCommand(change)))
-  else console.log(formatSwitchCommand(change))
+  if (options.json) printJson(switchCommandJson(formatSwitchCommand(change, file)))
+  else console.log(formatSwitchCommand(change, file))
   return exitCode.success
 }
 
@@ -147,8 +148,8 @@ function explainRefusal(
 
 const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
 
-const formatSwitchCommand = (change: ClusterKeyChange): string =>
-  `starling key switch ${encodeKeyChange(change)}`
+const formatSwitchCommand = (change: ClusterKeyChange, { starling }: ClusterKeyFile): string =>
+  `${starling} key switch ${encodeKeyChange(change)}`
 
 const switchCommandJson = (line: string) => ({
   /** The command to run on the other hosts. It contains the new key. Empty in a dry run. */

@@ -8,9 +8,12 @@ import { isSubnetOfPool } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
+import { CodedError } from '../../ports/errors.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import { loadContainerRuntimes } from '../feature.ts'
+import { shellOf } from '../find-service.ts'
 import { adviseOnFirewall } from '../firewall/advice.ts'
+import type { Service } from '../service.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
   findSettingsFile,
@@ -21,13 +24,6 @@ import {
 import { StepReporter } from '../steps.ts'
 import { isNetworkUp, pollStatusUntilNetworkIsUp, printNetworkStatus } from '../up/running-agent.ts'
 import { type DetectedRuntime, setUpContainerRuntimes } from '../up/runtimes.ts'
-import {
-  hasServiceFailed,
-  isServiceActiveOrEnabled,
-  readLastJournalError,
-  restartService,
-  serviceRestartCommand,
-} from '../up/service.ts'
 import { parseSettingEdits, planSettingEdits, type SettingsChangePlan } from './plan.ts'
 
 export interface SetCommandOptions extends CommonOptions {
@@ -54,7 +50,7 @@ export async function changeSettings(
   if (options.json)
     printJson({
       steps: steps.reported,
-      /** True if systemd does not manage the agent, so you must restart it yourself. */
+      /** True if no service runs the agent, so you must restart it yourself. */
       needsRestart,
       /** The shell commands that the host's firewall still needs. */
       firewallCommands: steps.commands,
@@ -80,13 +76,18 @@ async function applyEditsAndRestart(
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
   await adviseOnFirewall(
-    { loaded: plan, features: options.features, mayOpen: options.openFirewall === true },
+    {
+      service: file.service,
+      loaded: plan,
+      features: options.features,
+      mayOpen: options.openFirewall === true,
+    },
     steps,
   )
 
-  const isService = file.isReadByService && (await isServiceActiveOrEnabled())
+  const service = (await file.service?.isActiveOrEnabled()) ? file.service : undefined
   const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)
-  if (!isCurrent && !isService) {
+  if (!isCurrent && !service) {
     const fix = file.runningAgentSettings
       ? 'restart the agent, then run this command again'
       : 'no agent runs; the next start takes the settings'
@@ -94,20 +95,19 @@ async function applyEditsAndRestart(
     return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
   const wait = () =>
-    pollStatusUntilNetworkIsUp(
-      plan.config.socket,
-      options.timeout * 1_000,
-      options.features,
-      isService ? hasServiceFailed : undefined,
-    )
+    pollStatusUntilNetworkIsUp(plan.config.socket, options.timeout * 1_000, {
+      features: options.features,
+      logCommand: shellOf(service).log,
+      hasFailed: service?.hasFailed,
+    })
   let status: StatusResponse | undefined
   try {
     if (isCurrent) steps.print('service', 'the agent already runs with these settings')
-    else await steps.perform('service', ['run', serviceRestartCommand.join(' ')], restartService)
+    else if (service) await steps.perform('service', service.restartAction, service.restart)
     if (!steps.isDryRun) status = await wait()
   } catch (thrown) {
-    throw thrown instanceof CommandError && newContents !== undefined
-      ? await rollBackSettings(file, plan)
+    throw thrown instanceof CodedError && service && newContents !== undefined
+      ? await rollBackSettings(file, plan, service)
       : thrown
   }
   if (status) printNetworkStatus(status, steps)
@@ -171,17 +171,18 @@ async function assertPoolsCoverUsedSubnets(
 async function rollBackSettings(
   { path }: SettingsFile,
   { currentContents }: SettingsChangePlan,
+  service: Service,
 ): Promise<CommandError> {
-  const cause = await readLastJournalError(performance.timeOrigin)
+  const cause = await service.readLastError()
   await replaceFileKeepingPermissions(path, currentContents)
-  const hasRecovered = await restartService().then(
-    async () => !(await hasServiceFailed()),
+  const hasRecovered = await service.restart().then(
+    async () => !(await service.hasFailed()),
     () => false,
   )
   const outcome = hasRecovered ? 'and the agent runs again' : 'but the agent fails with that too'
   return new CommandError(
     'service-failed',
-    `the agent did not come back${cause && ` (${cause})`}, so ${path} was restored, ${outcome}: see journalctl -u starling`,
+    `the agent did not come back${cause && ` (${cause})`}, so ${path} was restored, ${outcome}: see ${service.shell.log}`,
   )
 }
 

@@ -32,8 +32,9 @@ import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import { type KeyHistory, succeedsKey } from '../../wire/key-history.ts'
+import { defaultSettingsPath, type ServicePlan } from '../service.ts'
 import { CommandError } from '../session.ts'
-import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'
+import { serviceEnvironmentFile } from '../systemd.ts'
 
 export interface UpCommandRequest {
   readonly schema: SettingsSchema
@@ -48,11 +49,7 @@ export interface UpCommandRequest {
   readonly usedPrefixes: readonly Prefix[]
 }
 
-export interface UpCommandPlan extends LoadedConfig {
-  /**
-   * The path of the settings file. Undefined if the systemd service is configured only through environment variables.
-   */
-  readonly path: string | undefined
+export interface UpCommandPlan extends ServicePlan {
   /**
    * The files to create, as a map from path to contents, in the order in which to write them. Empty if the host keeps
    * its existing settings.
@@ -341,11 +338,11 @@ function normalizeSettingValues(
  */
 export function commandToChangeSetting(
   { settings, path }: UpCommandPlan,
-  key: string,
-  value: string,
+  starling: string,
+  [key, value]: readonly [key: string, value: string],
 ): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
-  if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
+  if (path !== undefined && !isVariable) return `${starling} set ${key}=${value}`
   const start = `${environmentVariableOf(key)}=`
   return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${serviceEnvironmentFile} && systemctl restart starling`
 }

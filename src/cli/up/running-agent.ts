@@ -10,6 +10,8 @@ import { summarizeStatus } from '../../messages/status/verdict.ts'
 import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
+import { shellOf } from '../find-service.ts'
+import type { Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
 import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
@@ -18,12 +20,10 @@ import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
  * settings differ.
  */
-export async function isRunningWithPlannedSettings({
-  schema,
-  config,
-  settings,
-  filesToCreate,
-}: UpCommandPlan): Promise<boolean> {
+export async function isRunningWithPlannedSettings(
+  { schema, config, settings, filesToCreate }: UpCommandPlan,
+  service: Service | undefined,
+): Promise<boolean> {
   const answer = await withApiClient(config.socket, (agent) =>
     agent.call('Settings', {}, queryTimeoutMs),
   )
@@ -50,7 +50,7 @@ export async function isRunningWithPlannedSettings({
   const keys = formatShortList(differing.map(({ key }) => key))
   throw new CommandError(
     'already-running',
-    `the running agent differs from its settings in ${keys}: systemctl restart starling`,
+    `the running agent differs from its settings in ${keys}: ${shellOf(service).restart}`,
   )
 }
 
@@ -69,6 +69,13 @@ export function hasDifferentClusterKey(
   )
 }
 
+export interface PollingContext {
+  readonly features: CliFeatures
+  /** The command that shows the agent's log. */
+  readonly logCommand: string
+  readonly hasFailed?: (() => Promise<boolean>) | undefined
+}
+
 /**
  * Polls the agent's status and returns the last one. Polling stops when the network is up, the timeout expires, or a
  * problem makes further waiting pointless. Throws if the agent is still unreachable at the timeout, or when `hasFailed`
@@ -77,8 +84,7 @@ export function hasDifferentClusterKey(
 export async function pollStatusUntilNetworkIsUp(
   socket: string,
   timeoutMs: number,
-  features: CliFeatures,
-  hasFailed = async (): Promise<boolean> => false,
+  { features, logCommand, hasFailed }: PollingContext,
 ): Promise<StatusResponse> {
   const protos = await loadFeatureProtos(features)
   const until = performance.now() + timeoutMs
@@ -90,11 +96,8 @@ export async function pollStatusUntilNetworkIsUp(
       (hasTimedOut || isNetworkUp(status) || hasClusterWideEncryptionMismatch(status))
     )
       return status
-    if (hasTimedOut || (status instanceof ApiError && (await hasFailed())))
-      throw new CommandError(
-        'service-failed',
-        'the agent does not answer: see journalctl -u starling',
-      )
+    if (hasTimedOut || (status instanceof ApiError && (await hasFailed?.())))
+      throw new CommandError('service-failed', `the agent does not answer: see ${logCommand}`)
   }
 }
 

@@ -12,7 +12,7 @@ import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { findUnitFilePath, reloadSystemdAndRestartService } from './service.ts'
+import { findUnitFilePath, reloadSystemdAndRestartService } from '../systemd.ts'
 
 export const installDirectory = '/opt/starling'
 const commandSymlinkPath = '/usr/local/bin/starling'

@@ -1,13 +1,13 @@
 /** Implements `starling up`, which takes a host from a new installation to working containers. */
 
-import { appendFile, mkdir, readFile } from 'node:fs/promises'
+import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
-import { configFileEnvVarName, invitationEnvVarName } from '../../config/names.ts'
+import { invitationEnvVarName } from '../../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
@@ -16,10 +16,13 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
+import { findService, shellOf } from '../find-service.ts'
 import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
-import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
+import type { Service } from '../service.ts'
+import { CommandError, exitCode, parseJsonFlag, printJson, wrapWriteErrors } from '../session.ts'
 import { StepReporter } from '../steps.ts'
+import { serviceEnvironmentFile } from '../systemd.ts'
 import {
   unrestrictedForwardingAdvice,
   unrestrictedForwardingWarning,
@@ -37,12 +40,6 @@ import {
   printNetworkStatus,
 } from './running-agent.ts'
 import { type DetectedRuntime, findRuntimes, setUpContainerRuntimes } from './runtimes.ts'
-import {
-  readServiceEnvironment,
-  serviceEnvironmentFile,
-  serviceStartCommand,
-  startService,
-} from './service.ts'
 import { installTarball, isRunningFromTarball } from './tarball.ts'
 
 const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout', openFirewallFlag]
@@ -55,7 +52,10 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
   const steps = new StepReporter(args)
   const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
-  const flag = args.includes(openFirewallFlag) ? ` ${openFirewallFlag}` : ''
+  const shell = shellOf(options.service)
+  const opensFirewall =
+    args.includes(openFirewallFlag) && options.service?.canRunHostPrograms !== false
+  const flag = opensFirewall ? ` ${openFirewallFlag}` : ''
   if (parseJsonFlag(args).json) {
     printJson({
       steps: steps.reported,
@@ -71,19 +71,22 @@ export async function upCommand(args: readonly string[], features: CliFeatures):
     return code
   }
   if (dockerDns.length > 0) console.log(['', ...dockerDns.map(toPrintable)].join('\n'))
+  if (invitation && shell.starling !== 'starling')
+    console.log(`\nRun other commands like this: ${shell.starling} status`)
   if (agentCommand)
     console.log(
       `\nStart the agent, then run starling up again:\n\n    ${toPrintable(agentCommand)}`,
     )
   if (invitation && !options.invitation)
     console.log(
-      `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    starling up --join ${invitation}${flag}`,
+      `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    ${shell.up} --join ${invitation}${flag}`,
     )
   return code
 }
 
 interface Options {
   readonly features: CliFeatures
+  readonly service: Service | undefined
   readonly schema: SettingsSchema
   readonly args: readonly string[]
   readonly invitation: RawSettingValues | undefined
@@ -118,27 +121,25 @@ async function readOptions(args: readonly string[], features: CliFeatures): Prom
   const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
   const timeoutMs = seconds === undefined ? undefined : Number(seconds) * 1_000
-  return { features, schema, args: rest, invitation, timeoutMs }
+  const service = await findService(features, { installs: isRunningFromTarball() })
+  return { features, service, schema, args: rest, invitation, timeoutMs }
 }
 
 async function bringUp(
   options: Options,
   steps: StepReporter,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
-  const installs = isRunningFromTarball()
-  const [service, usedPrefixes] = await Promise.all([
-    readServiceEnvironment({ installs }),
-    readPrefixesUsedByHost(),
-  ])
+  const { service } = options
   const plan = planSettings({
     ...options,
     commandFlags,
     env: process.env,
-    serviceEnv: service ?? {},
-    usedPrefixes,
+    serviceEnv: service?.environment ?? {},
+    usedPrefixes: await readPrefixesUsedByHost(),
   })
-  if (installs) await installTarball(steps, options.features)
-  const isRunning = await isRunningWithPlannedSettings(plan)
+  if (isRunningFromTarball()) await installTarball(steps, options.features)
+  if (plan.filesToCreate.size === 0) await service?.upgrade?.(plan, steps)
+  const isRunning = await isRunningWithPlannedSettings(plan, service)
   const link = plan.config.interface
   if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
@@ -154,22 +155,13 @@ async function bringUp(
       },
     )
   await adviseOnFirewall(
-    { loaded: plan, features: options.features, mayOpen: options.args.includes(openFirewallFlag) },
+    { ...options, loaded: plan, mayOpen: options.args.includes(openFirewallFlag) },
     steps,
   )
-  if (service && plan.path && !service[configFileEnvVarName])
-    await steps.perform(
-      'service',
-      ['add', `${configFileEnvVarName} to ${serviceEnvironmentFile}`],
-      () =>
-        wrapWriteErrors(serviceEnvironmentFile, () =>
-          appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${plan.path}\n`),
-        ),
-    )
+  await service?.start({ ...plan, isRunning }, steps)
   if (isRunning) steps.print('service', 'the agent is running')
   else if (!service)
     steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
-  else await steps.perform('service', ['run', serviceStartCommand.join(' ')], startService)
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
   if (steps.isDryRun)
     return {
@@ -193,11 +185,7 @@ async function bringUp(
     }
   // Wait until this host has reached its cluster before setting up the container runtimes. Until then, the host's
   // container subnet may still change.
-  const status = await waitForWorkingNetwork(
-    plan,
-    { ...options, hasService: service !== undefined },
-    steps,
-  )
+  const status = await waitForWorkingNetwork(plan, options, steps)
   const unrestrictedFamilies = await findFamiliesWithOpenForwarding(
     listOwnNftTables(options.features),
   )
@@ -255,20 +243,18 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
   )
 }
 
-const wrapWriteErrors = (path: string, write: () => Promise<void>): Promise<void> =>
-  write().catch((thrown) => {
-    const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
-    throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
-  })
-
 async function waitForWorkingNetwork(
   plan: UpCommandPlan,
-  { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
+  { timeoutMs, features, service }: Options,
   steps: StepReporter,
 ): Promise<StatusResponse> {
+  const { starling, log } = shellOf(service)
   const needsFirewall = steps.commands.length > 0
   const waitMs = timeoutMs ?? (needsFirewall ? timeoutMsBehindFirewall : defaultTimeoutMs)
-  const status = await pollStatusUntilNetworkIsUp(plan.config.socket, waitMs, features)
+  const status = await pollStatusUntilNetworkIsUp(plan.config.socket, waitMs, {
+    features,
+    logCommand: log,
+  })
   printNetworkStatus(status, steps)
   if (hasDifferentClusterKey(plan, status))
     steps.print(
@@ -276,13 +262,15 @@ async function waitForWorkingNetwork(
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
   if (isNetworkUp(status)) return status
-  const first = needsFirewall ? 'run the firewall commands above' : 'fix what starling status names'
-  const fix = `${first}, and run starling up again`
+  const first = needsFirewall
+    ? 'run the firewall commands above'
+    : `fix what ${starling} status names`
+  const fix = `${first}, and run ${starling} up again`
   if (hasClusterWideEncryptionMismatch(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
-    const set = commandToChangeSetting(plan, 'encrypt', 'required')
-    const steps = hasService
-      ? `run: ${set} && starling up`
+    const set = commandToChangeSetting(plan, starling, ['encrypt', 'required'])
+    const steps = service
+      ? `run: ${set} && ${starling} up`
       : `run this, restart the agent, and run starling up again: ${set}`
     throw new CommandError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
   }

@@ -251,7 +251,7 @@ export const failureDefinitions = {
   },
   'service-failed': {
     meaning: 'starling up or set could not start the agent, or starling down could not stop it.',
-    fix: 'See journalctl -u starling.',
+    fix: 'See journalctl -u starling, or docker logs starling.',
   },
   'settings-differ': {
     meaning: 'The host has other settings than starling up was given, and keeps them.',

@@ -3,6 +3,7 @@
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
+import { hostPath } from '../../ports/host-path.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { decodeText } from '../../wire/files/text.ts'
 
@@ -50,7 +51,9 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],
 ): Promise<string | undefined> {
-  const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))
+  const settings = parseObjectOrEmpty(
+    await readFile(hostPath(daemonJsonPath)).then(decodeText, () => '{}'),
+  )
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
   const addresses = [

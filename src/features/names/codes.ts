@@ -36,7 +36,7 @@ export const dnsMessages = {
         'repair the resolver, or set dnsResolver to one that works (none if this host has none)',
       ),
     check: '`dig @ADDRESS example.com`',
-    fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
+    fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container that `starling up` did not make, it sees the copy of `/etc/resolv.conf` that its runtime made.',
   }),
   'dns-dropped': defineProblem<{ bridge: string; family: 4 | 6; rule: string } & FirewallCommands>({
     meaning:

@@ -8,6 +8,7 @@ import { isIP } from 'node:net'
 import { readLinkNames } from '../../api/link-names.ts'
 import type { AgentEvent } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
+import { hostPath } from '../../ports/host-path.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { DnsForwarder } from './forwarder.ts'
@@ -124,8 +125,11 @@ async function withZoneName(text: string): Promise<string> {
 const parseUniqueAddresses = (texts: readonly string[]): Address[] =>
   [...new Set(texts)].flatMap((text) => parseAddress(text) ?? [])
 
+/** A container's copy of the file goes stale. It is used only if the host's file links to where the agent cannot see. */
 const readResolvConf: ResolvConfReader = (path) =>
-  readFile(path).then(
-    (bytes) => parseResolvConf(decodeText(bytes)),
-    () => undefined,
-  )
+  readFile(hostPath(path))
+    .catch(() => readFile(path))
+    .then(
+      (bytes) => parseResolvConf(decodeText(bytes)),
+      () => undefined,
+    )

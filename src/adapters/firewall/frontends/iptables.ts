@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
+import { hostPath } from '../../../ports/host-path.ts'
 import type { ChainRefusal } from '../refusals.ts'
 import {
   type FirewallFrontend,
@@ -26,7 +27,7 @@ export const iptables: FirewallFrontend = {
       const { origin } = chain
       if (origin.type !== 'iptables' || origin.table !== 'filter') return []
       const program = `${flow.family === 4 ? 'iptables' : 'ip6tables'}${origin.isLegacy ? '-legacy' : ''}`
-      const file = savedRulesFiles[flow.family].find(existsSync)
+      const file = savedRulesFiles[flow.family].find((path) => existsSync(hostPath(path)))
       const place = `${isRefusedByPolicy(refusal) ? '-A' : '-I'} ${origin.chain}`
       return matchesFor(refusal, site).flatMap((match): FirewallStep[] => {
         const rule = `${place} ${match} -j ACCEPT`

@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
+import { hostPath } from '../../../ports/host-path.ts'
 import type { ChainRefusal } from '../refusals.ts'
 import { readFileOrEmpty } from '../transit/mark.ts'
 import {
@@ -16,8 +17,10 @@ export const nftables: FirewallFrontend = {
   name: 'nftables',
   manages: ({ chain: { origin } }) => origin.type === 'nft',
   stepsToOpen(refusals, site) {
-    const file = ['/etc/sysconfig/nftables.conf'].find(existsSync) ?? '/etc/nftables.conf'
-    const saved = readFileOrEmpty(file)
+    const file =
+      ['/etc/sysconfig/nftables.conf'].find((path) => existsSync(hostPath(path))) ??
+      '/etc/nftables.conf'
+    const saved = readFileOrEmpty(hostPath(file))
     const statements = refusals.flatMap((refusal) => {
       const { origin } = refusal.chain
       if (origin.type !== 'nft') return []

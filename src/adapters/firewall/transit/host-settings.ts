@@ -3,6 +3,7 @@
 import { existsSync, globSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { Family } from '../../../core/ip/address.ts'
+import { hostPath } from '../../../ports/host-path.ts'
 import { readFileOrEmpty } from './mark.ts'
 
 const ownSysctlFileName = '50-starling.conf'
@@ -24,7 +25,7 @@ const dockerConfigGlobs = [
 ]
 
 /** True if the host's own configuration enables forwarding or sets the FORWARD policy to ACCEPT. */
-export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
+export function isConfiguredAsRouter(family: Family, root = hostPath('/')): boolean {
   const patterns = [
     enableForwardingPattern(family),
     new RegExp(`^\\s*IP(Forward|v${family}Forwarding)\\s*=\\s*(1|yes|true|on|ipv${family})`, 'm'),
@@ -44,7 +45,7 @@ export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
  * True if starling's own sysctl file enables forwarding. This can happen if the host still has an edited copy of the
  * file from version 0.2.0.
  */
-export const isForwardingSetByOurSysctlFile = (family: Family, root = '/'): boolean =>
+export const isForwardingSetByOurSysctlFile = (family: Family, root = hostPath('/')): boolean =>
   enableForwardingPattern(family).test(
     readWithoutComments(join(root, 'etc/sysctl.d', ownSysctlFileName)),
   )
@@ -53,7 +54,7 @@ export const isForwardingSetByOurSysctlFile = (family: Family, root = '/'): bool
  * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
  * alone.
  */
-export function wouldDockerSetDropPolicy(root = '/'): boolean {
+export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
   const optOutPattern =
     /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
   return !findFiles(dockerConfigGlobs, root).some((path) =>

@@ -5,6 +5,7 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
+import { hostPath } from '../../../ports/host-path.ts'
 
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
@@ -23,9 +24,9 @@ export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
  * A sysctl that the kernel does not use. starling stores a marker in it, to remember how it has changed IP forwarding.
  *
  * The marker has the form `83XY`. X (for IPv4) and Y (for IPv6) are indexes into `forwardingChanges`. It begins with 84
- * once a program with guests is known to have started before Docker.
+ * once a program with guests is known to have started before Docker. native/starling-relay.c writes it too.
  */
-const markerSysctlPath = '/proc/sys/net/ipv4/conf/lo/tag'
+const markerSysctlPath = hostPath('/proc/sys/net/ipv4/conf/lo/tag')
 
 export function readSavedForwardingChange(family: Family): ForwardingChangeByAgent {
   const digits = /^8[34](\d)(\d)$/.exec(readFileOrEmpty(markerSysctlPath))
@@ -52,14 +53,14 @@ function writeMarker(marker: string): void {
   try {
     writeFileSync(markerSysctlPath, marker)
   } catch {
-    // Ignore the error. In a container, /proc/sys is read-only, so the agent cannot have enabled forwarding and has no
-    // change to record.
+    // Ignore the error. In some containers, /proc/sys is read-only, so the agent cannot have enabled forwarding and
+    // has no change to record.
   }
 }
 
 const forwardingPaths = {
-  4: '/proc/sys/net/ipv4/ip_forward',
-  6: '/proc/sys/net/ipv6/conf/all/forwarding',
+  4: hostPath('/proc/sys/net/ipv4/ip_forward'),
+  6: hostPath('/proc/sys/net/ipv6/conf/all/forwarding'),
 } as const
 
 export const isForwardingOff = (family: Family): boolean =>

@@ -1,0 +1,134 @@
+/** Reads, starts and stops starling's systemd service. */
+
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { appendFile } from 'node:fs/promises'
+import { parseEnv, promisify } from 'node:util'
+import { readFileAsHostFact, readProgramOutput } from '../adapters/doctor/fact.ts'
+import type { Environment } from '../config/environment.ts'
+import { configFileEnvVarName } from '../config/names.ts'
+import { errorMessageOf } from '../ports/errors.ts'
+import { lastErrorIn, type OperatorCommands, type Service } from './service.ts'
+import { CommandError, wrapWriteErrors } from './session.ts'
+
+export const serviceEnvironmentFile = '/etc/default/starling'
+
+const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
+const restartCommand = ['systemctl', 'restart', 'starling'] as const
+
+export const commandsOnHost: OperatorCommands = {
+  up: 'starling up',
+  starling: 'starling',
+  restart: restartCommand.join(' '),
+  log: 'journalctl -u starling',
+}
+
+/**
+ * Returns undefined if systemd is not running or the unit is missing. With `installs`, a missing unit is accepted,
+ * because the caller is about to install it.
+ */
+export async function findSystemdService({ installs = false } = {}): Promise<Service | undefined> {
+  const environment = await readEnvironment({ installs })
+  if (!environment) return undefined
+  return {
+    environment,
+    environmentFile: serviceEnvironmentFile,
+    shell: commandsOnHost,
+    canRunHostPrograms: true,
+    restartAction: ['run', commandsOnHost.restart],
+    async start({ path, isRunning }, steps) {
+      if (path && !environment[configFileEnvVarName])
+        await steps.perform(
+          'service',
+          ['add', `${configFileEnvVarName} to ${serviceEnvironmentFile}`],
+          () =>
+            wrapWriteErrors(serviceEnvironmentFile, () =>
+              appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${path}\n`),
+            ),
+        )
+      if (!isRunning)
+        await steps.perform('service', ['run', startCommand.join(' ')], () =>
+          runServiceCommand(startCommand, 'start'),
+        )
+    },
+    restart: () => runServiceCommand(restartCommand, 'restart'),
+    stop: () => runServiceCommand(['systemctl', 'stop', 'starling'], 'stop'),
+    async disable(steps) {
+      if (await isActiveOrEnabled())
+        await steps.perform('service', ['disable', 'starling.service'], () =>
+          runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
+        )
+    },
+    isActiveOrEnabled,
+    hasFailed,
+    readLastError,
+  }
+}
+
+async function readEnvironment({
+  installs,
+}: {
+  readonly installs: boolean
+}): Promise<Environment | undefined> {
+  if (!hasSystemd()) return undefined
+  const shown = await showUnit('--property=LoadState,Environment')
+  if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
+  const text = await readFileAsHostFact(serviceEnvironmentFile)
+  if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
+  // Include the variables that were added to the unit with `systemctl edit`. Those in /etc/default/starling override
+  // them.
+  const unitVariables = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
+  return parseEnv([...unitVariables, text.value ?? ''].join('\n'))
+}
+
+const hasSystemd = (): boolean => existsSync('/run/systemd/system')
+
+const showUnit = (...options: readonly string[]) =>
+  readProgramOutput('systemctl', 'show', ...options, 'starling')
+
+/** Returns the path of the service's unit file, or undefined if it is not installed. */
+export async function findUnitFilePath(): Promise<string | undefined> {
+  const shown = await showUnit('--value', '--property=FragmentPath')
+  return (shown.isKnown && shown.value.trim()) || undefined
+}
+
+/** Reloads systemd's units, and restarts the agent if it is running. */
+export async function reloadSystemdAndRestartService(): Promise<void> {
+  if (!hasSystemd()) return
+  await runServiceCommand(['systemctl', 'daemon-reload'], 'load')
+  await runServiceCommand(['systemctl', 'try-restart', 'starling'], 'restart')
+}
+
+async function hasFailed(): Promise<boolean> {
+  const shown = await showUnit('--property=ActiveState,SubState,NRestarts')
+  return shown.isKnown && /=(failed|inactive|auto-restart)|NRestarts=[1-9]/.test(shown.value)
+}
+
+async function readLastError(): Promise<string> {
+  const since = `--since=@${Math.floor(performance.timeOrigin / 1_000)}`
+  const shown = await readProgramOutput('journalctl', '--unit=starling', since, '--output=cat')
+  return shown.isKnown ? lastErrorIn(shown.value) : ''
+}
+
+/** Also true if the service's state cannot be read. */
+async function isActiveOrEnabled(): Promise<boolean> {
+  const shown = await showUnit('--property=UnitFileState,ActiveState')
+  return !shown.isKnown || /=(enabled|activ|reloading)/.test(shown.value)
+}
+
+async function runServiceCommand(
+  [program, ...words]: readonly [string, ...string[]],
+  verb: string,
+): Promise<void> {
+  try {
+    await promisify(execFile)(program, words)
+  } catch (thrown) {
+    const reason = errorMessageOf(thrown)
+      .split('\n')
+      .findLast((line) => /fail/i.test(line))
+    throw new CommandError(
+      'service-failed',
+      `the service does not ${verb} (${reason}): see ${commandsOnHost.log}`,
+    )
+  }
+}
