@@ -20,10 +20,12 @@ COPY . .
 RUN [ -n "$PREPARED" ] || { npm run build && npm run --silent manifest > /tmp/package.json \
     && mv /tmp/package.json . && npm prune --omit=dev --no-audit --no-fund; }
 
-# The firewall needs nft and iptables, and some nodes lack the standard CNI plugins. This nft crashes on a host that has
-# sets of a newer one, so /newer gets that of Debian 13 (src/adapters/firewall/nft.ts).
+# The firewall needs nft and iptables, and `starling down` needs ip. Some hosts lack the standard CNI plugins, and some
+# kernels lack WireGuard. This nft crashes on a host that has sets of a newer one, so /newer gets that of Debian 13
+# (src/adapters/firewall/nft.ts).
 RUN [ -n "$PREPARED" ] || { apt-get update -qq \
-    && apt-get install -y -qq --no-install-recommends nftables iptables containernetworking-plugins mmdebstrap \
+    && apt-get install -y -qq --no-install-recommends nftables iptables iproute2 wireguard-go \
+        containernetworking-plugins mmdebstrap \
     && mmdebstrap --quiet --variant=extract --mode=chrootless --include=nftables trixie /newer; }
 
 # Each of these folders gets its programs with their own loader and libraries. A prepared base may lack both.
@@ -45,16 +47,18 @@ RUN set -eu; \
         'XTABLES_LIBDIR=$folder exec $folder/ld.so --library-path $folder $folder/nft "$@"' > /image/usr/sbin/nft-newer; \
     chmod +x /image/usr/sbin/nft-newer
 
-# Copies everything that runs: node, a shell, nft and iptables if the base has them, their libraries, and starling.
+# Copies everything that runs: node, a shell, the network's programs if the base has them, their libraries, and starling.
 # With cat and /deploy, somebody who has only the image gets the files that start it.
 RUN set -eu; \
     find node_modules \( -name '*.ts' -o -name '*.map' -o -name '*.md' \) -delete; \
     find node_modules -path '*/prebuilds/*' -type d ! -name "linux-$(node -p process.arch)" -exec rm -rf {} +; \
     rm -rf node_modules/.bin; \
     find node_modules -type d -empty -delete; \
-    mkdir -p /image/etc /image/tmp /image/usr/local/bin /image/run/starling /image/var/lib/starling; \
+    mkdir -p /image/etc /image/tmp /image/usr/local/bin /image/run/starling /image/var/lib/starling /image/host; \
+    ln -s ../run /image/var/run; \
+    ln -s ../run /image/host/run; \
     programs="$(command -v node) /bin/sh /bin/cat /usr/bin/env"; \
-    for name in nft iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do \
+    for name in ip wireguard-go nft iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do \
         for each in "$name" "$name-save" "$name-restore"; do \
             if path=$(command -v "$each"); then programs="$programs $path"; fi; \
         done; \
@@ -64,6 +68,7 @@ RUN set -eu; \
     cp -L --parents $programs $libraries $extensions /image; \
     cp -R --parents /opt/starling/package.json /opt/starling/LICENSE /opt/starling/dist /opt/starling/node_modules /image; \
     [ ! -d deploy ] || cp -R deploy /image; \
+    : > /image/opt/starling/is-image; \
     ln -s /opt/starling/dist/starling.js /image/usr/local/bin/starling; \
     echo 'root:x:0:0:root:/:/bin/sh' > /image/etc/passwd; \
     echo 'root:x:0:' > /image/etc/group; \

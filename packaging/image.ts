@@ -14,7 +14,7 @@ import { addProgram, seconds, sourceDate } from './program.ts'
 /** The programs that the Dockerfile runs or copies. */
 const packages = [
   ...['bash', 'coreutils', 'dash', 'findutils', 'grep', 'libc-bin', 'libstdc++6'],
-  ...['containernetworking-plugins', 'iptables', 'nftables'],
+  ...['containernetworking-plugins', 'iproute2', 'iptables', 'nftables', 'wireguard-go'],
 ]
 
 /** Needs root. `name`: see `writeOciArchive`. */

@@ -56,6 +56,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
     'the CNI plugin and the packages (gcc, git, lintian)',
     [
       'test/features/cni/{cli/install,native/*,installation,kept-network,listener,standard-plugins}.test.ts',
+      'test/features/image/native/*.test.ts',
       'test/features/podman/{netavark,network}.test.ts',
       'test/cli/docs.test.ts',
       'test/packaging/{deb,git}.test.ts',

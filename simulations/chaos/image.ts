@@ -15,7 +15,7 @@ const repository = new URL('../..', import.meta.url).pathname
 const buildStagePrograms = [
   ...['sh', 'bash', 'env', 'chroot', 'find', 'rm', 'mkdir', 'cp', 'ln', 'sort', 'grep', 'ldd'],
   ...['cat', 'chmod'],
-  'nft',
+  ...['ip', 'nft', 'wireguard-go'],
   ...['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy'].flatMap((name) => [
     name,
     `${name}-save`,

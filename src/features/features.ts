@@ -4,6 +4,7 @@ import { cniFeature } from './cni/feature.ts'
 import { discoveryFeature } from './discovery/feature.ts'
 import { dockerFeature } from './docker/feature.ts'
 import type { Feature } from './feature.ts'
+import { imageFeature } from './image/feature.ts'
 import { kubernetesFeature } from './kubernetes/feature.ts'
 import { metricsFeature } from './metrics/feature.ts'
 import { namesFeature } from './names/feature.ts'
@@ -34,4 +35,5 @@ export const features: readonly Feature[] = [
   discoveryFeature,
   metricsFeature,
   pageFeature,
+  imageFeature,
 ]

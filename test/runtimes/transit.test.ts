@@ -98,7 +98,7 @@ test('a host with Docker routes for strangers only as it would without starling'
       await reboot()
       assert.equal(await h1.sh('cat /proc/sys/net/ipv6/conf/all/forwarding'), '1')
       await assertClosed()
-      await h1.sh(guide('Remove').split('\n').at(-1) ?? '')
+      await h1.sh(guide('Remove it by hand').split('\n').at(-1) ?? '')
     })
 
     await t.test('if the package is only installed', async () => {

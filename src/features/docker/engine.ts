@@ -102,6 +102,10 @@ export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
       body,
     )
   return {
+    call,
+    /** Makes a call without a time limit, and returns the response as soon as it begins. */
+    openStream: (method: 'GET' | 'POST', url: string, body?: Uint8Array) =>
+      openStream({ socketPath: path, method, path: url }, body),
     version: async () => stringOrEmpty(objectOrEmpty(await call('GET', '/version')).Version),
     isRootless: async () =>
       arrayOrEmpty(
@@ -127,6 +131,7 @@ export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
     > => arrayOrEmpty(await call('GET', '/containers/json')).map(parseContainer),
     inspectContainer: async (id: string) =>
       parseContainer(await call('GET', `/containers/${id}/json`)),
+    startContainer: (id: string) => call('POST', `/containers/${id}/start`),
     imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
     /** Streams Docker's container and network events, beginning with those of the last few seconds. */
     streamEvents: (signal: AbortSignal) => openEventStream(path, signal),
@@ -147,19 +152,7 @@ async function openEventStream(
       ],
     }),
   })
-  const options = {
-    socketPath: path,
-    path: `/events?${query}`,
-    signal,
-    headers: { host: 'docker' },
-  }
-  // Stream errors can be ignored here, because they are also thrown to the code that iterates over the events.
-  const answer = await send(options, async (events) => events.on('error', () => {}))
-  if (answer.statusCode !== 200)
-    throw new DockerEngineError(
-      'docker-refused',
-      `Docker refuses to send events: status ${answer.statusCode}`,
-    )
+  const answer = await openStream({ socketPath: path, path: `/events?${query}`, signal })
   return parseEventStream(answer.setEncoding('utf8'))
 }
 
@@ -201,17 +194,31 @@ const maxResponseBytes = 16 * 1_048_576
 type Target = RequestOptions & { readonly socketPath: string }
 
 async function requestJson(target: Target, body?: object): Promise<unknown> {
-  const read = async (message: IncomingMessage) => {
-    const text = await readBody(message, maxResponseBytes)
-    if (text === undefined) throw new Error('its answer is too long')
-    return { status: message.statusCode ?? 0, text }
-  }
   const headers = { host: 'docker', 'content-type': 'application/json' }
-  const { status, text } = await send({ ...target, headers }, read, body)
-  const answer = parse(text)
-  if (status < 300) return answer
-  const message = stringOrEmpty(objectOrEmpty(answer).message) || `status ${status}`
-  throw new (status === 404 ? DockerNotFoundError : DockerEngineError)('docker-refused', message)
+  const { status, text } = await send({ ...target, headers }, readResponse, JSON.stringify(body))
+  // 304 means that a container has already started or stopped.
+  if (status < 300 || status === 304) return parse(text)
+  throw toRefusal(status, text)
+}
+
+async function openStream(target: Target, body?: Uint8Array): Promise<IncomingMessage> {
+  const read = async (answer: IncomingMessage) =>
+    // Stream errors can be ignored here, because they are also thrown to the code that reads the stream.
+    (answer.statusCode ?? 0) < 300 ? answer.on('error', () => {}) : readResponse(answer)
+  const answer = await send({ ...target, headers: { host: 'docker' } }, read, body)
+  if ('text' in answer) throw toRefusal(answer.status, answer.text)
+  return answer
+}
+
+async function readResponse(message: IncomingMessage): Promise<{ status: number; text: string }> {
+  const text = await readBody(message, maxResponseBytes)
+  if (text === undefined) throw new Error('its answer is too long')
+  return { status: message.statusCode ?? 0, text }
+}
+
+function toRefusal(status: number, text: string): DockerEngineError {
+  const message = stringOrEmpty(objectOrEmpty(parse(text)).message) || `status ${status}`
+  return new (status === 404 ? DockerNotFoundError : DockerEngineError)('docker-refused', message)
 }
 
 /**
@@ -221,13 +228,13 @@ async function requestJson(target: Target, body?: object): Promise<unknown> {
 const send = <T>(
   target: Target,
   read: (answer: IncomingMessage) => Promise<T>,
-  body?: object,
+  body?: string | Uint8Array,
 ): Promise<T> =>
   new Promise((resolve, reject) => {
     const fail = (error: Error) => reject(toUnreachableError(error, target.socketPath))
     request(target, (answer) => read(answer).then(resolve, fail))
       .on('error', fail)
-      .end(JSON.stringify(body))
+      .end(body)
   })
 
 /** Reads the body as text. Stops and returns undefined as soon as it exceeds `bytesMax`. */

@@ -5,10 +5,18 @@ import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFilePath } from './dockerd.ts'
-import { type DockerClient, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
+import {
+  type DockerClient,
+  type DockerNetwork,
+  type InspectedContainer,
+  isDockerErrorResponse,
+} from './engine.ts'
 
 export interface DockerHealthDeps {
-  readonly engine: Pick<DockerClient, 'networks' | 'stoppedContainerIds' | 'inspectContainer'>
+  readonly engine: Pick<
+    DockerClient,
+    'networks' | 'stoppedContainerIds' | 'inspectContainer' | 'startContainer'
+  >
   readonly driver: string
   readonly stateDir: string
   readonly agentControl: Pick<AgentControl, 'view'>
@@ -59,6 +67,7 @@ export class DockerHealthMonitor {
       (await readFile(networkNameFilePath(stateDir), 'utf8').catch(() => this.#networkName)).trim(),
     )
     await this.readNetworks()
+    const timedOut: string[] = []
     for (const id of this.#networkName === ''
       ? []
       : await engine.stoppedContainerIds(this.#networkName)) {
@@ -69,8 +78,15 @@ export class DockerHealthMonitor {
       const { name = '', hasRestartPolicy, error = '' } = container ?? {}
       if (hasRestartPolicy && (error.includes(driver) || /ipam/i.test(error)))
         this.#downContainers.set(id, name)
+      if (container && wasWaitingForAgent(container)) timedOut.push(id)
     }
     this.#updateDownReport()
+    void this.#startContainers(timedOut)
+  }
+
+  /** A container that fails again stays in the report. */
+  async #startContainers(ids: readonly string[]): Promise<void> {
+    for (const id of ids) await this.#deps.engine.startContainer(id).catch(() => undefined)
   }
 
   handleDisconnected(): void {
@@ -120,3 +136,10 @@ export class DockerHealthMonitor {
     this.#reportDown(names.length > 0 ? names.join(' ') : undefined)
   }
 }
+
+/**
+ * True if dockerd failed to restart the container because the agent's own container came too late. dockerd starts
+ * containers in any order, and only 128 at a time for each core. The error is that of native/starling-relay.c.
+ */
+const wasWaitingForAgent = ({ hasRestartPolicy, startedAt, error }: InspectedContainer): boolean =>
+  hasRestartPolicy && Date.parse(startedAt) > 0 && error.includes('the agent does not answer')

@@ -104,7 +104,9 @@ test('hosts with only the image', (t) =>
 
     await t.test('keep nothing after the removal', async () => {
       // The address from before the reboot is still leased.
-      const removal = readCodeBlockFromGuide(page, 'Remove', 0, { leave: 'leave --force' })
+      const removal = readCodeBlockFromGuide(page, 'Remove it by hand', 0, {
+        leave: 'leave --force',
+      })
       await h1.sh(`docker rm -f web; ${removal}`)
       assert.doesNotMatch(
         await h1.sh(

@@ -1,0 +1,93 @@
+/** Runs the agent as the container `starling`. */
+
+import type { CliFeatures } from '../../../cli/feature.ts'
+import type { Service } from '../../../cli/service.ts'
+import { CommandError } from '../../../cli/session.ts'
+import { StepReporter } from '../../../cli/steps.ts'
+import { loadConfig } from '../../../config/config.ts'
+import { settingsSchemaOf } from '../../../config/schema.ts'
+import {
+  agentContainerName,
+  launcherOf,
+  logCommand,
+  previousContainerName,
+  setupContainerName,
+  starlingInContainer,
+} from '../layout.ts'
+import {
+  hasFailed,
+  readLastError,
+  startAgentContainer,
+  stopAndRemove,
+  waitForAgent,
+} from './agent-container.ts'
+import { agentVariables, defineAgentContainer, readSite } from './definitions.ts'
+import { connectFromInstalledContainer } from './dockerd.ts'
+import { installRelay, removeRelay } from './relay-plugin.ts'
+import { restartAgentProcess } from './supervisor.ts'
+import { upgradeContainer } from './upgrade.ts'
+
+const agentContainerNames = [agentContainerName, previousContainerName]
+
+/** This process runs either in the setup container, or by `docker exec` in the agent's container. */
+export async function createContainerService(features: CliFeatures): Promise<Service> {
+  const dockerd = connectFromInstalledContainer()
+  const own = await dockerd.inspectOwnContainer()
+  if (!own)
+    throw new CommandError('usage', `the Docker on ${dockerd.socket} does not know this container`)
+  const isInAgentsContainer = own.Name !== `/${setupContainerName}`
+  const environment = agentVariables(dockerd.socket)
+  const define = async () =>
+    defineAgentContainer(await readSite(dockerd, own, dockerd.socket), own.Image)
+  return {
+    environment,
+    environmentFile: undefined,
+    shell: {
+      up: `${launcherOf(own.Config.Image)} up`,
+      starling: starlingInContainer,
+      restart: `docker restart ${agentContainerName}`,
+      log: logCommand,
+    },
+    canRunHostPrograms: false,
+    restartAction: ['restart', 'the agent'],
+    async upgrade({ config: { socket } }, steps) {
+      if (isInAgentsContainer) return
+      await upgradeContainer({ dockerd, definition: await define(), socket, features }, steps)
+    },
+    async start({ config, isRunning }, steps) {
+      await installRelay(dockerd, config, steps)
+      if (isRunning) return
+      await steps.perform('service', ['start', `the container ${agentContainerName}`], async () => {
+        if (isInAgentsContainer) await restartAgentProcess()
+        else {
+          await stopAndRemove(dockerd, agentContainerName)
+          await dockerd.create(agentContainerName, await define())
+          await startAgentContainer(dockerd)
+        }
+        await waitForAgent(dockerd, config.socket)
+      })
+    },
+    async restart() {
+      const loaded = loadConfig({ schema: settingsSchemaOf(features), args: [], env: environment })
+      // The relay depends on the pools. The reporter prints nothing.
+      if (loaded.ok) await installRelay(dockerd, loaded.config, new StepReporter(['--json']))
+      await restartAgentProcess()
+      if (!loaded.ok) throw new CommandError('service-failed', 'the settings are invalid')
+      await waitForAgent(dockerd, loaded.config.socket)
+    },
+    async stop() {
+      for (const name of agentContainerNames) await dockerd.stop(name)
+    },
+    async disable(steps) {
+      for (const name of agentContainerNames)
+        if (await dockerd.inspect(name))
+          await steps.perform('service', ['remove', `the container ${name}`], () =>
+            stopAndRemove(dockerd, name),
+          )
+      await removeRelay(dockerd, steps)
+    },
+    isActiveOrEnabled: async () => isInAgentsContainer,
+    hasFailed: () => hasFailed(dockerd),
+    readLastError: () => readLastError(dockerd),
+  }
+}

@@ -1,0 +1,167 @@
+/** Defines the agent's container and the setup container, in the format of Docker's API. */
+
+import { createHash } from 'node:crypto'
+import { readLegacyIptablesTableNames } from '../../../adapters/firewall/iptables-variants.ts'
+import { defaultSettingsPath } from '../../../cli/service.ts'
+import { configFileEnvVarName, environmentVariableOf } from '../../../config/names.ts'
+import { hostRootEnvVarName } from '../../../ports/host-path.ts'
+import {
+  agentDriverSocket,
+  defaultDockerSocket,
+  definitionLabel,
+  mountPointByVolume,
+  nativeProgramPath,
+  supervisorStateFile,
+} from '../layout.ts'
+import type { Container, Dockerd } from './dockerd.ts'
+
+export interface Site {
+  readonly image: string
+  /** The path of Docker's socket on the host. */
+  readonly dockerSocket: string
+  readonly usesLegacyIptables: boolean
+  /** True with `userns-remap`, where volumes belong to another user than root. */
+  readonly remapsUsers: boolean
+  readonly logDriver: string
+}
+
+/** `own` is the container of this process, which must be on the host's network. */
+export async function readSite(
+  dockerd: Dockerd,
+  own: Container,
+  dockerSocket: string,
+): Promise<Site> {
+  const tables = await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))
+  const { LoggingDriver, SecurityOptions } = await dockerd.info()
+  return {
+    image: own.Config.Image,
+    dockerSocket,
+    usesLegacyIptables: tables.flat().length > 0,
+    remapsUsers: SecurityOptions?.includes('name=userns') === true,
+    logDriver: LoggingDriver,
+  }
+}
+
+type Variables = Readonly<Record<string, string>>
+
+/** The settings that belong to the container, and so are not in the settings file. */
+export const agentVariables = (dockerSocket: string): Variables => ({
+  [configFileEnvVarName]: defaultSettingsPath,
+  [environmentVariableOf('dockerPlugin')]: agentDriverSocket,
+  ...(dockerSocket !== defaultDockerSocket && {
+    [environmentVariableOf('dockerSocket')]: dockerSocket,
+  }),
+})
+
+/** The label holds a digest of the definition and the image's id, so a container is outdated if its label differs. */
+export function defineAgentContainer(site: Site, imageId: string) {
+  const { logDriver } = site
+  const shared = defineWithAgentsPrivileges(site, {
+    variables: agentVariables(site.dockerSocket),
+    binds: writableBinds(),
+  })
+  const definition = {
+    ...shared,
+    Entrypoint: [nativeProgramPath('starling-supervisor'), supervisorStateFile, 'starling'],
+    Cmd: ['agent'],
+    HostConfig: {
+      ...shared.HostConfig,
+      // `always` would also restart an agent after `starling leave`.
+      RestartPolicy: { Name: 'on-failure' },
+      // Docker's default log grows without limit.
+      ...(logDriver === 'json-file' && {
+        LogConfig: { Type: logDriver, Config: { 'max-size': '10m', 'max-file': '3' } },
+      }),
+    },
+  }
+  const digest = createHash('sha256')
+    .update(JSON.stringify({ ...definition, Image: imageId }))
+    .digest('hex')
+  return { ...definition, Labels: { [definitionLabel]: digest } }
+}
+
+export type AgentDefinition = ReturnType<typeof defineAgentContainer>
+
+export interface SetupTask {
+  /** The program and its arguments. */
+  readonly command: readonly string[]
+  readonly variables: Variables
+  /** The volumes to mount. Docker creates those that are missing. */
+  readonly volumes: readonly string[]
+  readonly isReadOnly: boolean
+}
+
+export function defineSetupContainer(site: Site, task: SetupTask): object {
+  const { command, variables, volumes, isReadOnly } = task
+  const binds = isReadOnly ? volumes.map((name) => `${bindOf(name)}:ro`) : writableBinds(volumes)
+  const shared = defineWithAgentsPrivileges(site, { variables, binds })
+  return {
+    ...shared,
+    Entrypoint: command,
+    Healthcheck: { Test: ['NONE'] },
+    // The output has the cluster's key.
+    HostConfig: { ...shared.HostConfig, AutoRemove: true, LogConfig: { Type: 'none' } },
+  }
+}
+
+const bindOf = (volume: string): string => `${volume}:${mountPointByVolume.get(volume)}`
+
+const writableBinds = (volumes: readonly string[] = [...mountPointByVolume.keys()]): string[] => [
+  ...volumes.map(bindOf),
+  '/run/starling:/run/starling',
+  // For wireguard-go. With `Devices`, the container would not start on a host that lacks /dev/net/tun.
+  '/run/wireguard:/run/wireguard',
+  '/dev/net:/dev/net',
+]
+
+const hostRoot = '/host'
+
+/** "What it makes" in docs/guides/containers.md gives the reason for each privilege. */
+function defineWithAgentsPrivileges(
+  { image, dockerSocket, usesLegacyIptables, remapsUsers }: Site,
+  { variables, binds }: { readonly variables: Variables; readonly binds: readonly string[] },
+) {
+  const all = {
+    ...variables,
+    [hostRootEnvVarName]: hostRoot,
+    DOCKER_HOST: `unix://${dockerSocket}`,
+  }
+  return {
+    Image: image,
+    Env: Object.entries(all).map(([name, value]) => `${name}=${value}`),
+    HostConfig: {
+      NetworkMode: 'host',
+      UTSMode: 'host',
+      // These two override what daemon.json may set for all containers.
+      UsernsMode: 'host',
+      Init: false,
+      ReadonlyRootfs: true,
+      CapDrop: ['ALL'],
+      CapAdd: [
+        'NET_ADMIN',
+        ...(usesLegacyIptables ? ['NET_RAW'] : []),
+        ...(remapsUsers ? ['DAC_OVERRIDE'] : []),
+      ],
+      // SELinux would deny access to the host's files, and they must not be relabelled.
+      SecurityOpt: ['no-new-privileges:true', 'label=disable'],
+      DeviceCgroupRules: ['c 10:200 rw'],
+      Binds: [
+        ...binds,
+        `/proc/sys/net:${hostRoot}/proc/sys/net`,
+        `/etc:${hostRoot}/etc:ro`,
+        ...(dockerSocket.startsWith('/run/') ? [] : [`${dockerSocket}:${dockerSocket}`]),
+      ],
+      // Mount the directory, because a mount of Docker's socket goes stale when dockerd restarts. The mounts below it
+      // are left out, or this container would keep the network namespaces of other containers alive.
+      Mounts: [
+        {
+          Type: 'bind',
+          Source: '/run',
+          Target: '/run',
+          ReadOnly: true,
+          BindOptions: { NonRecursive: true },
+        },
+      ],
+    },
+  }
+}

@@ -1,0 +1,81 @@
+/** Installs native/starling-relay.c as a managed plugin of Docker, without a registry. */
+
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { createTar } from 'nanotar'
+import type { StepReporter } from '../../../cli/steps.ts'
+import type { Config } from '../../../config/derived.ts'
+import { releaseIpv6Forwarding } from '../forwarding-hold.ts'
+import { agentDriverSocket, nativeProgramPath, relaySocket } from '../layout.ts'
+import type { Dockerd, Plugin } from './dockerd.ts'
+
+const programName = 'starling-relay'
+
+/**
+ * Makes sure that the right relay runs, and no other. A plugin cannot be changed, so its tag is a digest of its
+ * contents. No network refers to the plugin, which is why it can be replaced while containers run.
+ */
+export async function installRelay(
+  dockerd: Dockerd,
+  { pools }: Config,
+  steps: StepReporter,
+): Promise<void> {
+  const program = await readFile(nativeProgramPath(programName))
+  const config = JSON.stringify(
+    definePlugin({ hasIpv6: pools.some(({ prefix }) => prefix.family === 6) }),
+  )
+  const digest = createHash('sha256').update(program).update(config).digest('hex')
+  const name = `${programName}:${digest.slice(0, 12)}`
+  const installed = await listRelays(dockerd)
+  const current = installed.find(({ Name }) => Name === name)
+  if (!current?.Enabled || !existsSync(relaySocket))
+    await steps.perform('Docker', ['install', `plugin ${programName}`], async () => {
+      if (current) await dockerd.removePlugin(name)
+      const archive = createTar([
+        { name: 'config.json', data: config },
+        { name: `rootfs/${programName}`, data: program, attrs: { mode: '755', uid: 0, gid: 0 } },
+      ])
+      await dockerd.createPlugin(name, archive)
+      await dockerd.enablePlugin(name)
+    })
+  for (const { Name } of steps.isDryRun ? [] : installed)
+    if (Name !== name) await dockerd.removePlugin(Name)
+}
+
+export async function removeRelay(dockerd: Dockerd, steps: StepReporter): Promise<void> {
+  for (const { Name } of await listRelays(dockerd))
+    await steps.perform('Docker', ['remove', `plugin ${programName}`], () =>
+      dockerd.removePlugin(Name),
+    )
+  if (!steps.isDryRun) await releaseIpv6Forwarding()
+}
+
+const listRelays = async (dockerd: Dockerd): Promise<Plugin[]> =>
+  (await dockerd.plugins()).filter(({ Name }) => Name.startsWith(`${programName}:`))
+
+function definePlugin({ hasIpv6 }: { readonly hasIpv6: boolean }): object {
+  const onHost = (path: string) => `/host${path}`
+  // The directories of the two sockets do not exist yet when dockerd starts its plugins after a boot.
+  const mounted = ['/run', ...(hasIpv6 ? ['/proc/sys/net'] : [])]
+  return {
+    description: "Relays Docker's requests for addresses to the container starling",
+    // A type that dockerd does not know, so that it does not offer the plugin as a second driver.
+    interface: { types: ['starling.relay/1.0'], socket: 'relay.sock' },
+    entrypoint: [
+      `/${programName}`,
+      '/run/docker/plugins/relay.sock',
+      onHost(relaySocket),
+      onHost(agentDriverSocket),
+      '/releases',
+      ...(hasIpv6 ? [onHost('/proc/sys/net')] : []),
+    ],
+    mounts: mounted.map((source) => ({
+      source,
+      destination: onHost(source),
+      type: 'bind',
+      options: ['bind'],
+    })),
+    ...(hasIpv6 && { network: { type: 'host' }, linux: { capabilities: ['CAP_NET_ADMIN'] } }),
+  }
+}

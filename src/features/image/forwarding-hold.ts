@@ -1,0 +1,16 @@
+/**
+ * Removes the routing rule with which native/starling-relay.c blocks IPv6 forwarding, from the moment when dockerd
+ * switches it on until the firewall limits it.
+ */
+
+import { readProgramOutput } from '../../adapters/doctor/fact.ts'
+
+const rule = ['priority', '1', 'not', 'iif', 'lo', 'protocol', '83']
+
+export async function isIpv6ForwardingHeld(): Promise<boolean> {
+  const shown = await readProgramOutput('ip', '-6', 'rule', 'show', ...rule)
+  return shown.isKnown && shown.value !== ''
+}
+
+export const releaseIpv6Forwarding = (): Promise<unknown> =>
+  readProgramOutput('ip', '-6', 'rule', 'delete', ...rule, 'blackhole')
