@@ -67,7 +67,14 @@ describe('the image', () => {
       '/opt/starling/node_modules'].map((folder) => fs.readdirSync(folder))))`
     const { stdout } = await ended('--entrypoint', 'node', image, '-e', list)
     const [bin, usrBin, localBin, packages] = JSON.parse(stdout) as string[][]
-    assert.deepEqual([bin, usrBin, localBin], [['cat', 'sh'], ['env'], ['node', 'starling']])
+    assert.deepEqual(
+      [bin, usrBin, localBin],
+      [
+        ['cat', 'sh'],
+        ['env', 'ip', 'wireguard-go'],
+        ['node', 'starling'],
+      ],
+    )
     assert.ok(packages?.includes('netlink'), `${packages}`)
     const superfluous = ['typescript', 'libp2p'].filter((name) => packages?.includes(name))
     assert.deepEqual(superfluous, [], 'neither what builds nor what the bundle holds')
