@@ -33,7 +33,7 @@ export interface Service {
   readLastError(): Promise<string>
 }
 
-/** What the operator types on this host. */
+/** The form that commands take on this host, for use in messages. */
 export interface OperatorCommands {
   /** Stands for `starling up`. */
   readonly up: string

@@ -17,7 +17,7 @@ export interface ClusterKeyFile extends KeyHistory {
   readonly path: string
   readonly stateDir: string
   readonly isAgentRunning: boolean
-  /** What the operator types for `starling` on this host. */
+  /** The words that run `starling` on this host. */
   readonly starling: string
 }
 

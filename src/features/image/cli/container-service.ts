@@ -6,6 +6,7 @@ import { CommandError } from '../../../cli/session.ts'
 import { StepReporter } from '../../../cli/steps.ts'
 import { loadConfig } from '../../../config/config.ts'
 import { settingsSchemaOf } from '../../../config/schema.ts'
+import { releaseIpv6Forwarding } from '../forwarding-hold.ts'
 import {
   agentContainerName,
   launcherOf,
@@ -56,7 +57,11 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
     },
     async start({ config, isRunning }, steps) {
       await installRelay(dockerd, config, steps)
-      if (isRunning) return
+      if (isRunning) {
+        // Only an agent that starts would release the hold of a new relay. A running agent limits forwarding itself.
+        if (!steps.isDryRun) await releaseIpv6Forwarding()
+        return
+      }
       await steps.perform('service', ['start', `the container ${agentContainerName}`], async () => {
         if (isInAgentsContainer) await restartAgentProcess()
         else {
