@@ -104,6 +104,11 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     const state = join(host.directory, 'state')
     const given = ['--state-dir', state]
 
+    const asInInstalledContainer = ['mount -t tmpfs none /run', 'export STARLING_HOST_ROOT=/']
+    reports(await doctor(host, { words: given, before: asInInstalledContainer }), {
+      'docker-relay': ['fail', /does not run.* -> docker exec starling starling up/],
+    })
+
     const sound = await doctor(host, { words: given })
     const wrong = sound.lines.filter(({ verdict }) => verdict === 'fail')
     assert.deepEqual([wrong, sound.exitCode], [[], 0])
