@@ -98,6 +98,7 @@ export function defineSetupContainer(site: Site, task: SetupTask): object {
   return {
     ...shared,
     Entrypoint: command,
+    Labels: { [definitionLabel]: 'setup' },
     Healthcheck: { Test: ['NONE'] },
     // The output has the cluster's key.
     HostConfig: { ...shared.HostConfig, AutoRemove: true, LogConfig: { Type: 'none' } },

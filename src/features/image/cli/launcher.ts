@@ -20,6 +20,7 @@ import {
   definitionLabel,
   launcherOf,
   mountPointByVolume,
+  previousContainerName,
   setupContainerName,
 } from '../layout.ts'
 import { defineSetupContainer, readSite, type SetupTask, type Site } from './definitions.ts'
@@ -96,12 +97,19 @@ async function assertMayInstall(dockerd: Dockerd, args: readonly string[]): Prom
     throw new CommandError('usage', `the agent's container sets ${reserved} itself: leave it out`)
   if (await dockerd.isRootless())
     throw new CommandError('usage', `${rootlessDockerMessage.cause}: ${rootlessDockerMessage.fix}`)
-  const existing = await dockerd.inspect(agentContainerName)
-  if (existing && !existing.Config.Labels?.[definitionLabel])
+  // `up` and `down` remove containers with these names, and the operator may have given one to a container of their own.
+  for (const name of [agentContainerName, previousContainerName, setupContainerName]) {
+    const existing = await dockerd.inspect(name)
+    if (!existing || existing.Config.Labels?.[definitionLabel]) continue
+    const fix =
+      name === agentContainerName
+        ? 'see "Move over from Compose" in docs/guides/containers.md'
+        : `run docker rename ${name} ${name}.old`
     throw new CommandError(
       'already-running',
-      `nothing was changed, because starling up did not make the container ${agentContainerName}: see "Move over from Compose" in docs/guides/containers.md`,
+      `nothing was changed, because starling up did not make the container ${name}: ${fix}`,
     )
+  }
 }
 
 function dockerSocketOnHost({ Mounts }: Container): string {

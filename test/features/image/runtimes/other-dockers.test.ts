@@ -36,6 +36,16 @@ test('a host with iptables-legacy, live-restore, and a dockerd that makes its ow
     const runWeb = (name: string) =>
       `docker run -d --name ${name} --network starling --dns 169.254.83.53 ${webImage}`
 
+    await t.test("leaves the operator's containers alone if they have its names", async () => {
+      for (const name of ['starling-previous', 'starling-setup']) {
+        await host.sh(`docker create --name ${name} ${webImage}`)
+        const { stderr } = await host.tryScript(up)
+        await host.sh(
+          /did not make the container .*: run (.*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
+        )
+      }
+    })
+
     await t.test("opens Docker's legacy firewall, and ignores a proxy", async () => {
       await host.write(
         '/root/.docker/config.json',
