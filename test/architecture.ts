@@ -65,12 +65,12 @@ const strictImportRules: readonly ImportRule[] = [
     to: [`^src/core/(${coreLayers.slice(0, at).join('|')}|$1)/`, sharedCoreFiles],
   })),
   {
-    from: '^src/features/(\\w+)/(core/|codes[.]ts)',
+    from: '^src/features/([\\w-]+)/(core/|codes[.]ts)',
     to: ['^src/core/', '^src/features/($1/core/|offers[.]ts$)'],
   },
   // Every process loads all feature.ts files, so they must import little.
   {
-    from: '^src/features/(\\w+)/feature[.]ts$',
+    from: '^src/features/([\\w-]+)/feature[.]ts$',
     to: ['^src/(core/|config/(field|parsers)[.]ts$)', featureInterfaceFiles, '^src/features/$1/'],
   },
   { from: '^src/features/offers[.]ts$', to: ['^src/core/'] },
@@ -109,7 +109,7 @@ const projectImportRules: readonly ImportRule[] = [
     to: [`^src/(${layers.slice(0, at + 1).join('|')})/`],
   })),
   {
-    from: `^src/features/(?!(?:${Object.keys(allowedFeatureImports).join('|')})/)(\\w+)/`,
+    from: `^src/features/(?!(?:${Object.keys(allowedFeatureImports).join('|')})/)([\\w-]+)/`,
     to: ['^src/(?!features/)\\w+/', featureInterfaceFiles, '^src/features/$1/'],
   },
   ...Object.entries(allowedFeatureImports).map(([name, others]) => ({
@@ -172,7 +172,7 @@ const projectImportRules: readonly ImportRule[] = [
 const transitiveImportBans: readonly ImportRule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },
   {
-    from: '^src/(features/\\w+/)?cli/',
+    from: '^src/(features/[\\w-]+/)?cli/',
     to: [
       '^src/adapters/(libp2p|netlink)/',
       '^src/runtime/',
@@ -189,7 +189,7 @@ const packageOwners: readonly ImportRule[] = [
   { from: '^src/features/(names|discovery)/', to: ['dns-packet'] },
   { from: '^src/adapters/telemetry/', to: ['pino', 'pino-pretty'] },
   { from: '^src/features/metrics/', to: ['prom-client'] },
-  { from: '^src/(cli/|features/\\w+/cli/commands)', to: ['commander'] },
+  { from: '^src/(cli/|features/[\\w-]+/cli/commands)', to: ['commander'] },
   { from: '^src/features/page/browser/', to: ['preact', '@preact'] },
   { from: '^src/config', to: ['yaml', 'fastest-levenshtein'] },
 ]
@@ -201,7 +201,7 @@ const forbidden: IForbiddenRuleType[] = [
   {
     name: 'no cycles',
     from: {},
-    to: { circular: true, viaOnly: { pathNot: '^src/features/\\w+/feature[.]ts$' } },
+    to: { circular: true, viaOnly: { pathNot: '^src/features/[\\w-]+/feature[.]ts$' } },
   },
   {
     name: 'only starling.ts knows the list',

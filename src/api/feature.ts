@@ -10,11 +10,14 @@ import type { FeatureProtoDefinition } from './service.ts'
 export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
   readonly protoDefinition: FeatureProtoDefinition
-  rpcHandlers(agent: {
+  rpcHandlers?(agent: {
     readonly agentControl: AgentControl
     readonly offers: ApisOfferedByFeatures
   }): Partial<CallHandlers<RpcMethods>>
   /** The calls that change state. The read-only socket refuses them. */
   readonly mutatingCalls?: readonly (keyof RpcMethods)[]
-  buildStatusFields(view: AgentView): Partial<StatusResponse>
+  buildStatusFields(
+    view: AgentView,
+    offers: ApisOfferedByFeatures,
+  ): Partial<StatusResponse> | Promise<Partial<StatusResponse>>
 }

@@ -85,7 +85,8 @@ export function operatorServiceHandlers(
       ...toStatusResponse(view, process.uptime() * 1_000, links, describe),
       inabilities: missingPrivileges,
     }
-    return Object.assign(base, ...features.map((feature) => feature.buildStatusFields(view)))
+    const added = features.map((feature) => feature.buildStatusFields(view, deps.offers))
+    return Object.assign(base, ...(await Promise.all(added)))
   }
   const runCommand = async (wanted: AgentCommand): Promise<api.CommandResponse> => {
     const { message, isUnconfirmed = false } = unwrapCommandResult(
@@ -146,7 +147,7 @@ export function operatorServiceHandlers(
     access === 'all' || readOnlyCalls.has(name) ? handle : refuseOnReadOnlySocket,
   ])
   const featureHandlers = features.flatMap(({ rpcHandlers, mutatingCalls = [] }) =>
-    Object.entries(rpcHandlers(deps)).map(([name, handle]) => [
+    Object.entries(rpcHandlers?.(deps) ?? {}).map(([name, handle]) => [
       name,
       access === 'all' || !mutatingCalls.some((each) => each === name)
         ? handle

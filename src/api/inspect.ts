@@ -46,9 +46,7 @@ export async function traceFlowOnThisHost(
     inspectDirection(view, inspector, { from: source, to, isReply: false }),
     inspectDirection(view, inspector, { from: to, to: source, isReply: true }),
   ])
-  const featureSteps = (inspector.traceHooks ?? []).map((evaluate) =>
-    evaluate({ ...flow, from: source }, view),
-  )
+  const featureSteps = (await inspector.traceFeatures?.({ ...flow, from: source }, view)) ?? []
   const steps = (end: 'leaving' | 'arriving') => featureSteps.flatMap((each) => each[end] ?? [])
   return { there: [...steps('leaving'), ...there, ...steps('arriving')], back }
 }

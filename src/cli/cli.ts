@@ -137,7 +137,7 @@ export async function createProgram(
   addReadOnlyCommands(registrationContext)
   addMutatingCommands(registrationContext)
   addIpCommands(registrationContext)
-  for (const { addCommands } of featureCommands) addCommands(registrationContext)
+  for (const { addCommands } of featureCommands) addCommands?.(registrationContext)
   addAdminCommands(registrationContext)
   addHelpCommands(registrationContext)
   addExamples(program, parseExamples(featureCommands))

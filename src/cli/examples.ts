@@ -168,10 +168,10 @@ completion
 
 type Examples = ReadonlyMap<string, readonly HelpExample[]>
 
-export const parseExamples = (features: readonly { readonly examples: string }[]): Examples =>
+export const parseExamples = (features: readonly { readonly examples?: string }[]): Examples =>
   new Map(
     [
-      ...[builtInExamples, ...features.map((each) => each.examples)]
+      ...[builtInExamples, ...features.map((each) => each.examples ?? '')]
         .join('')
         .matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm),
     ].map(([, name = '', all = '']) => [

@@ -36,8 +36,8 @@ export interface Installer {
 }
 
 export interface FeatureCommands {
-  addCommands(context: CommandRegistrationContext): void
-  readonly examples: string
+  addCommands?(context: CommandRegistrationContext): void
+  readonly examples?: string
   /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
   /**

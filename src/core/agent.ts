@@ -365,6 +365,7 @@ export class Agent {
         return this.#components.kernel.flush()
       case 'host':
         this.#components.kernel.flushResources()
+        for (const feature of this.#components.features) feature.handleKernelChange?.()
         return this.#components.commands.flush()
       case 'paths':
         finder.relays.scheduleSelection()

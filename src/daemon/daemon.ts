@@ -265,7 +265,10 @@ class Daemon {
             ownTables,
           ),
         lastWrittenTables: this.#firewall.lastWrittenTables,
-        traceHooks: features.hooks.flatMap(({ traceFlow }) => traceFlow ?? []),
+        traceFeatures: (flow, view) =>
+          Promise.all(
+            features.hooks.flatMap(({ traceFlow }) => traceFlow?.(flow, view, offers) ?? []),
+          ),
       },
       features: apis,
       readKeyring: () => clusterKeys.reload(),

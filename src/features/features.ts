@@ -3,6 +3,7 @@
 import { cniFeature } from './cni/feature.ts'
 import { discoveryFeature } from './discovery/feature.ts'
 import { dockerFeature } from './docker/feature.ts'
+import { fastPathFeature } from './fast-path/feature.ts'
 import type { Feature } from './feature.ts'
 import { imageFeature } from './image/feature.ts'
 import { kubernetesFeature } from './kubernetes/feature.ts'
@@ -33,6 +34,7 @@ export const features: readonly Feature[] = [
   kubernetesFeature,
   stellarFeature,
   discoveryFeature,
+  fastPathFeature,
   metricsFeature,
   pageFeature,
   imageFeature,

@@ -4,7 +4,7 @@
  */
 
 import type { PortRange } from '../core/addresses/label-text.ts'
-import type { Lease } from '../core/addresses/lease.ts'
+import type { BridgePort, Lease } from '../core/addresses/lease.ts'
 import type { Workload } from '../core/addresses/workload.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
@@ -24,6 +24,11 @@ declare module '../core/view.ts' {
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
+     * Returns the containers that the kernel's policy rules hold to their ports, or undefined if the agent has not
+     * written such rules. Each write makes a new object, because it may have revoked a permission.
+     */
+    readonly enforcedPolicy?: () => EnforcedPolicy | undefined
+    /**
      * Returns the ports on which network policy allows connections from the source address `peer` to the local
      * container `server`. For a connection from a host, `peer` is the host's bridge address and `node` is the host's
      * main address.
@@ -34,6 +39,10 @@ declare module '../core/view.ts' {
       readonly node?: Address | undefined
     }) => readonly PortRange[] | 'all'
   }
+}
+
+export interface EnforcedPolicy {
+  readonly containers: readonly { readonly port: BridgePort | undefined }[]
 }
 
 /**

@@ -11,6 +11,7 @@ import type {
 } from '../core/paths/explain/lookup.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
 import type { AgentView } from '../core/view.ts'
+import type { ApisOfferedByFeatures } from './offers.ts'
 
 /**
  * Read-only queries about the host's networking. No method rejects: a result that cannot be determined is reported as
@@ -36,7 +37,8 @@ export interface HostInspector {
    * Returns the state of starling's own nftables tables. An inspector that only queries the kernel lacks this method.
    */
   lastWrittenTables?(): LastWrittenNftTables
-  readonly traceHooks?: readonly FlowTraceHook[]
+  /** Returns the steps of all features. */
+  traceFeatures?(flow: InspectedFlow, view: AgentView): Promise<readonly FeatureTraceSteps[]>
 }
 
 /**
@@ -46,7 +48,10 @@ export interface HostInspector {
 export type FlowTraceHook = (
   flow: InspectedFlow,
   view: AgentView,
-) => Partial<Record<'leaving' | 'arriving', TraceStep | undefined>>
+  offers: ApisOfferedByFeatures,
+) => FeatureTraceSteps | Promise<FeatureTraceSteps>
+
+export type FeatureTraceSteps = Partial<Record<'leaving' | 'arriving', TraceStep | undefined>>
 
 export const transportProtocols = ['tcp', 'udp', 'sctp'] as const
 

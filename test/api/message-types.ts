@@ -34,9 +34,7 @@ export function generateMessageTypes(
     ? [
         "declare module '../../../wire/proto/starling.ts' {",
         ...[
-          'interface RpcMethods {',
-          ...calls,
-          '}',
+          ...(calls.length > 0 ? ['interface RpcMethods {', ...calls, '}'] : []),
           'interface StatusResponse {',
           ...added,
           '}',

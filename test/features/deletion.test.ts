@@ -66,7 +66,8 @@ function deleteFeatures(): void {
   for (const folder of globSync('{src,test}/features/*/', { cwd: copy }))
     rmSync(join(copy, folder), { recursive: true })
   const list = join(copy, 'src/features/features.ts')
-  const line = new RegExp(`^(import \\{ |  )(${features.join('|')})Feature\\b.*\\n`, 'gm')
+  const names = features.map((folder) => folder.replaceAll('-', ''))
+  const line = new RegExp(`^(import \\{ |  )(${names.join('|')})Feature\\b.*\\n`, 'gim')
   writeFileSync(list, readFileSync(list, 'utf8').replace(line, ''))
 }
 

@@ -14,7 +14,7 @@ test('the daemon loads no feature beyond its description by itself', async () =>
   })
   await import('../../src/features/features.ts')
   await import('../../src/daemon/agent-command.ts')
-  const ofFeatures = loaded.flatMap((url) => /(?<=src\/features\/\w+\/).*/.exec(url) ?? [])
+  const ofFeatures = loaded.flatMap((url) => /(?<=src\/features\/[\w-]+\/).*/.exec(url) ?? [])
   assert.deepEqual([...new Set(ofFeatures)].sort(), [
     'codes.ts',
     'core/fields.ts',

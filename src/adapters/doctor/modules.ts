@@ -23,6 +23,8 @@ const configOptionByModule = {
   nft_ct: 'NFT_CT',
   nft_fib_inet: 'NFT_FIB_INET',
   nft_meta_bridge: 'NFT_BRIDGE_META',
+  nf_flow_table_inet: 'NF_FLOW_TABLE_INET',
+  nft_flow_offload: 'NFT_FLOW_OFFLOAD',
   nft_compat: 'NFT_COMPAT',
   xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
   xt_conntrack: 'NETFILTER_XT_MATCH_CONNTRACK',

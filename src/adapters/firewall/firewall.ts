@@ -121,11 +121,15 @@ export function createFirewall({
   let listing: Promise<LeftoverFirewallRules> | undefined
   let isSurveying = false
   let tables: LastWrittenNftTables = {}
+  const tablesWithOwner = ownTables
+    .filter(({ hasOwner }) => hasOwner)
+    .flatMap((table) => kernelTableNames(name, table))
   const handleCommit = (changes: readonly NftChange[]): void => {
     // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
     const others = managedTables
       .handleCommit(changes)
       .filter(({ objectKind }) => objectKind !== 'elements')
+      .filter(({ table }) => !tablesWithOwner.includes(table))
     const isSurveyed = isSurveying && others.some((change) => rules.isAffectedBy(change))
     if (isSurveyed) rules.markDirty()
     // Also watch for changes to any table with our name. Restoring a saved rule set can bring back a table that we

@@ -19,7 +19,11 @@ interface Probe {
    * dependencies.
    */
   readonly chainBody: string
+  /** Declares what the chain refers to. */
+  readonly objects?: string
 }
+
+const flowtable = 'flowtable probe { hook ingress priority 0; };'
 
 const probes = {
   nft_chain_nat: { rulePattern: /^type nat /m, chainBody: 'type nat hook postrouting priority 0' },
@@ -31,6 +35,12 @@ const probes = {
   nft_reject_inet: { rulePattern: /\breject\b/, chainBody: 'reject' },
   // This module can be missing only before Linux 5.17. Later kernels build counters into nf_tables.
   nft_counter: { rulePattern: /\bcounter\b/, chainBody: 'counter' },
+  nf_flow_table_inet: { rulePattern: /\bflow add /, chainBody: '', objects: flowtable },
+  nft_flow_offload: {
+    rulePattern: /\bflow add /,
+    chainBody: 'flow add @probe',
+    objects: flowtable,
+  },
   nft_meta_bridge: {
     rulePattern: /^frames$/m,
     family: 'bridge',
@@ -82,8 +92,9 @@ async function lacksConntrack(): Promise<boolean> {
 async function isRejectedByKernel({
   family,
   chainBody,
+  objects = '',
 }: Omit<Probe, 'rulePattern'>): Promise<boolean> {
-  const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chainBody && `${chainBody};`} }; }`
+  const script = `table ${family ?? 'inet'} starling-probe { ${objects} chain probe { ${chainBody && `${chainBody};`} }; }`
   const outcome = await runProgramAllowingNonzeroExit(['nft', '--check', script]).catch(
     () => undefined,
   )

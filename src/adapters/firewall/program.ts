@@ -63,10 +63,7 @@ function execute(
         reject(new ProgramError(`${commandLine.join(' ')} prints more than is read`))
       })
     }
-    child.on('error', (error: NodeJS.ErrnoException) => {
-      const isAbsent = error.code === 'ENOENT'
-      reject(new ProgramError(`the program ${program} ${describeSpawnError(error)}`, isAbsent))
-    })
+    child.on('error', (error) => reject(toSpawnError(program, error)))
     child.on('close', (exitCode, signal) => {
       clearTimeout(timeout)
       if (exitCode !== null) return resolve({ exitCode, ...output })
@@ -137,12 +134,13 @@ export const environmentForChildPrograms: NodeJS.ProcessEnv = {
 export const firstErrorLine = ({ exitCode, stdout, stderr }: ProgramResult): string =>
   (stderr.trim() || stdout.trim()).split('\n')[0] || `exit code ${exitCode}`
 
-function describeSpawnError(error: NodeJS.ErrnoException): string {
-  if (error.code === 'ENOENT') return 'is not there'
-  return `cannot be run (${error.message})`
+export function toSpawnError(program: string, error: NodeJS.ErrnoException): ProgramError {
+  const isAbsent = error.code === 'ENOENT'
+  const cause = isAbsent ? 'is not there' : `cannot be run (${error.message})`
+  return new ProgramError(`the program ${program} ${cause}`, isAbsent)
 }
 
-const programTimeoutMs = 10_000
+export const programTimeoutMs = 10_000
 
 /** A `catch` handler that turns "program not installed" into undefined and rethrows any other error. */
 export function ignoreMissingProgram(thrown: unknown): undefined {

@@ -1,4 +1,4 @@
-/** Removes conntrack entries over netlink. The socket must be opened with `netfilterSocketProtocol`. */
+/** Lists and removes conntrack entries over netlink. The socket must be opened with `netfilterSocketProtocol`. */
 
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'
@@ -22,7 +22,7 @@ const destinationAttribute = { 4: 2, 6: 4 }
 const protocolNumberAttribute = 1
 const filterOriginal = 1
 const filterBySource = 1
-const status = { seenReply: 2, destinationNat: 32 } as const
+const status = { seenReply: 2, destinationNat: 32, offloaded: 0x4000 } as const
 const nestedFlag = 0x8000
 
 export interface ConntrackEntry {
@@ -32,6 +32,8 @@ export interface ConntrackEntry {
   /** The IP protocol number, such as 6 for TCP. */
   readonly protocol: number
   readonly hasSeenReply: boolean
+  /** True while a flowtable forwards the connection's packets. */
+  readonly isOffloaded: boolean
 }
 
 type AddressPair = Readonly<Record<'from' | 'to', bigint>>
@@ -42,23 +44,34 @@ export interface ConntrackDumpFilter {
   readonly from?: Address
   /** Selects only connections with destination NAT. */
   readonly isTranslated?: boolean
+  readonly isOffloaded?: boolean
 }
 
 /** The attributes that identify an entry. */
 type EntryKey = (readonly [type: number, value: Uint8Array])[]
+
+/** Returns what `select` makes of each entry, except where that is undefined. */
+export const dumpConntrackEntries = <T>(
+  socket: NetlinkRequestSocket,
+  filter: ConntrackDumpFilter,
+  select: (connection: ConntrackEntry, key: EntryKey) => T | undefined,
+): Promise<T[]> =>
+  dumpObjects(
+    socket,
+    (writer) => encodeDumpRequest(writer, filter),
+    (message) => {
+      const { key, ...connection } = decodeEntry(message, filter.family)
+      return select(connection, key)
+    },
+  )
 
 export async function deleteConntrackEntries(
   socket: NetlinkRequestSocket,
   filter: ConntrackDumpFilter,
   shouldDelete: (connection: ConntrackEntry) => boolean,
 ): Promise<void> {
-  const keys = await dumpObjects(
-    socket,
-    (writer) => encodeDumpRequest(writer, filter),
-    (message) => {
-      const { key, ...connection } = decodeEntry(message, filter.family)
-      return shouldDelete(connection) ? key : undefined
-    },
+  const keys = await dumpConntrackEntries(socket, filter, (connection, key) =>
+    shouldDelete(connection) ? key : undefined,
   )
   // Ignore errors, because an entry may have expired since the dump.
   await socket.requestEach(keys, (writer, key) => {
@@ -77,12 +90,13 @@ export const requireConntrackSupport = (socket: NetlinkRequestSocket): Promise<v
 
 function encodeDumpRequest(
   writer: MessageWriter,
-  { family, from, isTranslated }: ConntrackDumpFilter,
+  { family, from, isTranslated, isOffloaded }: ConntrackDumpFilter,
 ): void {
   writer.begin(messageType.get, messageFlag.dump)
   writer.header(family)
-  for (const type of isTranslated ? [attribute.status, attribute.statusMask] : [])
-    writer.attributeBytes(type, Uint8Array.of(0, 0, 0, status.destinationNat))
+  const bits = (isTranslated ? status.destinationNat : 0) | (isOffloaded ? status.offloaded : 0)
+  for (const type of bits === 0 ? [] : [attribute.status, attribute.statusMask])
+    writer.attributeBytes(type, Uint8Array.of(0, 0, bits >> 8, bits & 0xff))
   // Filter by source address only for IPv4. Some kernels invert an IPv6 filter, and return the entries that do not
   // match.
   if (from?.family !== 4) return
@@ -102,7 +116,14 @@ function decodeEntry(
 ): ConntrackEntry & { key: EntryKey } {
   const original = { from: -1n, to: -1n }
   const reply = { from: -1n, to: -1n }
-  const entry = { original, reply, protocol: 0, hasSeenReply: false, key: [] as EntryKey }
+  const entry = {
+    original,
+    reply,
+    protocol: 0,
+    hasSeenReply: false,
+    isOffloaded: false,
+    key: [] as EntryKey,
+  }
   const readTuple = (ends: typeof original, place: Record<'from' | 'end', number>): void =>
     walkAttributes(view, place, (part, from, partEnd) =>
       walkAttributes(view, { from, end: partEnd }, (type, at, until) => {
@@ -115,8 +136,10 @@ function decodeEntry(
       }),
     )
   walkAttributes(view, { from: start + netlinkHeaderLength + 4, end }, (type, at, until) => {
-    if (type === attribute.status)
+    if (type === attribute.status) {
       entry.hasSeenReply = (view.getUint32(at) & status.seenReply) !== 0
+      entry.isOffloaded = (view.getUint32(at) & status.offloaded) !== 0
+    }
     if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
     if (type === attribute.reply) readTuple(reply, { from: at, end: until })
     if (type !== attribute.original) return

@@ -83,8 +83,12 @@ export class PathActivityMonitor {
     }
   }
 
-  handleActivityRead({ sent, heard, error }: RecentTraffic & { readonly error?: string }): void {
-    this.#trackReadFailures(this.#timer.isSet ? error : undefined)
+  handleActivityRead(read: RecentTraffic & { readonly error?: string }): void {
+    this.#trackReadFailures(this.#timer.isSet ? read.error : undefined)
+    this.handleTraffic(read)
+  }
+
+  handleTraffic({ sent, heard }: RecentTraffic): void {
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
       this.#deps.finder.prober.handleTraffic(path, answering.has(path) ? 'both-ways' : 'one-way')

@@ -1,5 +1,6 @@
 /** Gives optional features, such as DNS and network policy, read access to kernel state and a few ways to change it. */
 
+import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
@@ -11,7 +12,10 @@ import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */
 export type InterfacesView = Readonly<
-  Pick<HostInterfaces, 'link' | 'nameOf' | 'hasAddress' | 'addresses' | 'routableAddresses'>
+  Pick<
+    HostInterfaces,
+    'link' | 'linkNamed' | 'nameOf' | 'hasAddress' | 'addresses' | 'routableAddresses'
+  >
 >
 
 export class KernelAccessForFeatures {
@@ -57,6 +61,11 @@ export class KernelAccessForFeatures {
       .flatMap(({ kind, prefix }) => (kind === 'claim' ? [] : prefix))
   }
 
+  /** The names of the interfaces that routed traffic passes through, including the container bridge. */
+  get forwardingInterfaces(): readonly string[] {
+    return this.#kernel.router.forwardingInterfaces
+  }
+
   /** Returns this host's own addresses, and the routes of other programs that overlap the pool. */
   localNetworks(pool: Prefix): readonly Prefix[] {
     return this.#kernel.router.locals.prefixesUsedByHost(pool)
@@ -85,6 +94,14 @@ export class KernelAccessForFeatures {
   /** Starts checking whether the host's firewall lets containers reach a server that the feature runs on this host. */
   surveyInboundTraffic(survey: InboundFirewallCheck): void {
     this.#kernel.resources.survey.inboundCheck = survey
+  }
+
+  /**
+   * Has the paths to these addresses watched, for traffic that bypasses the host's chains. Whether anything comes back
+   * is unknown, so they are checked as often as paths on which nothing does.
+   */
+  reportUnseenTraffic(addresses: readonly Address[]): void {
+    this.#kernel.resources.activity.handleTraffic({ sent: addresses, heard: [] })
   }
 
   /**

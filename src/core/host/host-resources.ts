@@ -88,10 +88,9 @@ export class HostKernelResources {
     this.activity = new PathActivityMonitor(context, shared)
     // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
     // behind. An enabled feature overrides this default by calling `maintainTable`.
-    const featureTables = (context.config.featureTables ?? []).map((table) => [
-      table.name,
-      nftTableResource(context, table, () => undefined),
-    ])
+    const featureTables = (context.config.featureTables ?? [])
+      .filter(({ hasOwner }) => !hasOwner)
+      .map((table) => [table.name, nftTableResource(context, table, () => undefined)])
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
       transit: createForwardPolicyResource(context, shared, this.#forwarding),

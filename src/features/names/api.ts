@@ -15,7 +15,7 @@ export const protoDefinition = {
   files,
 }
 
-export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ agentControl }) => ({
+export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl }) => ({
   Names: async () => ({ names: await toNameInfoList(agentControl.view()) }),
 })
 

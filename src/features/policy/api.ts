@@ -24,7 +24,7 @@ export interface ContainerPolicyLookup {
   find(name: string): readonly ContainerSearchResult[]
 }
 
-export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ offers }) => ({
+export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ offers }) => ({
   Policy: async () => {
     if (offers.policy) return { containers: await offers.policy.containers() }
     throw new CallRefusedError(

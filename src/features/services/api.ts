@@ -27,7 +27,7 @@ declare module '../../ports/offers.ts' {
   }
 }
 
-export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ agentControl, offers }) => ({
+export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl, offers }) => ({
   Services: async ({ name }) => ({ services: await findServices(agentControl.view(), name) }),
   ForgetService: async ({ name }) => {
     const services = name === '' ? [] : await findServices(agentControl.view(), name)

@@ -13,13 +13,16 @@ import {
   isRefusedByPolicy,
 } from './frontend.ts'
 
+/** The file from which the host loads its rules at boot. */
+export const nftablesConfigFile = (): string =>
+  ['/etc/sysconfig/nftables.conf'].find((path) => existsSync(hostPath(path))) ??
+  '/etc/nftables.conf'
+
 export const nftables: FirewallFrontend = {
   name: 'nftables',
   manages: ({ chain: { origin } }) => origin.type === 'nft',
   stepsToOpen(refusals, site) {
-    const file =
-      ['/etc/sysconfig/nftables.conf'].find((path) => existsSync(hostPath(path))) ??
-      '/etc/nftables.conf'
+    const file = nftablesConfigFile()
     const saved = readFileOrEmpty(hostPath(file))
     const statements = refusals.flatMap((refusal) => {
       const { origin } = refusal.chain

@@ -29,6 +29,11 @@ export interface NftTableDefinition<State = unknown> {
    * at its start, because the kernel can be more recent than the state directory.
    */
   readonly enforces?: string
+  /**
+   * Set if the feature writes the table itself, with the flag `owner`. No other program can change such a table, and
+   * it does not outlive the agent.
+   */
+  readonly hasOwner?: true
   contents(state: State): NftTableContents
 }
 

@@ -18,6 +18,7 @@ export interface TraceStep {
     | 'lease'
     | 'neighbour'
     | 'reply'
+    | 'fast-path'
   readonly verdict: TraceStepVerdict
   readonly message: string
   readonly mend: string

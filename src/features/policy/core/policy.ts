@@ -25,6 +25,7 @@ import type { AgentContext } from '../../../core/step/context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
+import type { EnforcedPolicy } from '../../offers.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
 import { legacyMembersField } from './fields.ts'
@@ -139,6 +140,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   readonly #problems: ContainerProblemReporter
   readonly #reuseGuard: AddressReuseGuard
   readonly #containersByTable = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
+  #enforced: EnforcedPolicy | undefined
   #links: ObservedBridgeAndPorts | undefined
   #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
@@ -162,6 +164,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       policy: this,
       isolate: source.mode,
       unready,
+      enforcedPolicy: () => this.#enforced,
       admittedPorts: (connection) => {
         const server = this.containerAt(connection.server.text)
         source.updateGroups()
@@ -383,6 +386,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
         : { why: 'nft-failed', error }
     this.containersInKernel =
       state && error === undefined ? this.#containersByTable.get(state) : undefined
+    this.#enforced = this.containersInKernel && { containers: this.containersInKernel }
     if (this.containersInKernel && this.containersInKernel !== before)
       this.#handleRulesWritten(this.containersInKernel)
     // Re-evaluate the containers when our rules are installed or removed, because that changes which containers are

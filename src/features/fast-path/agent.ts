@@ -1,0 +1,113 @@
+/** The I/O side of the fast path. It also shows the offloaded connections to the API, `explain` and metrics. */
+
+import { explainMissingModules } from '../../adapters/firewall/missing-modules.ts'
+import { readAddressValue } from '../../adapters/netlink/interner.ts'
+import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
+import { dumpSetElements } from '../../adapters/netlink/set-elements.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
+import { address } from '../../core/ip/address.ts'
+import { makeTraceStep } from '../../core/paths/explain/step.ts'
+import { firewallTableName } from '../../core/text/device-names.ts'
+import { formatCountedNoun } from '../../core/text/listed.ts'
+import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/hooks.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
+import type { FlowTraceHook } from '../../ports/inspection.ts'
+import { countOffloadedBetween, countOffloadedIn } from './connections.ts'
+import type { DesiredFlowtable } from './core/flowtable.ts'
+import { busySubnetsSetName } from './core/rules.ts'
+import { fastPathTable } from './core/table.ts'
+import { OwnedTable } from './owned-table.ts'
+import { watchSavedRules } from './saved-rules.ts'
+
+/** Runs before the core starts, so that none of its effects is missed. */
+export async function listen(context: DaemonContext): Promise<RunningFeature> {
+  const { config, kernel, offers, deliver } = context
+  const name = firewallTableName(config.protocol) + fastPathTable.suffix
+  const pools = config.pools.map(({ prefix }) => prefix)
+  const table = new OwnedTable(`inet ${name}`, (error) =>
+    deliver({ type: 'flowtable-lost', error }),
+  )
+  let socket: NetlinkRequestSocket | undefined
+  /** Opens the socket on first use, because that throws if the kernel lacks the module nfnetlink. */
+  const withSocket = async <T>(read: (opened: NetlinkRequestSocket) => Promise<T>) => {
+    socket ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
+    return read(socket)
+  }
+
+  const readPorts = (): void => {
+    const links = kernel.knownLinks() ?? []
+    const bridge = links.find((link) => link.name === config.bridge)
+    const ports = links.filter(({ master, kind }) => master === bridge?.ifindex && kind === 'veth')
+    deliver({ type: 'flowtable-ports-read', ports })
+  }
+  const write = async (flowtable: DesiredFlowtable | undefined): Promise<void> => {
+    try {
+      await (flowtable ? table.replace(flowtable) : table.remove())
+      deliver({ type: 'flowtable-written' })
+    } catch (thrown) {
+      const error = await explainMissingModules(errorMessageOf(thrown), () => flowtable?.rules)
+      const present = new Set(kernel.knownLinks()?.map((link) => link.name))
+      const hasLostDevice =
+        error.includes('No such file') && flowtable?.devices.some((each) => !present.has(each.name))
+      deliver({ type: 'flowtable-lost', error: hasLostDevice ? undefined : error })
+    }
+  }
+  const readBusySubnets = async (): Promise<void> => {
+    for (const { family } of pools) {
+      const set = { family: 'inet', table: name, set: busySubnetsSetName(family) } as const
+      // The set is missing while the table is replaced. All packets then take the ordinary path, where they are seen.
+      const elements = await withSocket((opened) => dumpSetElements(opened, set)).catch(() => [])
+      const addresses = elements.map(({ key }) => address(family, readAddressValue(key, family, 0)))
+      if (addresses.length > 0) deliver({ type: 'busy-subnets-read', addresses })
+    }
+  }
+
+  let writing = Promise.resolve()
+  const unsubscribe = context.effects.subscribe({
+    'read-flowtable-ports': readPorts,
+    'write-flowtable': ({ flowtable }) => {
+      writing = write(flowtable)
+    },
+    'read-busy-subnets': () => void readBusySubnets(),
+  })
+  offers.fastPath = {
+    countAll: coalesceRuns(() =>
+      withSocket((opened) => countOffloadedIn(opened, pools)).catch(() => undefined),
+    ),
+    countBetween: (ends) =>
+      withSocket((opened) => countOffloadedBetween(opened, ends)).catch(() => undefined),
+  }
+  const savedRules = watchSavedRules(context, `inet ${name}`)
+  return {
+    async close() {
+      unsubscribe()
+      await writing
+      await Promise.all([table.remove(), savedRules.stop(), socket?.close()])
+    },
+  }
+}
+
+export const traceFlow: FlowTraceHook = async (flow, { fastPath }, offers) => {
+  const count = await offers.fastPath?.countBetween(flow)
+  const connections = formatCountedNoun(count ?? 0, 'connection')
+  const message = fastPath?.obstacle
+    ? `the fast path is not in use: ${fastPath.obstacle}`
+    : count
+      ? `the fast path carries ${connections} between them, past the firewall's rules`
+      : 'the fast path carries no connection between them'
+  return { arriving: makeTraceStep('fast-path', 'ok', message) }
+}
+
+export const metrics: readonly FeatureMetric[] = [
+  {
+    name: 'starling_fast_path_connections',
+    type: 'gauge',
+    help: 'Connections that the fast path carries on this host.',
+    labels: {},
+    async read({ fastPath }) {
+      const value = await fastPath?.countAll()
+      return value === undefined ? [] : [{ labels: {}, value }]
+    },
+  },
+]

@@ -1,0 +1,27 @@
+/** Shows the fast path in the API. */
+
+import type { FeatureApi } from '../../api/feature.ts'
+import { readProto } from '../../api/read-proto.ts'
+import type { Address } from '../../core/ip/address.ts'
+import files from './proto/files.json' with { type: 'json' }
+
+export const protoDefinition = {
+  descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
+  files,
+}
+
+declare module '../../ports/offers.ts' {
+  interface ApisOfferedByFeatures {
+    /** Counts offloaded connections. A count is undefined if the kernel does not list its connections. */
+    fastPath?: {
+      countAll(): Promise<number | undefined>
+      countBetween(ends: Readonly<Record<'from' | 'to', Address>>): Promise<number | undefined>
+    }
+  }
+}
+
+export const buildStatusFields: FeatureApi['buildStatusFields'] = async ({ fastPath }, offers) => {
+  if (!fastPath) return { fastPath: null }
+  const connections = (await offers.fastPath?.countAll()) ?? 0
+  return { fastPath: { connections, obstacle: fastPath.obstacle ?? '' } }
+}
