@@ -36,7 +36,7 @@ export function buildOffloadRules(scope: OffloadScope): NftTableContents {
     ]),
     chains: [
       {
-        name: 'offload',
+        name: 'add_flow',
         // One packet opens the fast path in both directions, so wait until a reply has passed too. Conntrack's own state
         // does not show that, because it also counts a reply that the firewall has dropped. With the label, a stream
         // that flows in one direction finds its way into the next flowtable.
@@ -76,7 +76,7 @@ function rulesFor(link: string, pool: Pool, { bridge }: OffloadScope): string[] 
       // A subnet's gateway is the other host itself, which also lends that address to clients from its LAN.
       `${header} ${remote} & ${hostMask.text} != ${address(family, 1n).text}`,
       `add @${busySubnetsSetName(family)} { ${header} ${remote} & ${subnetMask.text} }`,
-      'goto offload',
+      'goto add_flow',
     ].join(' ')
   return [
     `iifname "${bridge}" oifname "${link}" ${offload('saddr', 'daddr')}`,
