@@ -17,6 +17,9 @@ const needs = {
   iptables: ['iptables-nft', 'iptables-legacy'],
   // Looks for plaintext.
   tcpdump: ['tcpdump'],
+  // End the connections of the fast path, and have their checksums verified.
+  conntrack: ['conntrack'],
+  ethtool: ['ethtool'],
   // A DNS client, a resolver to forward to, and a flood of queries.
   'bind9-dnsutils': ['dig'],
   'dnsmasq-base': ['dnsmasq'],

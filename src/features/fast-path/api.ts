@@ -4,6 +4,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { readProto } from '../../api/read-proto.ts'
 import type { Address } from '../../core/ip/address.ts'
 import files from './proto/files.json' with { type: 'json' }
+import type { FastPathInfo } from './proto/starling.ts'
 
 export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
@@ -23,5 +24,5 @@ declare module '../../ports/offers.ts' {
 export const buildStatusFields: FeatureApi['buildStatusFields'] = async ({ fastPath }, offers) => {
   if (!fastPath) return { fastPath: null }
   const connections = (await offers.fastPath?.countAll()) ?? 0
-  return { fastPath: { connections, obstacle: fastPath.obstacle ?? '' } }
+  return { fastPath: { connections, obstacle: fastPath.obstacle ?? '' } satisfies FastPathInfo }
 }

@@ -153,7 +153,10 @@ export async function assertChecksAreHidden({ namespace }: ServiceTestContainer)
   })
 }
 
-export const setBridgeNetfilter = (host: LabHost, value: 0 | 1): Promise<unknown> =>
+export const setBridgeNetfilter = (
+  host: Pick<LabHost, 'namespace'>,
+  value: 0 | 1,
+): Promise<unknown> =>
   runInNamespace(
     host.namespace,
     'sysctl',

@@ -60,8 +60,12 @@ declare module '../../../core/view.ts' {
 const checkDelayMs = 250
 /** The longest that a connection outlives the change that ends it. */
 const writeIntervalMsMin = 1_000
-/** Covers the changes that the agent does not see, such as a container's new MAC address. */
-const flowtableLifetimeMs = 30_000
+/**
+ * The limit covers the changes that the agent does not see, such as a container's new MAC address. Lifetimes begin
+ * short, because the agent's start flushes the bridge's neighbours, and a flow that begins without its container's MAC
+ * address is fast in one direction only.
+ */
+const lifetimeMs = { min: 2_000, max: 30_000 }
 const retryBackoff = { minMs: writeIntervalMsMin, maxMs: 60_000 }
 const trafficReadIntervalMs = 4_000
 
@@ -129,7 +133,7 @@ class FastPath implements FeatureStateMachine {
   }
 
   #writeIfOutdated(ports: readonly FlowtableDevice[]): void {
-    const { config, now } = this.#context
+    const { config, now, startedAt } = this.#context
     const base = this.#base
     if (this.#isWriting || now < this.#earliestWriteAt) return this.#scheduleCheck()
     const flowtable = reasonToOffloadNothing(config, base)
@@ -143,7 +147,8 @@ class FastPath implements FeatureStateMachine {
       last.premises.every((each, at) => each === premises[at]) &&
       isDeepEqual(last.flowtable, flowtable)
     if (isCurrent) return this.#checkTimer.dueBy(last.expiresAt)
-    this.#lastWrite = { flowtable, premises, expiresAt: now + flowtableLifetimeMs }
+    const expiresAt = now + Math.min(lifetimeMs.max, Math.max(lifetimeMs.min, now - startedAt))
+    this.#lastWrite = { flowtable, premises, expiresAt }
     this.#isWriting = true
     this.#earliestWriteAt = now + writeIntervalMsMin
     this.#context.emitToFeatures({ type: 'write-flowtable', flowtable })

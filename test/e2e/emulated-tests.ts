@@ -1,0 +1,28 @@
+/** Runs test files on Debian's kernel, for what the machine that runs the tests may lack. */
+
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import { runInStockKernelVm } from '../../simulations/lab/emulator.ts'
+import { executable } from '../../simulations/lab/host.ts'
+import { run } from '../../simulations/lab/programs.ts'
+
+/** Runs `earlier` and then `file` in one boot of the emulated machine. Fails unless all their tests pass. */
+export async function runTestsOnStockKernel(
+  t: TestContext,
+  file: string,
+  earlier: readonly string[] = [],
+): Promise<void> {
+  // Stripping the types of the sources would take long in the emulator. Load them here, without running a test, to
+  // fill the compile cache.
+  await run([process.execPath, '--test-skip-pattern=.', file])
+  const cache = `NODE_COMPILE_CACHE=${process.env.NODE_COMPILE_CACHE ?? ''}`
+  const tests = [...earlier.flatMap((each) => ['--import', each]), file]
+  const { exitCode, stdout } = await runInStockKernelVm(
+    ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
+    14 * 60_000,
+  )
+  assert.equal(exitCode, 0, stdout)
+  const passed = stdout.match(/(?<=^ *ok \d+ - ).*/gm) ?? []
+  assert.ok(passed.length > 0, stdout)
+  for (const name of passed) t.diagnostic(name)
+}

@@ -1,0 +1,142 @@
+/** Tests which connections take the fast path, and what the operator sees of them. */
+
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import { ip, runInNamespace } from '../../../../simulations/lab/iproute.ts'
+import { runShellCommand, subnetOf, until } from '../../../e2e/lab.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
+import { waitForBackends } from '../../services/containers.ts'
+import { type FastCluster, metricsAddress } from './cluster.ts'
+import { closeAll, connect, inJob, startContainer } from './containers.ts'
+import {
+  assertEndWithinTwoSeconds,
+  assertOnOrdinaryPath,
+  nft,
+  waitUntilOffloaded,
+} from './observer.ts'
+import { progressOf, Talker } from './talker.ts'
+
+export async function testScope(t: TestContext, cluster: FastCluster): Promise<void> {
+  const { hosts, router, first, near, far } = cluster
+
+  await t.test('connections between containers take it, and the agent shows them', async () => {
+    const connections = [...(await connect(first, near)), ...(await connect(first, far))]
+    await waitUntilOffloaded(hosts, connections)
+    const [from = '', to = ''] = [first, far].map(({ addresses }) => addresses[1])
+    const isShown = async () => {
+      const { fastPath } = await first.host.callApi('Status')
+      const { hops } = await first.host.callApi('ExplainPath', { from, to })
+      const steps = hops.flatMap((hop) => hop.steps).map(({ message }) => message)
+      const metrics = await runShellCommand(far.host, `busybox wget -qO- ${metricsAddress}/metrics`)
+      return (
+        fastPath?.connections === 8 &&
+        steps.filter((step) => step.startsWith('the fast path carries 2 connections')).length ===
+          2 &&
+        /^starling_fast_path_connections 4$/m.test(metrics)
+      )
+    }
+    await until('status, explain and the metric count the connections', isShown)
+    await closeAll(connections)
+  })
+
+  await t.test('traffic of the LAN, of the outside and of hosts never takes it', async () => {
+    const outside = await Talker.start(router.namespace)
+    const host = await Talker.start(far.host.namespace)
+    // The router sends from an address of the pool that no node has claimed.
+    const foreign = '172.31.255.1'
+    await ip(`-n ${router.namespace} addr add ${foreign} dev lo`)
+    await ip(
+      `-n ${router.namespace} route add ${await subnetOf(first.host)} via 10.1.0.71 src ${foreign}`,
+    )
+    const connections = [
+      ...(await connect(first, { talker: outside, addresses: ['10.1.0.1', 'fd00:1::1'] })),
+      ...(await connect({ talker: outside }, { ...first, addresses: first.addresses.slice(0, 1) })),
+      ...(await connect({ talker: host }, first)),
+    ]
+    await assertOnOrdinaryPath([first.host], connections)
+    await closeAll(connections)
+    await ip(`-n ${router.namespace} addr del ${foreign} dev lo`)
+    await Promise.all([outside.stop(), host.stop()])
+  })
+
+  await t.test('large transfers arrive intact, also where checksums are verified', async () => {
+    const setChecksumOffload = async (state: string) => {
+      for (const { namespace } of [...hosts, first, near, far])
+        await runInNamespace(namespace, 'ethtool', '-K', 'eth0', 'tx', state, 'rx', state)
+    }
+    for (const state of ['off', 'on']) {
+      await setChecksumOffload(state)
+      for (const to of [...near.addresses, ...far.addresses])
+        for (const size of [{ bytes: 1_000_000 }, {}])
+          assert.equal(await first.talker.ask({ type: 'transfer', to, ...size }), true, to)
+    }
+    for (const { namespace } of [...hosts, first, near, far])
+      assert.doesNotMatch(await runInNamespace(namespace, 'nstat', '-as'), /CsumErrors/)
+  })
+
+  await t.test('a connection to a service takes it, and follows its containers', async () => {
+    const labels = `${inJob('shop', 'api')};starling.address=auto`
+    const backend = await startContainer(far.host, labels)
+    const addresses = await waitForBackends([first.host], 'api.shop', 1)
+    const udp = await connect(first, { ...backend, addresses }, ['udp'])
+    const tcp = await connect(first, { ...backend, addresses }, ['tcp'])
+    await waitUntilOffloaded(hosts, [...udp, ...tcp])
+    await closeAll(tcp)
+    const successor = await startContainer(near.host, labels)
+    await backend.stop()
+    await waitUntilOffloaded(hosts, udp)
+    await closeAll(udp)
+    await successor.stop()
+    await until('the service is forgotten', () =>
+      first.host.callApi('ForgetService', { name: 'api.shop' }).catch(() => undefined),
+    )
+  })
+
+  await t.test("CNI's bandwidth limits apply in both directions", async () => {
+    const bytes = 200_000
+    const bitsPerSecond = 800_000
+    for (const direction of ['ingress', 'egress']) {
+      const bandwidth = { [`${direction}Rate`]: bitsPerSecond, [`${direction}Burst`]: 160_000 }
+      const limited = await startContainer(near.host, inJob('shop'), { bandwidth })
+      const [to = ''] = limited.addresses
+      const connection = await first.talker.open(limited.talker, { kind: 'udp', to })
+      await until('the connection is offloaded', async () =>
+        (await runShellCommand(near.host, `conntrack -L -d ${to}`)).includes('[OFFLOAD]'),
+      )
+      await connection.close()
+      const fromMs = performance.now()
+      assert.equal(await first.talker.ask({ type: 'transfer', to, bytes }), true)
+      assert.ok(performance.now() - fromMs > 0.8 * ((8_000 * bytes) / bitsPerSecond), direction)
+      await limited.stop()
+    }
+  })
+
+  await t.test('replies that the firewall drops do not slip through', async () => {
+    const rule = 'type filter hook forward priority 100; udp sport 7000 drop;'
+    await nft(first.host, `table inet operator { chain forward { ${rule} }; }`)
+    const connections = await connect(first, near, ['udp'])
+    await until('the requests arrive', async () => {
+      const { received } = await near.talker.report()
+      return connections.every(({ request }) => (received[request.port] ?? 0) > 5)
+    })
+    assert.deepEqual(await progressOf(connections), [0, 0])
+    await closeAll(connections)
+    await nft(first.host, 'delete table inet operator')
+  })
+
+  await t.test("the guide's commands end a connection that a new rule does not see", async () => {
+    const [client = ''] = first.addresses
+    const connections = await connect(first, { ...near, addresses: near.addresses.slice(0, 1) })
+    await waitUntilOffloaded(hosts, connections)
+    const commands = readCodeBlockFromGuide(
+      'docs/guides/fast-path.md',
+      'Your rules and counters',
+      0,
+      { '10.48.4.7': client },
+    )
+    await runShellCommand(near.host, `${commands} || true`)
+    await assertEndWithinTwoSeconds(connections)
+    await closeAll(connections)
+    await runShellCommand(near.host, 'iptables -F FORWARD')
+  })
+}
