@@ -1,85 +1,123 @@
 /*
- * Measures the CPU time of a UDP packet's whole way between two network namespaces. Over veth, the kernel delivers
+ * Measures the CPU time of a packet's whole way between two network namespaces. Over veth, the kernel delivers
  * a packet inside the sender's system call, so that call includes all hosts and routers on the way.
  *
- *     packets BYTES BURSTS (FROM TO ADDRESS)...    FROM and TO are files of namespaces; prints each way's median in µs
+ *     packets LOAD BYTES TURNS (FROM TO ADDRESS)...    FROM and TO are files of namespaces; prints each way's median in µs
+ *
+ * The load `burst` sends UDP packets in one direction, and times only the sender. The loads `udp` and `tcp` exchange
+ * requests and answers, and time both ends.
  */
 
 #define _GNU_SOURCE
-#include <arpa/inet.h>
 #include <err.h>
 #include <fcntl.h>
+#include <netdb.h>
+#include <netinet/tcp.h>
 #include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
-/* A burst fits the receiver's buffer, and is so short that all ways meet the same load of the machine. */
-#define BURST 64
-#define FIRST_PORT 6000
+/* A turn's packets fit the receiver's buffer, and are so few that all ways meet the same load of the machine. */
+#define PACKETS_PER_TURN 64
+
+enum load { BURST, UDP, TCP };
 
 struct way {
-    int sender, receiver;
+    int client, server;
     double *taken;
 };
 
 static char bytes[1400];
 
-static int socket_in(const char *namespace) {
+static int socket_in(const char *namespace, const struct addrinfo *kind) {
     int file = open(namespace, O_RDONLY);
     if (file < 0 || setns(file, CLONE_NEWNET)) err(1, "%s", namespace);
     close(file);
-    int made = socket(AF_INET, SOCK_DGRAM, 0);
-    setsockopt(made, SOL_SOCKET, SO_RCVTIMEO, &(struct timeval){5, 0}, sizeof(struct timeval));
+    int made = socket(kind->ai_family, kind->ai_socktype, 0);
+    struct timeval patience = {5, 0};
+    setsockopt(made, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    setsockopt(made, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience);
+    if (kind->ai_socktype == SOCK_STREAM) setsockopt(made, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     return made;
 }
 
-static struct way open_way(char **words, int port, size_t bursts) {
-    struct way way = {socket_in(words[0]), socket_in(words[1]), calloc(bursts, sizeof(double))};
-    struct sockaddr_in at = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
-    socklen_t length = sizeof at;
-    inet_pton(AF_INET, words[2], &at.sin_addr);
-    if (bind(way.receiver, (struct sockaddr *)&at, length) || connect(way.sender, (struct sockaddr *)&at, length))
+static struct way open_way(char **words, enum load load, size_t turns) {
+    struct addrinfo *to, hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = load == TCP ? SOCK_STREAM : SOCK_DGRAM};
+    if (getaddrinfo(words[2], NULL, &hints, &to)) errx(2, "%s is not an address", words[2]);
+    struct way way = {socket_in(words[0], to), socket_in(words[1], to), calloc(turns, sizeof(double))};
+    struct sockaddr *at = to->ai_addr;
+    socklen_t *length = &to->ai_addrlen;
+    if (bind(way.server, at, *length) || getsockname(way.server, at, length) || (load == TCP && listen(way.server, 1)) ||
+        connect(way.client, at, *length) || getsockname(way.client, at, length))
         err(1, "%s", words[2]);
+    if (load == TCP && (way.server = accept(way.server, NULL, NULL)) < 0) err(1, "%s", words[2]);
+    if (load == UDP && connect(way.server, at, *length)) err(1, "%s", words[2]);
     /* One answer makes the flow established for connection tracking. */
-    if (send(way.sender, bytes, 1, 0) < 0 || recvfrom(way.receiver, bytes, 1, 0, (struct sockaddr *)&at, &length) < 0 ||
-        sendto(way.receiver, bytes, 1, 0, (struct sockaddr *)&at, length) < 0 || recv(way.sender, bytes, 1, 0) < 0)
+    if (send(way.client, bytes, 1, 0) < 0 || recv(way.server, bytes, 1, 0) < 0 ||
+        sendto(way.server, bytes, 1, 0, at, *length) < 0 || recv(way.client, bytes, 1, 0) < 0)
         err(1, "no answer from %s", words[2]);
     return way;
 }
 
-static double cpu_us(void) {
+static double now_us(clockid_t clock) {
     struct timespec at;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &at);
+    clock_gettime(clock, &at);
     return (double)at.tv_sec * 1e6 + (double)at.tv_nsec / 1e3;
 }
 
 static double burst_us(struct way way, size_t size) {
-    double from = cpu_us();
-    for (int sent = 0; sent < BURST; sent++) send(way.sender, bytes, size, 0);
-    double taken = cpu_us() - from;
-    for (int got = 0; got < BURST; got++)
-        if (recv(way.receiver, bytes, size, 0) < 0) err(1, "a packet was lost");
-    return taken / BURST;
+    double from = now_us(CLOCK_THREAD_CPUTIME_ID);
+    for (int sent = 0; sent < PACKETS_PER_TURN; sent++) send(way.client, bytes, size, 0);
+    double taken = now_us(CLOCK_THREAD_CPUTIME_ID) - from;
+    for (int got = 0; got < PACKETS_PER_TURN; got++)
+        if (recv(way.server, bytes, size, 0) < 0) err(1, "a packet was lost");
+    return taken / PACKETS_PER_TURN;
+}
+
+static void pass(int from, int to, size_t size) {
+    if (send(from, bytes, size, 0) < 0 || recv(to, bytes, size, MSG_WAITALL) != (ssize_t)size) err(1, "a packet was lost");
+}
+
+/*
+ * No call waits, so elapsed time is CPU time. The thread's own clock would miss most of the way on a kernel that
+ * accounts for soft interrupts separately.
+ */
+static double exchange_us(struct way way, size_t size) {
+    double from = now_us(CLOCK_MONOTONIC);
+    for (int sent = 0; sent < PACKETS_PER_TURN; sent += 2) {
+        pass(way.client, way.server, size);
+        pass(way.server, way.client, size);
+    }
+    return (now_us(CLOCK_MONOTONIC) - from) / PACKETS_PER_TURN;
 }
 
 static int ascending(const void *a, const void *b) {
     return (*(const double *)a > *(const double *)b) - (*(const double *)a < *(const double *)b);
 }
 
+static enum load load_named(const char *name) {
+    if (!strcmp(name, "burst")) return BURST;
+    if (!strcmp(name, "udp")) return UDP;
+    if (!strcmp(name, "tcp")) return TCP;
+    errx(2, "the load must be burst, udp or tcp");
+}
+
 int main(int count, char **words) {
-    if (count < 6 || count % 3) return 2;
-    size_t size = (size_t)atoi(words[1]), bursts = (size_t)atoi(words[2]);
-    if (size > sizeof bytes || bursts == 0) return 2;
-    int way_count = count / 3 - 1;
+    if (count < 7 || count % 3 != 1) return 2;
+    enum load load = load_named(words[1]);
+    size_t size = (size_t)atoi(words[2]), turns = (size_t)atoi(words[3]);
+    if (size > sizeof bytes || turns == 0) return 2;
+    int way_count = (count - 4) / 3;
     struct way ways[way_count];
-    for (int at = 0; at < way_count; at++) ways[at] = open_way(words + 3 + 3 * at, FIRST_PORT + at, bursts);
-    for (size_t burst = 0; burst < bursts; burst++)
-        for (int at = 0; at < way_count; at++) ways[at].taken[burst] = burst_us(ways[at], size);
+    for (int at = 0; at < way_count; at++) ways[at] = open_way(words + 4 + 3 * at, load, turns);
+    for (size_t turn = 0; turn < turns; turn++)
+        for (int at = 0; at < way_count; at++) ways[at].taken[turn] = (load == BURST ? burst_us : exchange_us)(ways[at], size);
     for (int at = 0; at < way_count; at++) {
-        qsort(ways[at].taken, bursts, sizeof(double), ascending);
-        printf("%f\n", ways[at].taken[bursts / 2]);
+        qsort(ways[at].taken, turns, sizeof(double), ascending);
+        printf("%f\n", ways[at].taken[turns / 2]);
     }
     return 0;
 }

@@ -11,6 +11,7 @@ import { clusterNameserverByFamily } from '../src/core/addresses/naming.ts'
 import { DockerHost, saveStubImage } from '../test/runtimes/docker-host.ts'
 import { eventually } from '../test/runtimes/machine.ts'
 import { projectRoot } from '../test/tiers.ts'
+import type { ByHost, Endpoint } from './packets.ts'
 
 export const networks = ['starling', 'swarm'] as const
 export type Network = (typeof networks)[number]
@@ -26,13 +27,10 @@ export interface Hosts extends AsyncDisposable {
 export type ByNetwork<T> = Readonly<Record<Network, T>>
 
 /** One network's container on each host. */
-export type Containers = Readonly<Record<'first' | 'near' | 'far', RunningContainer>>
+export type Containers = ByHost<RunningContainer>
 
-export interface RunningContainer {
+export interface RunningContainer extends Endpoint {
   readonly name: string
-  readonly address: string
-  /** Where this machine sees the container's network namespace. */
-  readonly namespaceFile: string
 }
 
 const routerAddress = '10.1.0.1'

@@ -1,9 +1,9 @@
 /** Measures traffic between the containers of starling and between those of Swarm, in turns. */
 
-import { compileCProgram } from '../simulations/lab/compiler.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Figure, figure } from './benchmark.ts'
+import { packetBytes, packetTimesUs, paths } from './packets.ts'
 import {
   type ByNetwork,
   type Containers,
@@ -23,13 +23,6 @@ interface Received {
   readonly bytes: number
   readonly seconds: number
 }
-
-const packetBytes = 200
-
-const paths = [
-  { to: 'near', text: 'on one LAN' },
-  { to: 'far', text: 'across a router' },
-] as const
 
 const loads = [
   { text: 'megabytes by TCP', options: [], unitBytes: 1e6, ratioMin: { near: 1, far: 1 } },
@@ -72,20 +65,13 @@ export async function cpuTimes(
   { rounds }: Rounds,
   condition = '',
 ): Promise<Figure[]> {
-  const program = compileCProgram(new URL('./packets.c', import.meta.url))
-  const ways = paths.flatMap((path) =>
-    networks.flatMap((network) => {
-      const { first, [path.to]: to } = containers[network]
-      return [first.namespaceFile, to.namespaceFile, to.address]
-    }),
+  const ways = paths.flatMap(({ to }) =>
+    networks.map((network) => ({ from: containers[network].first, to: containers[network][to] })),
   )
-  const runs: string[][] = []
-  for (let round = 0; round < rounds; round += 1)
-    runs.push((await run([program, `${packetBytes}`, '200', ...ways])).split('\n'))
-  const samplesOf = (way: number) => runs.map((lines) => Number(lines[way]))
+  const samples = await packetTimesUs('burst', ways, { rounds, turns: 200 })
   return paths.map(({ text }, at) =>
-    figure(`CPU time of 1,000 such packets ${text}${condition}`, 'ms', samplesOf(2 * at), {
-      against: { what: 'Swarm', samples: samplesOf(2 * at + 1) },
+    figure(`CPU time of 1,000 such packets ${text}${condition}`, 'ms', samples[2 * at] ?? [], {
+      against: { what: 'Swarm', samples: samples[2 * at + 1] ?? [] },
     }),
   )
 }
