@@ -3,8 +3,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { until } from '../simulations/lab/poll.ts'
-import { runAllowingFailure } from '../simulations/lab/programs.ts'
 import { Lab } from '../simulations/lab/topology.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import {
@@ -14,12 +12,12 @@ import {
   type Containers,
   connect,
   type Hosts,
-  inside,
   type Network,
   networks,
   runLine,
   startContainers,
 } from './swarm-hosts.ts'
+import { answered, namesKnown } from './swarm-names.ts'
 import { cpuTimes, type Rounds, rates } from './swarm-traffic.ts'
 
 export const swarm: Benchmark = async (options) => {
@@ -106,22 +104,4 @@ async function startsAlone({ first, near, far }: Hosts, waitMs: number): Promise
     notes.push(`with two of three hosts lost, a container on the network ${network} ${outcome}`)
   }
   return notes
-}
-
-async function namesKnown(containers: ByNetwork<Containers>): Promise<void> {
-  for (const network of networks)
-    for (const host of ['near', 'far'] as const)
-      await answered(containers[network], host, 'NOERROR')
-}
-
-/** Waits until Docker's resolver in the first container gives this status for the container of `host`. */
-function answered(
-  containers: Containers,
-  host: keyof Containers,
-  status: string,
-): Promise<unknown> {
-  const { name } = containers[host]
-  const dig = inside(containers.first, 'dig', '-r', '+tries=1', '+timeout=1', '@127.0.0.11', name)
-  const isSo = async () => (await runAllowingFailure(dig)).stdout.includes(`status: ${status},`)
-  return until(`${name} is ${status}`, isSo, 180_000)
 }
