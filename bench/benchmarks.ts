@@ -35,6 +35,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   tunnel: async () => (await import('./tunnel.ts')).tunnel,
   swarm: async () => (await import('./swarm.ts')).swarm,
   'swarm-by-hand': async () => (await import('./swarm-by-hand.ts')).swarmByHand,
+  'fast-path': async () => (await import('./fast-path.ts')).fastPath,
   'docker-start': async () => (await import('./docker-start.ts')).dockerStart,
   'start-up': async () => (await import('./start-up.ts')).startUp,
   peers: async () => (await import('./peers.ts')).peers,

@@ -7,7 +7,12 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { describe, it } from 'node:test'
 import type { Report } from '../bench/benchmark.ts'
+import { countForwarded, families } from '../bench/docker-stand-in.ts'
+import { addHosts } from '../bench/fast-path-hosts.ts'
+import { buildOverlay } from '../bench/overlay.ts'
+import { packetTimesUs, paths } from '../bench/packets.ts'
 import { latestReleaseCommit } from '../simulations/chaos/earlier-version.ts'
+import { withLab } from './e2e/lab.ts'
 
 const script = new URL('../bench/run.ts', import.meta.url).pathname
 
@@ -69,6 +74,22 @@ describe('npm run bench', { concurrency: 2 }, () => {
       }
     })
   }
+
+  // The whole of `fast-path` takes minutes on a kernel without flowtables.
+  it("times each load on the copy of Swarm's overlay, which the hosts do not forward", () =>
+    withLab('overlay-copy', async (lab) => {
+      const hosts = await addHosts(lab)
+      const containers = await buildOverlay(hosts)
+      for (const family of families) {
+        const from = containers.first[family]
+        const ways = paths.map(({ to }) => ({ from, to: containers[to][family] }))
+        for (const load of ['burst', 'udp', 'tcp'] as const) {
+          const timesUs = await packetTimesUs(load, ways, { rounds: 1, turns: 3 })
+          assert.deepEqual(timesUs.flat().map(isAboveZero), [true, true], `${load}, IPv${family}`)
+        }
+        assert.equal(await countForwarded(hosts.first.namespace, family), 0)
+      }
+    }))
 
   it('prints a table for people', async () => {
     const { exitCode, stdout, stderr } = await bench('--quick', 'core')

@@ -1,0 +1,136 @@
+/** Prepares three hosts for the benchmark `fast-path`, and controls their agents. */
+
+import type { LabHost } from '../simulations/lab/host.ts'
+import { eth0AddressIn, ip, pidsIn, runInNamespace } from '../simulations/lab/iproute.ts'
+import { kill } from '../simulations/lab/leftovers.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { runAllowingFailure } from '../simulations/lab/programs.ts'
+import type { Lab } from '../simulations/lab/topology.ts'
+import {
+  addContainer,
+  addDockerRules,
+  containerPort,
+  type DualStackContainer,
+  type Family,
+  families,
+} from './docker-stand-in.ts'
+import type { ByHost } from './packets.ts'
+
+export type Hosts = ByHost<LabHost>
+
+/** What `starling up` sets, with a second pool for IPv6. The lab has no resolver to forward to. */
+const flagsOfUp = [
+  ...['--pool', '10.48.0.0/12', '--pool', 'fd00:10::/48'],
+  ...['--masquerade', '--open-forward', '--dns', '--dns-resolver', 'none'],
+]
+
+const flowtableDevices = ['eth0', 'starling-x', containerPort]
+
+const patienceMs = 120_000
+
+export async function addHosts(lab: Lab): Promise<Hosts> {
+  for (const lan of [1, 2]) await lab.addLan(lan)
+  const add = async (lan: number): Promise<LabHost> => {
+    const host = await lab.addHost()
+    await lab.moveToLan(host, lan)
+    await addDockerRules(host.namespace)
+    return host
+  }
+  const hosts = { first: await add(1), near: await add(1), far: await add(2) }
+  // The switch shares the cores, and a real one would cost the hosts nothing.
+  const settings = ['iptables', 'ip6tables'].map((each) => `net.bridge.bridge-nf-call-${each}=0`)
+  await runInNamespace(hosts.first.switch, 'sysctl', '-qw', ...settings)
+  return hosts
+}
+
+/** Resolves once the hosts on the LAN route directly, and the third is reached through the tunnel. */
+export async function startAgents(
+  hosts: Hosts,
+  program: string,
+  flags: readonly string[],
+): Promise<void> {
+  const seed = await eth0AddressIn(hosts.first)
+  for (const host of Object.values(hosts))
+    await host.startAgent(['--seed', seed, ...flagsOfUp, ...flags], program)
+  for (const host of Object.values(hosts)) {
+    const { level, msg } = await host.waitForLogLine(
+      'note in-sync',
+      ({ code, level }) => code === 'in-sync' || level === 'exit',
+      { timeoutMs: patienceMs },
+    )
+    if (level === 'exit') throw new Error(`${host.name}: ${msg}`)
+    await host.callApi('Status', { wait: true, timeoutMs: patienceMs }, 2 * patienceMs)
+    const wanted = host === hosts.far ? 'starling-x,starling-x' : 'eth0,starling-x'
+    for (const family of families) {
+      const isRouted = async () => (await devicesOfRoutes(host, family)).join() === wanted
+      await until(`${host.name} routes IPv${family} by ${wanted}`, isRouted, patienceMs, slowly)
+    }
+  }
+}
+
+export async function stopAgents(hosts: Hosts): Promise<void> {
+  await Promise.all(Object.values(hosts).map((host) => host.stopAgent()))
+  for (const host of Object.values(hosts)) host.logLines.length = 0
+}
+
+export const addContainers = async (hosts: Hosts): Promise<ByHost<DualStackContainer>> => ({
+  first: await addContainerTo(hosts.first),
+  near: await addContainerTo(hosts.near),
+  far: await addContainerTo(hosts.far),
+})
+
+/** Stops the agents and their children until disposal, so that their own work stays out of a measurement. */
+export async function freezeAgents(hosts: Hosts): Promise<Disposable> {
+  const byHost = await Promise.all(Object.values(hosts).map(({ namespace }) => pidsIn(namespace)))
+  const signalAll = (signal: NodeJS.Signals): void => {
+    for (const pid of byHost.flat()) kill(pid, signal)
+  }
+  signalAll('SIGSTOP')
+  return { [Symbol.dispose]: () => signalAll('SIGCONT') }
+}
+
+/** Like `freezeAgents`, at a moment when each host's flowtable has all its devices. */
+export function freezeAgentsWithFlowtables(hosts: Hosts): Promise<Disposable> {
+  const areReady = async () =>
+    (await Promise.all(Object.values(hosts).map(hasFlowtable))).every(Boolean)
+  const attempt = async (): Promise<Disposable | undefined> => {
+    if (!(await areReady())) return undefined
+    const frozen = await freezeAgents(hosts)
+    // An agent may have been rewriting its table.
+    if (await areReady()) return frozen
+    frozen[Symbol.dispose]()
+    return undefined
+  }
+  return until(`each flowtable has ${flowtableDevices.join(', ')}`, attempt, 30_000, slowly)
+}
+
+/** Each poll starts programs, which is slow in the emulated machine. */
+const slowly = { pauseMs: 1_000 }
+
+const devicesOfRoutes = async (host: LabHost, family: Family): Promise<string[]> =>
+  (await host.routes(family)).flatMap(({ type, dev }) => (type || !dev ? [] : [dev])).sort()
+
+async function addContainerTo(host: LabHost): Promise<DualStackContainer> {
+  const { leases } = await host.callApi('AllocateLease', { id: 'bench' })
+  const addressOf = (family: Family): string => {
+    const lease = leases.find(({ address }) => address.includes(':') === (family === 6))
+    if (!lease) throw new Error(`${host.name} has granted no IPv${family} address`)
+    return lease.subnet.replace(/^[^/]+/, lease.address)
+  }
+  const namespace = `${host.namespace}-container`
+  const container = await addContainer({
+    namespace,
+    outside: host.namespace,
+    bridge: 'starling0',
+    addresses: { 4: addressOf(4), 6: addressOf(6) },
+  })
+  for (const { gateway } of (await host.callApi('Status')).subnets)
+    await ip(`-n ${namespace} route add default via ${gateway}`)
+  return container
+}
+
+async function hasFlowtable({ namespace }: LabHost): Promise<boolean> {
+  const list = ['ip', 'netns', 'exec', namespace, 'nft', 'list table inet starling-fast']
+  const [devices = ''] = /devices = \{[^}]*/.exec((await runAllowingFailure(list)).stdout) ?? []
+  return flowtableDevices.every((device) => devices.includes(device))
+}
