@@ -31,20 +31,20 @@ export async function testPods(t: TestContext, lab: Lab): Promise<void> {
   await waitUntilReady(hosts)
   const pod = await startContainer(node, 'K8S_POD_NAMESPACE=shop;K8S_POD_NAME=db;K8S_POD_UID=db')
 
-  // Ports without a container behind them cost the emulator least.
-  const ports = Array.from(
-    { length: 1_020 },
-    (_, at) => `link add veth${1e7 + at} master starling0 type veth peer name peer${at}`,
-  )
-  await runInNamespace(other.namespace, 'sh', '-c', `ip -batch - <<END\n${ports.join('\n')}\nEND`)
-  const last = await startContainer(other, inJob('shop'))
-  const connections = await connect(last, pod, ['tcp', 'udp', 'one-way'])
+  const client = await startContainer(other, inJob('shop'))
+  const connections = await connect(client, pod, ['tcp', 'udp', 'one-way'])
 
-  await t.test('it works for the last of 1,021 containers, and nft can list it', async () => {
-    await waitUntilOffloaded(hosts, connections)
+  await t.test('it works on a host with 1,021 ports, and nft can list them', async () => {
+    // Ports without a container behind them cost the emulator least.
+    const ports = Array.from(
+      { length: 1_020 },
+      (_, at) => `link add veth${1e7 + at} master starling0 type veth peer name peer${at}`,
+    )
+    await runInNamespace(other.namespace, 'sh', '-c', `ip -batch - <<END\n${ports.join('\n')}\nEND`)
     const countPorts = async () =>
       (await nft(other, 'list ruleset')).match(/\bveth\w{8}\b/g)?.length
     await until('all ports are listed', async () => (await countPorts()) === 1_021)
+    await waitUntilOffloaded(hosts, connections)
     // If the agent lost a notification of its own write, it would take that for a foreign change, and write again.
     const readHandle = () =>
       runShellCommand(other, 'nft --handle list table inet starling-fast | head -n 1')
@@ -61,5 +61,5 @@ export async function testPods(t: TestContext, lab: Lab): Promise<void> {
     await assertEndWithinTwoSeconds(connections)
   })
 
-  await Promise.all([pod.talker.stop(), last.talker.stop()])
+  await Promise.all([pod.talker.stop(), client.talker.stop()])
 }
