@@ -97,7 +97,7 @@ export const needsRealHost = (file: string): boolean =>
 
 export function tierOf(file: string): TestTier {
   if (file.includes('/runtimes/')) return 'runtimes'
-  if (file.startsWith('test/release/')) return 'release'
+  if (file.includes('/release/')) return 'release'
   if (longTierTestGlobs.some((glob) => matchesGlob(file, glob))) return 'long'
   return systemTestGroupOf(file) === undefined ? 'quick' : 'system'
 }

@@ -6,6 +6,7 @@ import type { Effect, StoredState, UnsavedState } from './effect.ts'
 import type { AgentEvent } from './event.ts'
 import type { JoinProgress } from './gossip/joining.ts'
 import { buildOwnHealthReport } from './health.ts'
+import type { KernelAdapterEvent } from './host/kernel.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
@@ -162,7 +163,7 @@ export class Agent {
       case 'usage-looked-up':
       case 'reconciled':
       case 'firewall-changed':
-        return kernel.handle(event)
+        return this.#handleKernelEvent(event)
       case 'activity-read':
         return kernel.resources.activity.handleActivityRead(event)
       case 'probe-echoed':
@@ -300,10 +301,15 @@ export class Agent {
     admission.checkOpenAdmission()
   }
 
+  #handleKernelEvent(event: KernelAdapterEvent): void {
+    this.#components.kernel.handle(event)
+    for (const part of this.#components.features) part.handleKernelChange?.()
+  }
+
   #handleKernelDump(event: Extract<AgentEvent, { type: 'kernel-dumped' }>): void {
     const { kernel, unleased } = this.#components
     const isFirst = !this.#context.isMet('kernel')
-    kernel.handle(event)
+    this.#handleKernelEvent(event)
     if (isFirst) unleased.start(kernel.router.locals.subnetsWithContainers)
   }
 
@@ -365,7 +371,6 @@ export class Agent {
         return this.#components.kernel.flush()
       case 'host':
         this.#components.kernel.flushResources()
-        for (const feature of this.#components.features) feature.handleKernelChange?.()
         return this.#components.commands.flush()
       case 'paths':
         finder.relays.scheduleSelection()

@@ -77,7 +77,7 @@ export interface FeatureStateMachine {
   handleRecordChange(change: RecordChange): void
   /** Called when a subnet may have a new owner, or when a host has gone down or come back. */
   handleTopologyChange(): void
-  /** Called when this host's links, routes or nftables tables may have changed. That can be very often. */
+  /** Called when this host's links, routes or nftables tables may have changed. */
   handleKernelChange?(): void
   /** Called when a path to another host may have stopped answering probes, or works again. */
   handlePathChange?(): void

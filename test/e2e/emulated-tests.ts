@@ -10,7 +10,7 @@ import { run } from '../../simulations/lab/programs.ts'
 export async function runTestsOnStockKernel(
   t: TestContext,
   file: string,
-  earlier: readonly string[] = [],
+  { earlier = [], timeoutMs }: { earlier?: readonly string[]; timeoutMs: number },
 ): Promise<void> {
   // Stripping the types of the sources would take long in the emulator. Load them here, without running a test, to
   // fill the compile cache.
@@ -19,7 +19,7 @@ export async function runTestsOnStockKernel(
   const tests = [...earlier.flatMap((each) => ['--import', each]), file]
   const { exitCode, stdout } = await runInStockKernelVm(
     ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
-    14 * 60_000,
+    timeoutMs,
   )
   assert.equal(exitCode, 0, stdout)
   const passed = stdout.match(/(?<=^ *ok \d+ - ).*/gm) ?? []

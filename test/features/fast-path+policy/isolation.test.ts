@@ -63,3 +63,11 @@ test("a change of another host's members replaces it within a second", () => {
   assert.equal(isConnectionAllowed(fast.host, 'web.shop', '172.16.4.2'), false)
   assert.deepEqual(fast.flowtable, before)
 })
+
+test('an idle host seldom looks at its ports', () => {
+  const fast = startHostWithContainer()
+  const countReads = () => fast.host.featureEffects('read-flowtable-ports').length
+  const before = countReads()
+  fast.advance(60_000)
+  assert.ok(countReads() - before < 30, `${countReads() - before} times in a minute`)
+})

@@ -124,6 +124,10 @@ class FastPath implements FeatureStateMachine {
     this.#scheduleCheck()
   }
 
+  handleConditionsChange(): void {
+    this.#scheduleCheck()
+  }
+
   flush(): void {
     this.#scheduleCheck()
   }

@@ -1,6 +1,5 @@
 /** Derives the flowtable that this host should have: its devices, and the rules that add connections to it. */
 
-import type { BridgePort } from '../../../core/addresses/lease.ts'
 import type { CoreConfig } from '../../../core/config.ts'
 import type { Base } from '../../../core/feature-state-machine.ts'
 import { isSubnetOfPool, type Pool } from '../../../core/ip/pool.ts'
@@ -71,7 +70,7 @@ function linksToOtherHosts(
 
 /**
  * The kernel ties a flow to the port on which the bridge has last seen the container's MAC address. Under isolation, a
- * port therefore qualifies only if the rules hold it to a MAC address that no other container has.
+ * port therefore qualifies only if the rules hold it to its own MAC address.
  */
 function portsThatMayBypassRules(
   ports: readonly FlowtableDevice[],
@@ -79,13 +78,7 @@ function portsThatMayBypassRules(
 ): readonly FlowtableDevice[] {
   const policy = featureViews.enforcedPolicy?.()
   if (!policy) return ports
-  const pinned: BridgePort[] = policy.containers.flatMap(({ port }) => port ?? [])
-  const byMac = Map.groupBy(pinned, ({ mac }) => mac)
-  const names = new Set(
-    pinned
-      .filter(({ name, mac }) => byMac.get(mac)?.every((other) => other.name === name))
-      .map(({ name }) => name),
-  )
+  const names = new Set(policy.containers.map(({ port }) => port?.name))
   return ports.filter(({ name }) => names.has(name))
 }
 

@@ -68,13 +68,13 @@ export function buildOffloadRules(scope: OffloadScope): NftTableContents {
 function rulesFor(link: string, pool: Pool, { bridge }: OffloadScope): string[] {
   const { family } = pool.prefix
   const header = nftKeywordByFamily[family]
-  const { hostMask, subnetMask } = masksOf(pool)
+  const { containerMask, subnetMask } = masksOf(pool)
   const offload = (own: string, remote: string): string =>
     [
       `${header} ${own} @own${family}`,
       `${header} ${remote} @remote${family}`,
-      // A subnet's gateway is the other host itself, which also lends that address to clients from its LAN.
-      `${header} ${remote} & ${hostMask.text} != ${address(family, 1n).text}`,
+      // The first two addresses of a subnet belong to its host, which also lends the gateway's to clients from its LAN.
+      `${header} ${remote} & ${containerMask.text} != ${address(family, 0n).text}`,
       `add @${busySubnetsSetName(family)} { ${header} ${remote} & ${subnetMask.text} }`,
       'goto add_flow',
     ].join(' ')
@@ -86,11 +86,12 @@ function rulesFor(link: string, pool: Pool, { bridge }: OffloadScope): string[] 
   ]
 }
 
-function masksOf({ prefix, subnetLength }: Pool): Record<'hostMask' | 'subnetMask', Address> {
+/** `containerMask` has all host bits but the last. */
+function masksOf({ prefix, subnetLength }: Pool): Record<'containerMask' | 'subnetMask', Address> {
   const bits = addressBitLength(prefix.family)
   const hostMask = (1n << BigInt(bits - subnetLength)) - 1n
   return {
-    hostMask: address(prefix.family, hostMask),
+    containerMask: address(prefix.family, hostMask - 1n),
     subnetMask: address(prefix.family, ((1n << BigInt(bits)) - 1n) ^ hostMask),
   }
 }

@@ -4,6 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { address } from '../../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../../src/core/ip/prefix.ts'
+import {
+  deriveWireguardKey,
+  verifyWireguardKeyOwnership,
+} from '../../../../src/wire/wireguard-key.ts'
 import { makeLeaseRequest } from '../../../core/addresses/allocator-fixture.ts'
 import { makeClaim, makeRecord, parsePrefixOrThrow, testNode } from '../../../core/fixtures.ts'
 import { FastPathHost } from './host.ts'
@@ -50,6 +54,18 @@ test("it covers other nodes' subnets as ranges, without announced prefixes and t
     '172.16.16.0-172.16.16.255',
     '172.16.18.0-172.16.19.255',
   ])
+})
+
+test('a host that encrypts offloads nothing on its uplink', () => {
+  const { publicKeyWithProof } = deriveWireguardKey(new Uint8Array(32).fill(1), testNode(1).id)
+  const advertised = { port: 7873, isRequired: false, isRelay: false, ...publicKeyWithProof }
+  const fast = new FastPathHost({
+    encryption: { advertised, isKeyProven: verifyWireguardKeyOwnership },
+    wireguardDevice: 'starling-w',
+  })
+  fast.addPeers(1)
+  assert.match(fast.host.routes.join(), / via /)
+  assert.doesNotMatch(JSON.stringify(fast.flowtable ?? assert.fail('no flowtable')), /eth0/)
 })
 
 test('without a change, it is replaced every 30 s, and more often after the start', () => {

@@ -50,8 +50,10 @@ export async function testChanges(t: TestContext, cluster: FastCluster): Promise
   await t.test('connections survive a smaller MTU', async () => {
     await far.host.ip('link set eth0 mtu 1400')
     await ip(`-n ${router.namespace} link set ${far.host.port} mtu 1400`)
-    await until('the route has the new MTU', async () =>
-      /mtu lock 13[0-6]\d/.test(await first.host.ip(`route get ${far.addresses[0]}`)),
+    await until(
+      'the route has the new MTU',
+      async () => /mtu lock 13[0-6]\d/.test(await first.host.ip(`route get ${far.addresses[0]}`)),
+      90_000,
     )
     await waitUntilOffloaded(hosts, connections)
   })
