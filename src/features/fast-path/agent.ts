@@ -25,8 +25,8 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   const { config, kernel, offers, deliver } = context
   const name = firewallTableName(config.protocol) + fastPathTable.suffix
   const pools = config.pools.map(({ prefix }) => prefix)
-  const table = new OwnedTable(`inet ${name}`, (error) =>
-    deliver({ type: 'flowtable-lost', error }),
+  const table = new OwnedTable(`inet ${name}`, () =>
+    deliver({ type: 'flowtable-lost', error: undefined }),
   )
   let socket: NetlinkRequestSocket | undefined
   /** Opens the socket on first use, because that throws if the kernel lacks the module nfnetlink. */

@@ -26,7 +26,7 @@ export const fastPathMessages = {
       warningMessage(
         `the fast path is not in use: ${error}`,
         adviceIfModulesMissing(error) ??
-          'check that the host has Linux 5.13 and nft 1.0 or later, or set fastPath to false',
+          'check that the host has Linux 5.13 and nft 1.0.2 or later, or set fastPath to false',
       ),
   }),
   /** `subject` is the file, and `reason` is the name of the table. */

@@ -10,7 +10,7 @@ const settings = assignSettingsToGroup('Host network', {
     about:
       'Forwards established connections between containers of different hosts by an nftables flowtable, which saves CPU time (docs/guides/fast-path.md).',
     tradeOffs:
-      "The host's firewall rules and counters see only the first packets of such a connection. Needs Linux 5.13 with flowtables, and nft 1.0.",
+      "The host's firewall rules and counters see only the first packets of such a connection. Needs Linux 5.13 with flowtables, and nft 1.0.2.",
     bounds: 'true or false; not with bridge none',
   }),
 })

@@ -35,11 +35,11 @@ const devicesPerMessageMax = 128
 export class OwnedTable {
   /** The family and name, such as `inet starling-fast`. */
   readonly #name: string
-  readonly #onLost: (error: string) => void
+  readonly #onLost: () => void
   #owner: { readonly child: ChildProcess; readonly closed: Promise<unknown> } | undefined
 
   /** `onLost` is called if another program ends the owner of a table that was written. */
-  constructor(name: string, onLost: (error: string) => void) {
+  constructor(name: string, onLost: () => void) {
     this.#name = name
     this.#onLost = onLost
   }
@@ -76,6 +76,7 @@ export class OwnedTable {
       env: { ...environmentForChildPrograms, HOME: '/dev/null' },
       stdio: ['pipe', 'ignore', 'pipe'],
     })
+    child.on('error', (error) => reject(toSpawnError(program, error)))
     const timeout = setTimeout(() => child.kill('SIGKILL'), programTimeoutMs).unref()
     let stderr = ''
     let isWritten = false
@@ -89,17 +90,15 @@ export class OwnedTable {
       isWritten = !errors.includes('Error')
       resolve({ exitCode: isWritten ? 0 : 1, stdout: '', stderr: errors })
     })
-    child.on('error', (error) => reject(toSpawnError(program, error)))
     const closed = new Promise((end) => child.on('close', end))
     child.on('close', (exitCode, signal) => {
       clearTimeout(timeout)
-      const error = `the program ${program} has ended (${signal ?? `exit code ${exitCode}`})`
       resolve({
         exitCode: signal === 'SIGSEGV' ? segfaultExitCode : 1,
-        stdout: error,
+        stdout: `ended by ${signal ?? `exit code ${exitCode}`}`,
         stderr,
       })
-      if (isWritten && this.#owner?.child === child) this.#onLost(error)
+      if (isWritten && this.#owner?.child === child) this.#onLost()
     })
     // Ignore EPIPE: the program may exit without reading all of its input.
     child.stdin.on('error', () => {})

@@ -30,7 +30,7 @@ declare module '../../../core/event.ts' {
     fastPath:
       | { readonly type: 'flowtable-ports-read'; readonly ports: readonly FlowtableDevice[] }
       | { readonly type: 'flowtable-written' }
-      /** The kernel has no flowtable. `error` is undefined if a device has merely vanished during the write. */
+      /** The kernel has no flowtable. `error` is undefined if a device vanished during the write, or the owner was killed. */
       | { readonly type: 'flowtable-lost'; readonly error: string | undefined }
       | { readonly type: 'busy-subnets-read'; readonly addresses: readonly Address[] }
   }

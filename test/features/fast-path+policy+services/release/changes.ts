@@ -26,10 +26,15 @@ export async function testChanges(t: TestContext, cluster: FastCluster): Promise
 
   await t.test('a flowtable whose nft was killed comes back', async () => {
     await waitUntilOffloaded(hosts, connections)
-    const pids = await runShellCommand(first.host, `pgrep -P ${first.host.agentPid} -f interactive`)
-    const after = first.host.logLines.length
-    process.kill(Number(pids), 'SIGKILL')
-    await first.host.waitForNote('fast-path-unavailable', { after })
+    const findOwner = () =>
+      runShellCommand(first.host, `pgrep -P ${first.host.agentPid} -f interactive || true`)
+    const owner = await until('nft runs', async () => Number(await findOwner()) || undefined)
+    await runShellCommand(first.host, `kill -KILL ${owner} || true`)
+    await until(
+      'nft runs again',
+      async () => ![0, owner].includes(Number(await findOwner())),
+      5_000,
+    )
     await waitUntilOffloaded(hosts, connections)
   })
 
