@@ -10,8 +10,11 @@ export const nftRoot = (suite: Suite): Promise<string> =>
   debianRoot({ suite, packages: ['nftables'] })
 
 /** Returns the command that runs it with its own libraries. */
-export async function nftOf(suite: Suite): Promise<readonly [string, ...string[]]> {
-  const root = await nftRoot(suite)
+export const nftOf = async (suite: Suite): Promise<readonly [string, ...string[]]> =>
+  nftIn(await nftRoot(suite))
+
+/** The same for the nft of any unpacked Debian. */
+export function nftIn(root: string): readonly [string, ...string[]] {
   const libraries = join(root, '{usr/,}lib/*-linux-gnu')
   const [loader = ''] = globSync(join(libraries, 'ld-linux-*'))
   return [loader, '--library-path', globSync(libraries).join(':'), join(root, 'usr/sbin/nft')]

@@ -17,6 +17,7 @@ import { countOffloadedBetween, countOffloadedIn } from './connections.ts'
 import type { DesiredFlowtable } from './core/flowtable.ts'
 import { busySubnetsSetName } from './core/rules.ts'
 import { fastPathTable } from './core/table.ts'
+import { flowtableCommands } from './flowtable-commands.ts'
 import { OwnedTable } from './owned-table.ts'
 import { watchSavedRules } from './saved-rules.ts'
 
@@ -43,7 +44,9 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   }
   const write = async (flowtable: DesiredFlowtable | undefined): Promise<void> => {
     try {
-      await (flowtable ? table.replace(flowtable) : table.remove())
+      await (flowtable
+        ? table.replace(flowtableCommands(`inet ${name}`, flowtable))
+        : table.remove())
       deliver({ type: 'flowtable-written' })
     } catch (thrown) {
       const error = await explainMissingModules(errorMessageOf(thrown), () => flowtable?.rules)

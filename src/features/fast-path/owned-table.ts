@@ -19,18 +19,10 @@ import {
   runProgramAllowingNonzeroExit,
   toSpawnError,
 } from '../../adapters/firewall/program.ts'
-import { scriptToApplyTableDiff } from '../../adapters/firewall/table-script.ts'
-import type { DesiredFlowtable } from './core/flowtable.ts'
-import { flowtableName } from './core/rules.ts'
 
 const interactiveFlag = '--interactive'
 /** nft does not confirm a command. So this line follows, and nft's complaint about it shows that the command is done. */
 const endMarker = 'end_of_starling_script'
-/**
- * The kernel takes 255 devices in one message, but reports a message to those who monitor nftables only if it fits into
- * a page.
- */
-const devicesPerMessageMax = 128
 
 export class OwnedTable {
   /** The family and name, such as `inet starling-fast`. */
@@ -44,14 +36,15 @@ export class OwnedTable {
     this.#onLost = onLost
   }
 
-  /** Removes the table, and writes the new one. Rejects if that fails, and leaves no table then. */
-  async replace(flowtable: DesiredFlowtable): Promise<void> {
+  /** Removes the table, and makes a new one that `commands` fill. Rejects if that fails, and leaves no table then. */
+  async replace(commands: readonly string[]): Promise<void> {
     const execute = (commandLine: CommandLine, input: string): Promise<ProgramResult> =>
       commandLine.includes(interactiveFlag)
         ? this.#startOwner(commandLine, input)
         : runProgramAllowingNonzeroExit(commandLine, input)
     await this.remove()
-    const script = scriptToCreateTable(this.#name, flowtable)
+    // nft commits each line as one transaction.
+    const script = [`add table ${this.#name} { flags owner; }`, ...commands].join('; ')
     const outcome = await runNftWithFallback(execute, [interactiveFlag], script)
     if (outcome.exitCode === 0) return
     await this.remove()
@@ -85,10 +78,14 @@ export class OwnedTable {
       const markerAt = stderr.indexOf(`\n${endMarker}\n`)
       if (markerAt < 0) return
       clearTimeout(timeout)
-      // The line before the marker is the complaint about it.
-      const errors = stderr.slice(0, markerAt).split('\n').slice(0, -1).join('\n')
-      isWritten = !errors.includes('Error')
-      resolve({ exitCode: isWritten ? 0 : 1, stdout: '', stderr: errors })
+      // The last error is the complaint about the marker.
+      const errors =
+        stderr
+          .slice(0, markerAt)
+          .match(/\bError: .*/g)
+          ?.slice(0, -1) ?? []
+      isWritten = errors.length === 0
+      resolve({ exitCode: isWritten ? 0 : 1, stdout: '', stderr: errors.join('\n') })
     })
     const closed = new Promise((end) => child.on('close', end))
     child.on('close', (exitCode, signal) => {
@@ -106,22 +103,4 @@ export class OwnedTable {
     this.#owner = { child, closed }
     return promise
   }
-}
-
-/** Returns a single line, which nft commits as one transaction. */
-function scriptToCreateTable(table: string, { devices, rules }: DesiredFlowtable): string {
-  const names = devices.map(({ name }) => `"${name}"`)
-  const deviceLists = Array.from(
-    { length: Math.ceil(names.length / devicesPerMessageMax) },
-    (_, at) => names.slice(at * devicesPerMessageMax, (at + 1) * devicesPerMessageMax).join(', '),
-  )
-  // The operator's own ingress chains come first, and so keep seeing every packet.
-  const addFlowtable = (body: string) =>
-    `add flowtable ${table} ${flowtableName} { hook ingress priority 2147483647; ${body}}`
-  return [
-    `add table ${table} { flags owner; }`,
-    addFlowtable(''),
-    ...deviceLists.map((list) => addFlowtable(`devices = { ${list} }; `)),
-    ...scriptToApplyTableDiff(table, { sets: [], chains: [] }, rules).trim().split('\n'),
-  ].join('; ')
 }
