@@ -167,6 +167,7 @@ function initScript(
     set -e
     export HOME=/root PATH=${shellQuote(`${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`)}
     ${modules.map((file) => `/busybox insmod ${basename(file)}`).join('\n')}
+    /busybox hostname emulated
     /busybox mkdir outside changes merged
     /busybox mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 outside outside
     /busybox mount -t tmpfs tmpfs changes
