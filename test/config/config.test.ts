@@ -76,6 +76,7 @@ const samples: Readonly<Record<string, string>> = {
   wireguardPort: '51821',
   refuseRelay: 'true',
   dns: 'true',
+  fastPath: 'true',
   dnsResolver: '10.0.1.1',
   publicAddress: '203.0.113.7',
   mtu: '1400',
