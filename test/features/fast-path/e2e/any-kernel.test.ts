@@ -33,7 +33,7 @@ test('containers talk and status is OK, which names the modules if the kernel la
     })
     const { stdout } = await near.host.cli('explain', near.at(4, 9), far.at(4, 9))
     assert.match(stdout, /ok +the fast path /)
-    assert.equal(await near.host.stopAgent(), 0)
+    assert.equal(await near.host.stopAgent(), 'SIGTERM')
   }))
 
 test("status warns while the host's own rules contain the table", () =>
