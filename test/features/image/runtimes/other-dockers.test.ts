@@ -23,9 +23,11 @@ test('a host with iptables-legacy, live-restore, and a dockerd that makes its ow
       '--host-record=example.com,192.0.2.7',
     ])
     const runDockerd = async (flags: string) => {
+      // A dockerd that finds no containerd starts its own, and after a restart then loses its running containers.
+      const unit = '[Unit]\nRequires=containerd.service\nAfter=containerd.service\n'
       await host.write(
         '/etc/systemd/system/docker.service',
-        `[Service]\nType=notify\nKillMode=process\nExecStart=/usr/sbin/dockerd ${flags}\n`,
+        `${unit}[Service]\nType=notify\nKillMode=process\nExecStart=/usr/sbin/dockerd ${flags}\n`,
       )
       await host.boot()
     }
