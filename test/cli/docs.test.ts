@@ -51,6 +51,7 @@ before(async () => {
     ...view,
     names: fakeContainerNamesView,
     services: fakeServicesView,
+    fastPath: { obstacle: undefined },
     own,
   })
   const report = {

@@ -171,7 +171,10 @@ test('with the oldest nft', (t) =>
     })
 
     await t.test('every table loads with each kind of bridge', async () => {
-      const all = listOwnNftTables(features).flatMap((table) => kernelTableNames('starling', table))
+      // This nft cannot make a table with an owner, which only the fast path needs.
+      const all = listOwnNftTables(features)
+        .filter(({ hasOwner }) => !hasOwner)
+        .flatMap((table) => kernelTableNames('starling', table))
       const waitForTablesExcept = async (absent: RegExp) => {
         for (const host of everyHost) {
           let missing = all.filter(
