@@ -24,6 +24,8 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['nftables', ['nft']],
   ['iptables', ['iptables-nft', 'iptables-legacy']],
   ['tcpdump', ['tcpdump']],
+  ['conntrack', ['conntrack']],
+  ['ethtool', ['ethtool']],
   ['bind9-dnsutils', ['dig']],
   ['dnsmasq-base', ['dnsmasq']],
   ['musl-tools', ['musl-gcc']],
