@@ -18,7 +18,7 @@ import type { ByHost } from './packets.ts'
 
 export type Hosts = ByHost<LabHost>
 
-/** What `starling up` sets, with a second pool for IPv6. The lab has no resolver to forward to. */
+/** The settings that `starling up` writes, plus an IPv6 pool. Forwarding of DNS is off, because the lab has no resolver. */
 const flagsOfUp = [
   ...['--pool', '10.48.0.0/12', '--pool', 'fd00:10::/48'],
   ...['--masquerade', '--open-forward', '--dns', '--dns-resolver', 'none'],

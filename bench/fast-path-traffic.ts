@@ -22,7 +22,7 @@ import {
   type Way,
 } from './packets.ts'
 
-/** What the kernel's clock measures, and how to report it. */
+/** Describes how to report the kernel's clock, which counts either real time or instructions. */
 export interface Clock {
   /** Starts the name of each figure. */
   readonly quantity: string

@@ -97,8 +97,8 @@ export class KernelAccessForFeatures {
   }
 
   /**
-   * Has the paths to these addresses watched, for traffic that bypasses the host's chains. Whether anything comes back
-   * is unknown, so they are checked as often as paths on which nothing does.
+   * Reports traffic to these addresses that bypasses the host's chains. Replies cannot be seen, so the paths are checked
+   * as often as paths with one-way traffic.
    */
   reportUnseenTraffic(addresses: readonly Address[]): void {
     this.#kernel.resources.activity.handleTraffic({ sent: addresses, heard: [] })

@@ -58,7 +58,7 @@ declare module '../../../core/view.ts' {
 
 /** Lets a starting container finish first, and joins the changes that it causes. */
 const checkDelayMs = 250
-/** The longest that a connection outlives the change that ends it. */
+/** Also limits how long an offloaded connection can continue after it was revoked. */
 const writeIntervalMsMin = 1_000
 /**
  * The limit covers the changes that the agent does not see, such as a container's new MAC address. Lifetimes begin
