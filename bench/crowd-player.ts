@@ -24,7 +24,7 @@ import {
 import { buildReplyToPageRequest } from '../src/core/lists/page-exchange.ts'
 import type { NodeId, SignedEntry } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
-import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
+import { type SyncMessage, syncLimits } from '../src/core/vocabulary/sync-message.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'

@@ -12,7 +12,7 @@ import { monotonicNow } from '../simulations/lab/observer.ts'
 import { GossipChannel } from '../src/adapters/libp2p/gossip.ts'
 import { NetlinkRouteWriter } from '../src/adapters/netlink/route-writer.ts'
 import { DurableFile } from '../src/adapters/store/durable-file.ts'
-import { Agent } from '../src/core/agent.ts'
+import { Agent } from '../src/core/agent/agent.ts'
 import { type Passed, type Point, stagesFile } from './passed.ts'
 
 /** More than the announcements of one run cause. */

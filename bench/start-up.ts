@@ -9,7 +9,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuTimeMs } from '../simulations/lab/processes.ts'
-import { defaultTiming } from '../src/core/config.ts'
+import { defaultTiming } from '../src/core/vocabulary/config.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { built, keptMs, noObserver, removeBridge, sources, withCluster } from './cluster.ts'
 

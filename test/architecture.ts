@@ -19,13 +19,14 @@ const coreLayers = [
   'claims',
   'gossip',
   'paths',
+  'routing',
   'host',
   'addresses',
+  'agent',
 ]
 
 /** The shared types and message codes, which every layer of the core may import. */
-const sharedCoreFiles =
-  '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
+const sharedCoreFiles = '^src/core/(vocabulary/|codes/|(lists/pages|records/record)[.]ts$)'
 
 /** The only imports that are allowed between features. */
 const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
@@ -138,7 +139,7 @@ const projectImportRules: readonly ImportRule[] = [
     from: '^src/cli/',
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
-      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(firewall-needs|resources|tables/table)|host/transit|note)[.]ts$',
+      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(firewall-needs|resources|tables/table)|host/forward-policy|vocabulary/note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
@@ -211,6 +212,11 @@ const forbidden: IForbiddenRuleType[] = [
   {
     name: 'no folder without a layer',
     from: { path: '^src/[^/]+/', pathNot: `^src/(${layers.join('|')})/` },
+    to: {},
+  },
+  {
+    name: 'no file of the core without a layer',
+    from: { path: '^src/core/', pathNot: `^src/core/(vocabulary|codes|${coreLayers.join('|')})/` },
     to: {},
   },
   { name: 'no unknown imports', from: {}, to: { couldNotResolve: true } },

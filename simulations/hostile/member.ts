@@ -15,7 +15,7 @@ import {
   readFrames,
 } from '../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
-import { syncLimits } from '../../src/core/sync-message.ts'
+import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
 import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'

@@ -2,8 +2,8 @@
 
 import type { LeaseRequest } from '../../src/core/addresses/lease.ts'
 import { toDnsNames } from '../../src/core/addresses/naming.ts'
-import type { CommandResult } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
+import type { CommandResult } from '../../src/core/vocabulary/effect.ts'
 import type { SimulatedHost } from './host.ts'
 import { DuplicateLeaseChecker } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'

@@ -5,11 +5,11 @@
  * - `explained`: no host stays unconverged for minutes without naming a problem.
  */
 
-import type { Agent } from '../../src/core/agent.ts'
+import type { Agent } from '../../src/core/agent/agent.ts'
 import { address } from '../../src/core/ip/address.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import { clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'

@@ -4,10 +4,10 @@
  * nodes' records unchanged.
  */
 
-import type { Effect, StoredState } from '../../src/core/effect.ts'
-import type { AgentEvent } from '../../src/core/event.ts'
 import type { EntrySigner, RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
-import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
+import type { Effect, StoredState } from '../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
+import type { SignedEntryWithTtl } from '../../src/core/vocabulary/sync-message.ts'
 
 const originals = new WeakMap<SignedEntry, SignedEntry>()
 

@@ -3,7 +3,7 @@
  * network, and compares the problems, liveness and paths that the agents of both clusters report.
  */
 
-import type { AgentView } from '../../src/core/view.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { enableEncryption } from './make-host.ts'

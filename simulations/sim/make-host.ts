@@ -1,10 +1,10 @@
 /** Creates simulated hosts. Key, addresses, kernel, disk and configuration depend only on the world's seed. */
 
+import type { FeatureStateMachineFactory } from '../../src/core/agent/feature-state-machine.ts'
 import { warningMessage } from '../../src/core/codes/code.ts'
-import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import type { FeatureStateMachineFactory } from '../../src/core/feature-state-machine.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/vocabulary/config.ts'
 import { features } from '../../src/features/features.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { truncatedSha256 } from '../../src/wire/lists.ts'

@@ -1,11 +1,11 @@
 /** The simulated network: who can talk to whom, and what gets lost. */
 
-import { defaultTiming } from '../../src/core/config.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import type { PeerProbeResult } from '../../src/core/liveness/watch.ts'
 import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { SyncMessage } from '../../src/core/sync-message.ts'
+import { defaultTiming } from '../../src/core/vocabulary/config.ts'
+import type { SyncMessage } from '../../src/core/vocabulary/sync-message.ts'
 import { encodeSyncMessage } from '../../src/wire/codec.ts'
 import type { SimulatedConnection } from './connection.ts'
 import { HostConnectivity } from './connectivity.ts'

@@ -1,6 +1,6 @@
 /** Counts the agents' log events (notes) by code. */
 
-import type { LogNote } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/vocabulary/note.ts'
 
 export class LogEventCounts {
   readonly #counts: Map<LogNote['code'], number>

@@ -2,12 +2,12 @@
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { ResolvedClaim } from '../../src/core/claims/ownership.ts'
-import type { CoreConfig } from '../../src/core/config.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { CoreConfig } from '../../src/core/vocabulary/config.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import type { UnderlayConditions } from './underlay.ts'
 
 export interface Violation {

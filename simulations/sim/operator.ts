@@ -1,8 +1,8 @@
 /** Signs certificates and revocations for simulated hosts. */
 
-import type { AdmissionConfig } from '../../src/core/config.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
+import type { AdmissionConfig } from '../../src/core/vocabulary/config.ts'
 import {
   createCredentialVerifier,
   signCertificate,

@@ -3,8 +3,8 @@
  * it needs.
  */
 
-import type { LogNote } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
+import type { LogNote } from '../../src/core/vocabulary/note.ts'
 
 /** The measurements of one phase of a scenario. Times are simulated, and relative to the start of the phase. */
 export interface PhaseMeasurements {

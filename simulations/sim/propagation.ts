@@ -5,7 +5,7 @@
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import { containerDnsNames } from '../../src/core/addresses/naming.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import { parsePrefixOrThrow } from '../literal.ts'
 import { leaseRequest } from './allocations.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from './cluster.ts'

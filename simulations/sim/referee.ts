@@ -1,12 +1,10 @@
 /** Supervises a simulated cluster: records what the nodes publish, runs the checkers, and measures each phase. */
 
-import type { CommandResult, Effect } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import { address, addressBitLength } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import type { LogNote } from '../../src/core/note.ts'
 import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
 import {
   type NodeId,
@@ -15,6 +13,8 @@ import {
 } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
+import type { CommandResult, Effect } from '../../src/core/vocabulary/effect.ts'
+import type { LogNote } from '../../src/core/vocabulary/note.ts'
 import { SimulatedLeaseRequests } from './allocations.ts'
 import {
   type ActivityCounters,

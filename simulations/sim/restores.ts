@@ -3,7 +3,7 @@
  * In between, hosts are restored from backups that were taken at any earlier moment of the same storm.
  */
 
-import type { StoredState } from '../../src/core/effect.ts'
+import type { StoredState } from '../../src/core/vocabulary/effect.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { DecisionChecker } from './decisions.ts'

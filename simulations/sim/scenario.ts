@@ -1,8 +1,8 @@
 /** Defines a simulation scenario, and helpers that scenarios share. */
 
-import type { CoreTiming } from '../../src/core/config.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
+import type { CoreTiming } from '../../src/core/vocabulary/config.ts'
 import { parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'

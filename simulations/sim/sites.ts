@@ -1,6 +1,6 @@
 /** Network layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
-import type { LogNote } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/vocabulary/note.ts'
 import { parseAddressOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'

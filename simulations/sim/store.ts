@@ -1,14 +1,14 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type {
   OwnNodeState,
   StoredContainerLists,
   StoredState,
   UnsavedState,
-} from '../../src/core/effect.ts'
-import type { Millis } from '../../src/core/step/rng.ts'
-import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
+} from '../../src/core/vocabulary/effect.ts'
+import type { SignedEntryWithTtl } from '../../src/core/vocabulary/sync-message.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
 import { LeaseTable } from './lease-table.ts'
 import { VirtualTimePromise } from './virtual-promise.ts'

@@ -2,11 +2,11 @@
  * Summarises an event or effect as one trace line, with enough detail that runs which differ produce different traces.
  */
 
-import type { Effect } from '../../src/core/effect.ts'
-import type { AgentEvent } from '../../src/core/event.ts'
 import type { KernelChange, RouteChange } from '../../src/core/kernel/route.ts'
 import type { SignedEntry } from '../../src/core/records/record.ts'
-import type { SyncMessage } from '../../src/core/sync-message.ts'
+import type { Effect } from '../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
+import type { SyncMessage } from '../../src/core/vocabulary/sync-message.ts'
 
 export function summariseForTrace(item: AgentEvent | Effect): string {
   switch (item.type) {

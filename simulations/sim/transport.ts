@@ -1,9 +1,9 @@
 /** The simulated transport of one process: its dial targets, its connections, and the gossip that it has seen. */
 
-import type { DesiredPeerConnection, GossipVerdict } from '../../src/core/effect.ts'
 import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
+import type { DesiredPeerConnection, GossipVerdict } from '../../src/core/vocabulary/effect.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
 import { SimulatedConnection } from './connection.ts'
 import { type NetworkLocation, publicInternetLocation } from './location.ts'

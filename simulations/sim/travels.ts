@@ -3,7 +3,7 @@
  * or interfaces, and cause badly timed dials.
  */
 
-import { defaultTiming } from '../../src/core/config.ts'
+import { defaultTiming } from '../../src/core/vocabulary/config.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import {

@@ -1,7 +1,7 @@
 /** A client for the agent's gRPC API on a unix socket. Every failure is an `ApiError`. */
 
 import grpc, { type ServiceError } from '@grpc/grpc-js'
-import type { FailureCode } from '../core/note.ts'
+import type { FailureCode } from '../core/vocabulary/note.ts'
 import { CodedError } from '../ports/errors.ts'
 import { hostRoot } from '../ports/host-path.ts'
 import type { EventInfo, RpcMethods, WatchRequest } from '../wire/proto/starling.ts'

@@ -1,7 +1,7 @@
 /** Asks all nodes for their health, and lists them, worst first. */
 
-import type { NodeHealth, ReasonForMissingHealthReport } from '../core/health.ts'
-import type { ConvergenceStatus } from '../core/view.ts'
+import type { NodeHealth, ReasonForMissingHealthReport } from '../core/vocabulary/health.ts'
+import type { ConvergenceStatus } from '../core/vocabulary/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthInfo } from '../wire/proto/starling.ts'
 import { unwrapCommandResult } from './grpc-handlers.ts'

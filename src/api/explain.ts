@@ -10,7 +10,7 @@ import {
   longestMatchingRoute,
 } from '../core/paths/explain/owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
-import type { AgentView, SubnetClaimView } from '../core/view.ts'
+import type { AgentView, SubnetClaimView } from '../core/vocabulary/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { HostInspector } from '../ports/inspection.ts'

@@ -1,6 +1,6 @@
 /** The hooks through which a feature adds calls and status fields to the agent's gRPC API. */
 
-import type { AgentView } from '../core/view.ts'
+import type { AgentView } from '../core/vocabulary/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { RpcMethods, StatusResponse } from '../wire/proto/starling.ts'

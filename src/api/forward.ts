@@ -1,8 +1,8 @@
 /** Forwards API calls from one agent to another, by sending the gRPC messages over libp2p. */
 
 import grpc, { type ServiceDefinition } from '@grpc/grpc-js'
-import type { FailureCode } from '../core/note.ts'
 import type { NodeRecord } from '../core/records/record.ts'
+import type { FailureCode } from '../core/vocabulary/note.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import { errorMessageOf } from '../ports/errors.ts'

@@ -5,8 +5,8 @@ import grpc, {
   type sendUnaryData,
   type UntypedServiceImplementation,
 } from '@grpc/grpc-js'
-import type { CommandResult } from '../core/effect.ts'
-import type { FailureCode } from '../core/note.ts'
+import type { CommandResult } from '../core/vocabulary/effect.ts'
+import type { FailureCode } from '../core/vocabulary/note.ts'
 import { CodedError } from '../ports/errors.ts'
 import type { BuiltInRpcMethods } from '../wire/proto/starling.ts'
 import { errorCodeMetadataKey } from './service.ts'

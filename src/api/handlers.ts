@@ -2,8 +2,8 @@
 
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import type { Keyring } from '../core/admission/keyring.ts'
-import type { AgentCommand } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
+import type { AgentCommand } from '../core/vocabulary/event.ts'
 import type { LogNoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'

@@ -8,7 +8,6 @@ import { gatewayOf } from '../core/ip/pool.ts'
 import { containsAddress, singleAddressPrefix } from '../core/ip/prefix.ts'
 import { isEncapsulating } from '../core/kernel/route.ts'
 import { isHostGone } from '../core/liveness/failure-reports.ts'
-import type { Problem } from '../core/note.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
@@ -22,7 +21,8 @@ import {
   tracePacketOnHost,
 } from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
-import type { AgentView } from '../core/view.ts'
+import type { Problem } from '../core/vocabulary/note.ts'
+import type { AgentView } from '../core/vocabulary/view.ts'
 import { defaultNoteFormatter } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'

@@ -2,7 +2,7 @@
 
 import type { Lease } from '../core/addresses/lease.ts'
 import { containsAddress } from '../core/ip/prefix.ts'
-import type { AgentView, SubnetView } from '../core/view.ts'
+import type { AgentView, SubnetView } from '../core/vocabulary/view.ts'
 import type { FormerSubnetUsageInfo, LeaseInfo, SubnetUseInfo } from '../wire/proto/starling.ts'
 
 type ViewWithKeptLeases = Pick<AgentView, 'kept'>

@@ -2,8 +2,8 @@
 
 import type { AddressInUse, ContainerAttachment, LeaseSource } from '../core/addresses/lease.ts'
 import { toDnsNames } from '../core/addresses/naming.ts'
-import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
+import type { CommandResult } from '../core/vocabulary/effect.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { LeaseInfo, LeaseResponse, ReleaseLeaseRequest } from '../wire/proto/starling.ts'
 import { type CallHandlers, CallRefusedError, unwrapCommandResult } from './grpc-handlers.ts'

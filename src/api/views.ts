@@ -9,7 +9,13 @@ import { isEncapsulating, type KernelRoute, type RouteTarget } from '../core/ker
 import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
-import type { AgentView, NodeView, RouteState, RouteView, SubnetClaimView } from '../core/view.ts'
+import type {
+  AgentView,
+  NodeView,
+  RouteState,
+  RouteView,
+  SubnetClaimView,
+} from '../core/vocabulary/view.ts'
 import { defaultNoteFormatter, type LogNoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'

@@ -2,8 +2,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
-import type { FailureCode } from '../core/note.ts'
 import { toPrintable } from '../core/text/printable.ts'
+import type { FailureCode } from '../core/vocabulary/note.ts'
 import { CodedError, errorCodeOf } from '../ports/errors.ts'
 import type { RpcMethods } from '../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from './feature.ts'

@@ -1,16 +1,16 @@
 /** Derives the agent's configuration from its settings. */
 
-import {
-  defaultLimits,
-  defaultTiming,
-  type FirewallConfig,
-  type TunnelConfig,
-} from '../core/config.ts'
 import { addressBitLength, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { AdvertisedWireguardSettings } from '../core/records/record.ts'
 import { tunnelDeviceName } from '../core/text/device-names.ts'
+import {
+  defaultLimits,
+  defaultTiming,
+  type FirewallConfig,
+  type TunnelConfig,
+} from '../core/vocabulary/config.ts'
 import type { AppliedKeyChange } from '../wire/cluster-key.ts'
 import type { BaseSettings } from './fields.ts'
 

@@ -1,7 +1,7 @@
 /** Declares the settings that do not belong to a feature. */
 
-import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { recordLimits } from '../core/records/record.ts'
+import { defaultLimits, defaultTiming } from '../core/vocabulary/config.ts'
 import {
   assignSettingsToGroup,
   defineBooleanSetting,

@@ -9,9 +9,9 @@ import {
   writeEnforcedSettings,
 } from '../config/enforced-settings.ts'
 import type { LoadedConfig } from '../config/source.ts'
-import type { StoredState } from '../core/effect.ts'
 import type { NftSetElements, NftTableDefinition } from '../core/kernel/tables/table.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
+import type { StoredState } from '../core/vocabulary/effect.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import type { Store } from '../ports/store.ts'
 

@@ -6,7 +6,10 @@ import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureWithFirewallNeeds } from '../config/firewall-needs.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { FeatureStateMachineFactory, ProblemDetector } from '../core/feature-state-machine.ts'
+import type {
+  FeatureStateMachineFactory,
+  ProblemDetector,
+} from '../core/agent/feature-state-machine.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
 import type { FeatureMessageCodes, LogNoteFormatter } from '../messages/catalogue.ts'
 import { buildMessageCatalogue } from '../messages/catalogue.ts'

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { readIdentity } from '../adapters/store/identity.ts'
-import type { UnsavedState } from '../core/effect.ts'
+import type { UnsavedState } from '../core/vocabulary/effect.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Store } from '../ports/store.ts'
 

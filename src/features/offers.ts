@@ -17,7 +17,7 @@ declare module '../ports/offers.ts' {
   }
 }
 
-declare module '../core/view.ts' {
+declare module '../core/vocabulary/view.ts' {
   interface AgentView {
     readonly names?: ContainerNamesView
     readonly services?: ServicesView

@@ -10,8 +10,8 @@ import type {
 } from '../core/codes/code.ts'
 import { failureDefinitions as baseFailures } from '../core/codes/failures.ts'
 import { eventDefinitionsByTopic } from '../core/codes/topics.ts'
-import type { LogNote } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
+import type { LogNote } from '../core/vocabulary/note.ts'
 
 export interface FeatureMessageCodes {
   /** The feature's heading in the manual. */

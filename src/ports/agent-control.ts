@@ -1,9 +1,9 @@
 /** The interface through which the API reads the agent's state and sends it commands. */
 
-import type { CommandResult } from '../core/effect.ts'
-import type { AgentCommand } from '../core/event.ts'
-import type { LogNote } from '../core/note.ts'
-import type { AgentView } from '../core/view.ts'
+import type { CommandResult } from '../core/vocabulary/effect.ts'
+import type { AgentCommand } from '../core/vocabulary/event.ts'
+import type { LogNote } from '../core/vocabulary/note.ts'
+import type { AgentView } from '../core/vocabulary/view.ts'
 
 export interface AgentControl {
   view(): AgentView

@@ -1,8 +1,8 @@
 /** Finds other nodes on the LAN. The results are only hints about whom to dial. */
 
-import type { AgentEvent } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Rng } from '../core/step/rng.ts'
+import type { AgentEvent } from '../core/vocabulary/event.ts'
 import type { Clock } from './clock.ts'
 
 export type DiscoveryEvent = Extract<AgentEvent, { type: 'neighbours-found' | 'problem-reported' }>

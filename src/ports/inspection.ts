@@ -10,7 +10,7 @@ import type {
   RouteLookup,
 } from '../core/paths/explain/lookup.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
-import type { AgentView } from '../core/view.ts'
+import type { AgentView } from '../core/vocabulary/view.ts'
 import type { ApisOfferedByFeatures } from './offers.ts'
 
 /**

@@ -2,7 +2,6 @@
  * The interface to the host's network stack. Implementations read, write and watch kernel state, but make no decisions.
  */
 
-import type { AgentEvent } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import type {
@@ -26,6 +25,7 @@ import type {
 } from '../core/kernel/route.ts'
 import type { RecentTraffic } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
+import type { AgentEvent } from '../core/vocabulary/event.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export type KernelEvent = Extract<

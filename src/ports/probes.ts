@@ -1,7 +1,7 @@
 /** Sends and echoes the probe datagrams that test the network paths to other hosts. */
 
-import type { AgentEvent } from '../core/event.ts'
 import type { ProbeBatch } from '../core/paths/probe.ts'
+import type { AgentEvent } from '../core/vocabulary/event.ts'
 
 export type ProbeEvent = Extract<
   AgentEvent,

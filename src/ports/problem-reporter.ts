@@ -1,6 +1,6 @@
 /** Reports a problem when it appears, changes or clears. */
 
-import type { ProblemReport } from '../core/event.ts'
+import type { ProblemReport } from '../core/vocabulary/event.ts'
 import { errorMessageOf } from './errors.ts'
 
 /**

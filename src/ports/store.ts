@@ -1,8 +1,8 @@
 /** Stores what must survive a restart: the cluster's records and the leases. */
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
-import type { OwnNodeState, StoredContainerLists, StoredState } from '../core/effect.ts'
-import type { SignedEntryWithTtl } from '../core/sync-message.ts'
+import type { OwnNodeState, StoredContainerLists, StoredState } from '../core/vocabulary/effect.ts'
+import type { SignedEntryWithTtl } from '../core/vocabulary/sync-message.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export interface Store {

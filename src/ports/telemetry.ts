@@ -1,6 +1,6 @@
 /** Receives the agent's structured log events ("notes"), and passes them on to logs, metrics and subscribers. */
 
-import type { LogNote } from '../core/note.ts'
+import type { LogNote } from '../core/vocabulary/note.ts'
 
 /** A log event with its wall-clock time, in milliseconds since the Unix epoch. */
 export interface TimestampedLogNote {

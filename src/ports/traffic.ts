@@ -1,7 +1,7 @@
 /** Counters for the messages sent and received. */
 
-import type { GossipVerdict } from '../core/effect.ts'
-import type { SyncMessage } from '../core/sync-message.ts'
+import type { GossipVerdict } from '../core/vocabulary/effect.ts'
+import type { SyncMessage } from '../core/vocabulary/sync-message.ts'
 
 /**
  * The kinds of sync messages. `beat` is a heartbeat with a digest, and `broken` is a message that could not be decoded.

@@ -3,10 +3,10 @@
  * how subnets are claimed.
  */
 
-import type { DesiredPeerConnection, GossipVerdict } from '../core/effect.ts'
-import type { AgentEvent, DiscoveredHost } from '../core/event.ts'
 import type { NodeId, SignedEntry } from '../core/records/record.ts'
-import type { SyncMessage } from '../core/sync-message.ts'
+import type { DesiredPeerConnection, GossipVerdict } from '../core/vocabulary/effect.ts'
+import type { AgentEvent, DiscoveredHost } from '../core/vocabulary/event.ts'
+import type { SyncMessage } from '../core/vocabulary/sync-message.ts'
 
 export type TransportEvent = Extract<
   AgentEvent,

@@ -1,7 +1,7 @@
 /** Sends operators' commands to the core state machine as events, and returns its replies as promises. */
 
-import type { CommandResult } from '../core/effect.ts'
-import type { AgentCommand, AgentEvent } from '../core/event.ts'
+import type { CommandResult } from '../core/vocabulary/effect.ts'
+import type { AgentCommand, AgentEvent } from '../core/vocabulary/event.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 
 export class AgentCommandChannel implements AgentControl {

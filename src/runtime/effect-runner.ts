@@ -1,11 +1,11 @@
 /** Performs the I/O that the core state machine requests ("effects"), and feeds the results back to it as events. */
 
-import type { CommandResult, Effect } from '../core/effect.ts'
-import type { AgentEvent } from '../core/event.ts'
 import type { ResourceReconcileRequest, ResourceReconcileResult } from '../core/kernel/resources.ts'
 import type { RouteChange } from '../core/kernel/route.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { Millis } from '../core/step/rng.ts'
+import type { CommandResult, Effect } from '../core/vocabulary/effect.ts'
+import type { AgentEvent } from '../core/vocabulary/event.ts'
 import type { AsyncResult } from '../ports/async-result.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { ContainerInspector } from '../ports/containers.ts'

@@ -2,10 +2,10 @@
  * Runs the core: feeds it the queued events, performs the resulting effects, and sets a timer for its next deadline.
  */
 
-import type { Effect } from '../core/effect.ts'
-import type { AgentEvent } from '../core/event.ts'
 import { invariant } from '../core/step/invariant.ts'
 import type { Millis } from '../core/step/rng.ts'
+import type { Effect } from '../core/vocabulary/effect.ts'
+import type { AgentEvent } from '../core/vocabulary/event.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /** The agent, or a stand-in with the same contract in tests. */

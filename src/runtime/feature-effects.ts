@@ -1,6 +1,6 @@
 /** Passes the core's effects to the feature adapters that have subscribed to them. */
 
-import type { FeatureEffect } from '../core/effect.ts'
+import type { FeatureEffect } from '../core/vocabulary/effect.ts'
 import type { EffectHandlers, FeatureEffectSource } from '../ports/feature-effects.ts'
 
 export class FeatureEffectDispatcher implements FeatureEffectSource {

@@ -1,17 +1,17 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
 import { credentialLimits } from '../core/admission/credential.ts'
-import { healthReportLimits } from '../core/health.ts'
 import type { Address } from '../core/ip/address.ts'
 import { type PathTestMessage, pathTestMessageKinds } from '../core/paths/probe.ts'
 import { isRecord, type NodeId, recordLimits, type SignedEntry } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
+import { healthReportLimits } from '../core/vocabulary/health.ts'
 import {
   type SignedEntryWithTtl,
   type SyncMessage,
   syncLimits,
   type VersionStamp,
-} from '../core/sync-message.ts'
+} from '../core/vocabulary/sync-message.ts'
 import { decodeEntryBody, decodeEnvelope, encodeEnvelope } from './body.ts'
 import { decodeListSyncMessage, packListSyncMessage } from './lists.ts'
 import { pack, unpack } from './packing.ts'

@@ -7,7 +7,7 @@ import {
   type HealthReportCodec,
   healthReportLimits,
   type ProblemWithMessage,
-} from '../core/health.ts'
+} from '../core/vocabulary/health.ts'
 import { decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
 import {

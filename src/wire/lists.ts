@@ -13,7 +13,7 @@ import {
   utf8LengthUpperBound,
 } from '../core/lists/pages.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
-import type { ListSyncMessage } from '../core/sync-message.ts'
+import type { ListSyncMessage } from '../core/vocabulary/sync-message.ts'
 import {
   expectBoolean,
   expectIntegerAtMost,

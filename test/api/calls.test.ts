@@ -12,7 +12,7 @@ import {
   grpcServiceNames,
 } from '../../src/api/service.ts'
 import { type EventStream, streamLogNotes } from '../../src/api/watchers.ts'
-import type { LogNote } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/vocabulary/note.ts'
 import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import type { EventInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'

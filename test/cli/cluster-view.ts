@@ -7,7 +7,12 @@ import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
 import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
-import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../src/core/view.ts'
+import type {
+  AgentView,
+  NodeView,
+  RouteView,
+  SubnetClaimView,
+} from '../../src/core/vocabulary/view.ts'
 import {
   fakePathTo,
   healthyView,

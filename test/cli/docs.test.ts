@@ -10,7 +10,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { buildOwnHealthReport } from '../../src/core/health.ts'
+import { buildOwnHealthReport } from '../../src/core/vocabulary/health.ts'
 import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { testNode } from '../core/fixtures.ts'
 import {

@@ -9,7 +9,7 @@ import { type ConfigResult, formatConfigProblems, loadConfig } from '../../src/c
 import { type Config, poolsWithUndersizedSubnets } from '../../src/config/derived.ts'
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
-import { defaultTiming } from '../../src/core/config.ts'
+import { defaultTiming } from '../../src/core/vocabulary/config.ts'
 import { settingsSchema } from '../product.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
 import { loadTestConfig } from './configured.ts'

@@ -1,7 +1,6 @@
 /** Test fixtures with simple defaults: nodes, subnet claims, and node records with or without a signature. */
 
 import assert from 'node:assert/strict'
-import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/config.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
@@ -14,6 +13,7 @@ import type {
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { createTombstoneFor as endOf } from '../../src/core/records/record.ts'
+import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/vocabulary/config.ts'
 import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { truncatedSha256 } from '../../src/wire/lists.ts'

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { StoreErrorCode } from '../../src/adapters/store/store-error.ts'
 import type { SocketError } from '../../src/api/socket.ts'
-import type { FailureCode } from '../../src/core/note.ts'
+import type { FailureCode } from '../../src/core/vocabulary/note.ts'
 import { isProblemDefinition } from '../../src/messages/catalogue.ts'
 import { failures, messages, topics } from '../product.ts'
 

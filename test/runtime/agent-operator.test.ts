@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { AgentEvent } from '../../src/core/event.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import { AgentCommandChannel } from '../../src/runtime/agent-operator.ts'
 
 const view = { name: 'a' } as AgentView

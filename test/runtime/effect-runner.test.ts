@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Effect, OwnNodeState } from '../../src/core/effect.ts'
-import type { AgentEvent } from '../../src/core/event.ts'
 import { disabledNeighbourProxyConfig, type RouteChange } from '../../src/core/kernel/route.ts'
 import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
+import type { Effect, OwnNodeState } from '../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Effect } from '../../src/core/effect.ts'
-import type { AgentEvent } from '../../src/core/event.ts'
 import { InvariantError } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
+import type { Effect } from '../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
 import { EventLoop, type StateMachine } from '../../src/runtime/event-loop.ts'
 import { ManualClock } from './manual-clock.ts'
 

@@ -19,7 +19,7 @@ import { simulate } from '../../simulations/sim/simulate.ts'
 import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/ownership.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 
 const pool = { prefix: parsePrefixOrThrow('172.16.0.0/21'), subnetLength: 22 }
 const subnets = ['172.16.0.0/22', '172.16.4.0/22'] as const

@@ -19,7 +19,7 @@ import {
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import type { SignedEntry } from '../../src/core/records/record.ts'
-import type { DeltaMessage } from '../../src/core/sync-message.ts'
+import type { DeltaMessage } from '../../src/core/vocabulary/sync-message.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import { randomSeed as first } from '../seed.ts'
 import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'

@@ -21,10 +21,10 @@ import {
 } from '../../simulations/sim/sites.ts'
 import { stagedEncryption } from '../../simulations/sim/stageable-setting.ts'
 import { loadOwnSignedRecord } from '../../simulations/sim/stored.ts'
-import type { Agent } from '../../src/core/agent.ts'
-import type { Effect } from '../../src/core/effect.ts'
-import type { AgentEvent } from '../../src/core/event.ts'
-import type { AgentView } from '../../src/core/view.ts'
+import type { Agent } from '../../src/core/agent/agent.ts'
+import type { Effect } from '../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
+import type { AgentView } from '../../src/core/vocabulary/view.ts'
 
 interface Sabotage {
   readonly checker: string

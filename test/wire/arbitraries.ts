@@ -15,7 +15,11 @@ import {
   type Tombstone,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
-import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
+import {
+  type SyncMessage,
+  syncLimits,
+  type VersionStamp,
+} from '../../src/core/vocabulary/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import {
   anyAddress,

@@ -11,7 +11,7 @@ import {
   recordUnlessTombstone,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
-import { syncLimits } from '../../src/core/sync-message.ts'
+import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
 import { decodeEnvelope, encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
   decodeAndVerifyEntry,

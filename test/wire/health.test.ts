@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type HealthReport, healthReportLimits } from '../../src/core/health.ts'
+import { type HealthReport, healthReportLimits } from '../../src/core/vocabulary/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { makeRecord, testNode } from '../core/fixtures.ts'

@@ -1,7 +1,7 @@
 /** The catalogue of chaos faults: how long each lasts, which hosts it affects, and which traffic it may interrupt. */
 
-import type { ProblemCode } from '../../../src/core/note.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
+import type { ProblemCode } from '../../../src/core/vocabulary/note.ts'
 
 export interface FaultDefinition {
   readonly category: FaultCategory

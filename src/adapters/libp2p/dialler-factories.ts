@@ -3,8 +3,8 @@
  * LAN discovery, and hosts from an inventory.
  */
 
-import type { DiscoveredHost } from '../../core/event.ts'
 import { invariant } from '../../core/step/invariant.ts'
+import type { DiscoveredHost } from '../../core/vocabulary/event.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { Dialler } from './dial.ts'
 import type { DialAllowlist } from './dial-networks.ts'

@@ -11,9 +11,9 @@ import {
   TopicValidatorResult,
 } from '@chainsafe/libp2p-gossipsub'
 import type { Connection } from '@libp2p/interface'
-import type { GossipVerdict } from '../../core/effect.ts'
 import { type NodeId, recordLimits, type SignedEntry } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { GossipVerdict } from '../../core/vocabulary/effect.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'

@@ -8,9 +8,9 @@
  */
 
 import type { Connection } from '@libp2p/interface'
-import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'

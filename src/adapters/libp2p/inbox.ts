@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import type { SyncMessage } from '../../core/sync-message.ts'
+import type { SyncMessage } from '../../core/vocabulary/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /**

@@ -4,8 +4,8 @@
  */
 
 import type { Connection, Stream } from '@libp2p/interface'
-import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
 import { addToMessageCounts, type SyncMessageKind } from '../../ports/traffic.ts'
 import { handshakeTimeoutRangeMs } from './handshake-limit.ts'
 import { type HeartbeatDeps, HeartbeatMonitor } from './heartbeats.ts'

@@ -4,7 +4,7 @@
  */
 
 import type { NodeId, SignedEntry } from '../../core/records/record.ts'
-import type { SyncMessage } from '../../core/sync-message.ts'
+import type { SyncMessage } from '../../core/vocabulary/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
 /**

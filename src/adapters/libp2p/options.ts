@@ -1,8 +1,8 @@
 /** Options of the libp2p transport. */
 
+import type { AgentViewForTransport } from '../../core/agent/transport-view.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { Rng } from '../../core/step/rng.ts'
-import type { AgentViewForTransport } from '../../core/transport-view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
 import type { Libp2pNodeSettings } from './node.ts'

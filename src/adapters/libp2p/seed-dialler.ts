@@ -1,9 +1,9 @@
 /** Dials all addresses of one seed (a bootstrap peer) until each is connected. Reports each problem only once. */
 
 import { networkInterfaces } from 'node:os'
-import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure, Dialler, DialOutcome } from './dial.ts'
 import type { RedialTask } from './redial.ts'

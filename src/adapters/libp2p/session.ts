@@ -5,9 +5,9 @@
 
 import type { Connection, ConnectionGater, MultiaddrConnection, PeerId } from '@libp2p/interface'
 import QuickLRU from 'quick-lru'
-import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'

@@ -2,7 +2,7 @@
 
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { syncLimits } from '../../core/sync-message.ts'
+import { syncLimits } from '../../core/vocabulary/sync-message.ts'
 import { toError } from '../../ports/errors.ts'
 
 /**

@@ -1,8 +1,8 @@
 /** Dials the peers that the core wants to be connected to, using only the permitted addresses from their records. */
 
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import type { DesiredPeerConnection } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
 import type { DialAllowlist } from './dial-networks.ts'
 import type { DiallerFactoryDeps } from './dialler-factories.ts'
 import type { RedialScheduler } from './redial.ts'

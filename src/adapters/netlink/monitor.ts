@@ -6,8 +6,8 @@
 import { existsSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { encodeNetlinkMonitorConfig, type NetlinkMonitorConfig } from './monitor-config.ts'
 import {

@@ -4,9 +4,9 @@
  */
 
 import { readFile } from 'node:fs/promises'
-import type { AdmissionConfig } from '../../core/config.ts'
-import type { OwnNodeState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
+import type { AdmissionConfig } from '../../core/vocabulary/config.ts'
+import type { OwnNodeState } from '../../core/vocabulary/effect.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import {
   createCredentialVerifier,

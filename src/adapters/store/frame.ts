@@ -6,11 +6,11 @@
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { KeyLineage, KeyRotationProgress } from '../../core/admission/keyring.ts'
-import type { OwnNodeState } from '../../core/effect.ts'
 import type { IpAddressOnInterface } from '../../core/kernel/route.ts'
 import type { StoredRelayChoice } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
-import type { SignedEntryWithTtl } from '../../core/sync-message.ts'
+import type { OwnNodeState } from '../../core/vocabulary/effect.ts'
+import type { SignedEntryWithTtl } from '../../core/vocabulary/sync-message.ts'
 import {
   decodeAndVerifyEntry,
   decodeSignedEntryWithTtl,

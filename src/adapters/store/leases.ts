@@ -6,8 +6,8 @@ import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import type { StoredLeases } from '../../core/addresses/lease.ts'
-import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { LeaseStore } from '../../ports/store.ts'
 import type {
   LeaseDatabaseOptions,

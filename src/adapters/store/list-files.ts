@@ -4,9 +4,9 @@
 
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { StoredContainerLists } from '../../core/effect.ts'
 import { containerListLimits } from '../../core/lists/pages.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import type { StoredContainerLists } from '../../core/vocabulary/effect.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodePagedList, packPagedList } from '../../wire/lists.ts'
 import { expectList } from '../../wire/shape.ts'

@@ -4,9 +4,9 @@
  */
 
 import { existsSync, readFileSync } from 'node:fs'
-import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
+import type { StoredState } from '../../core/vocabulary/effect.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Store } from '../../ports/store.ts'
 import {

@@ -4,7 +4,7 @@
  */
 
 import type { SeverityLevel } from '../../core/codes/code.ts'
-import type { LogNote } from '../../core/note.ts'
+import type { LogNote } from '../../core/vocabulary/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface SummaryOfSuppressedLogLines {

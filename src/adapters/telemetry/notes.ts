@@ -3,7 +3,7 @@
  * recent notes.
  */
 
-import type { LogNote } from '../../core/note.ts'
+import type { LogNote } from '../../core/vocabulary/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Telemetry, TimestampedLogNote } from '../../ports/telemetry.ts'
 

@@ -3,9 +3,9 @@
 import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import type { ProblemCode } from '../../core/note.ts'
 import { isLegacyAgentVersion, type NodeId } from '../../core/records/record.ts'
 import { formatShortList } from '../../core/text/listed.ts'
+import type { ProblemCode } from '../../core/vocabulary/note.ts'
 import {
   type ClusterKeyChange,
   clusterKeyFromHex,

@@ -1,9 +1,9 @@
 /** Chooses IP addresses for new container leases from this node's subnets. */
 
-import { type CommandRefusal, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { AgentContext } from '../step/context.ts'
+import { type CommandRefusal, refusalResult } from '../vocabulary/effect.ts'
 import { type AllocatedAddress, FreeAddresses } from './free-addresses.ts'
 import { isPlaceholderLease, type Lease, type LeaseRequest, type ReleasedAddress } from './lease.ts'
 import type { LeaseIndex } from './lease-index.ts'

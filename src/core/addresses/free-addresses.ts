@@ -7,7 +7,7 @@ import { type Address, address } from '../ip/address.ts'
 import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Rng } from '../step/rng.ts'
-import type { SubnetView } from '../view.ts'
+import type { SubnetView } from '../vocabulary/view.ts'
 import type { ReleasedAddress } from './lease.ts'
 import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 

@@ -3,14 +3,14 @@
  * only then returned to the caller.
  */
 
-import { refusalResult } from '../effect.ts'
 import type { Address } from '../ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../ip/address-list.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
-import type { IpamView } from '../view.ts'
+import { refusalResult } from '../vocabulary/effect.ts'
+import type { IpamView } from '../vocabulary/view.ts'
 import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
 import type { AllocatedAddress } from './free-addresses.ts'
 import {

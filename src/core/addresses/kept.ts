@@ -17,7 +17,7 @@ import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { ClusterState } from '../claims/cluster.ts'
 import { areOwnershipDecisionsEqual } from '../claims/kept-address-index.ts'
 import type { RecordPublisher } from '../gossip/publisher.ts'
-import type { HostKernel } from '../host/kernel.ts'
+import type { HostKernel } from '../host/dataplane.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
 import {
   addressesIn,

@@ -4,10 +4,10 @@
 
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import type { Ipam } from './ipam.ts'
 import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './lease.ts'
 

@@ -3,10 +3,10 @@
  * and it includes all changes queued before it started.
  */
 
-import { type CommandResult, refusalResult } from '../effect.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { type CommandResult, refusalResult } from '../vocabulary/effect.ts'
 import type { Lease, LeaseChange } from './lease.ts'
 
 /** How long a lease request waits for its disk write before it gets an error. */

@@ -1,7 +1,7 @@
 /** Determines whether this node is ready for new containers. The answer is reported to container runtimes. */
 
-import type { ProblemCode } from '../note.ts'
-import type { AgentView } from '../view.ts'
+import type { ProblemCode } from '../vocabulary/note.ts'
+import type { AgentView } from '../vocabulary/view.ts'
 
 export interface NodeReadinessProblem {
   readonly reason: string

@@ -3,7 +3,6 @@
  * such container gets a placeholder lease, which protects its address until the container exits.
  */
 
-import { type CommandRefusal, refusalResult } from '../effect.ts'
 import { type Address, address } from '../ip/address.ts'
 import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -12,6 +11,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { type CommandRefusal, refusalResult } from '../vocabulary/effect.ts'
 import type { Ipam } from './ipam.ts'
 
 /**

@@ -3,11 +3,8 @@
  * and checks all known nodes against them.
  */
 
-import { type CommandResult, refusalResult, successResult } from '../effect.ts'
-import type { AgentEvent } from '../event.ts'
 import { type Family, isPrivate } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
@@ -17,7 +14,10 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type SyncMessage, syncLimits } from '../sync-message.ts'
+import { type CommandResult, refusalResult, successResult } from '../vocabulary/effect.ts'
+import type { AgentEvent } from '../vocabulary/event.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import { type SyncMessage, syncLimits } from '../vocabulary/sync-message.ts'
 import {
   type Certificate,
   type Credential,

@@ -9,7 +9,6 @@
  * operator.
  */
 
-import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import {
@@ -22,6 +21,7 @@ import {
 import type { RecordChange } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import { isOnRoster, KeyAdmission, provesKey } from './key-admission.ts'
 import { KeyGate, type KeyGateDeps } from './key-gate.ts'
 import {

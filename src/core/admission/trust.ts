@@ -3,13 +3,13 @@
  * each join token.
  */
 
-import type { CoreConfig } from '../config.ts'
-import type { OwnNodeState } from '../effect.ts'
 import type { Family } from '../ip/address.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { Digest, nonCryptographicHash } from '../records/digest.ts'
 import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
+import type { OwnNodeState } from '../vocabulary/effect.ts'
 import {
   type AdmissionMode,
   type Certificate,

@@ -1,7 +1,7 @@
 /** Finds problems that are only consequences of another problem, so that the operator can fix the root cause. */
 
-import type { Problem, ProblemCode } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
+import type { Problem, ProblemCode } from '../vocabulary/note.ts'
 
 /**
  * Rules that say which problem (`cause`) causes which other problems (`consequences`). If `mustShare` is set, both

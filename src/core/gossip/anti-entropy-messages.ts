@@ -18,7 +18,7 @@ import {
   type SyncMessage,
   syncLimits,
   type VersionStamp,
-} from '../sync-message.ts'
+} from '../vocabulary/sync-message.ts'
 
 export const buildDigestMessage = (records: RecordMap): SyncMessage => ({
   type: 'probe',

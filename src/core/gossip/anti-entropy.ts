@@ -22,7 +22,12 @@ import { unreachable } from '../step/invariant.ts'
 import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '../sync-message.ts'
+import type {
+  DeltaMessage,
+  HealthMessage,
+  ListSyncMessage,
+  SyncMessage,
+} from '../vocabulary/sync-message.ts'
 import {
   buildDigestMessage,
   buildReplyToBucketDigests,

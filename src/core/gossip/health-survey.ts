@@ -6,13 +6,6 @@
  * traffic until somebody asks.
  */
 
-import { type CommandResult, refusalResult } from '../effect.ts'
-import type {
-  HealthReport,
-  HealthReportCodec,
-  NodeHealth,
-  ReasonForMissingHealthReport,
-} from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import { isLegacyAgentVersion, type NodeId, type NodeRecord } from '../records/record.ts'
@@ -20,7 +13,14 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type HealthMessage, syncLimits } from '../sync-message.ts'
+import { type CommandResult, refusalResult } from '../vocabulary/effect.ts'
+import type {
+  HealthReport,
+  HealthReportCodec,
+  NodeHealth,
+  ReasonForMissingHealthReport,
+} from '../vocabulary/health.ts'
+import { type HealthMessage, syncLimits } from '../vocabulary/sync-message.ts'
 import { queryRateLimit, SurveyBudget } from './survey-budget.ts'
 
 /**

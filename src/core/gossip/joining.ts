@@ -3,7 +3,6 @@
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import { seedMatchesMultiaddr } from '../codes/causes.ts'
 import type { InitialSyncEndReason } from '../codes/nodes.ts'
-import type { DiscoveredHost, InventoryHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
@@ -12,6 +11,7 @@ import type { AgentContext } from '../step/context.ts'
 import type { ReportedProblems } from '../step/reported-problems.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { DiscoveredHost, InventoryHost, ProblemReport } from '../vocabulary/event.ts'
 
 /**
  * How long to wait before dialling a discovered host that is not a cluster member. A new host normally joins by itself

@@ -3,7 +3,6 @@
  * on the list of members.
  */
 
-import type { DesiredPeerConnection } from '../effect.ts'
 import { isAgentOrHostDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
@@ -14,6 +13,7 @@ import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
+import type { DesiredPeerConnection } from '../vocabulary/effect.ts'
 import type { ClusterJoiner } from './joining.ts'
 
 /**

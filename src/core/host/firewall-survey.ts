@@ -16,15 +16,15 @@ import type {
   TunnelPortAndFamily,
 } from '../kernel/resources.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
+import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import { createThrottledCache } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
-import type { Router } from './router.ts'
 
 /**
  * With `--open-forward`, the agent adds rules to let blocked traffic pass. It waits this long for them to take effect

@@ -6,12 +6,12 @@ import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
+import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { KernelResource } from './reconciler.ts'
-import type { Router } from './router.ts'
 
 /**
  * Minimum interval between firewall updates caused by changes on other nodes. It batches the updates, since a thousand

@@ -1,7 +1,6 @@
 /** Manages all kernel state other than routes: the bridge, tunnel devices, IP forwarding and firewall rules. */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
-import type { AgentEvent } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NeighbourProxyConfig } from '../kernel/route.ts'
 import type { PathCandidate } from '../paths/candidates.ts'
@@ -9,24 +8,25 @@ import type { PathToPeer } from '../paths/path.ts'
 import type { ProbeReadiness } from '../paths/probe.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
+import type { KernelCacheInvalidator } from '../routing/kernel-cache-invalidator.ts'
+import type { Router, RouterDeps } from '../routing/router.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
-import { PathActivityMonitor } from './activity.ts'
-import { BridgeResource } from './bridge.ts'
+import type { AgentEvent } from '../vocabulary/event.ts'
+import { createAcceptRulesResource } from './accept-rules.ts'
+import { BridgeResource } from './bridge-resource.ts'
 import {
   createMasqueradeResource,
   createTunnelGuardResource,
   nftTableResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
-import { IpForwardingResource } from './forwarding.ts'
+import { createForwardPolicyResource } from './forward-policy.ts'
+import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
-import { createAcceptRulesResource } from './opening.ts'
+import { PathActivityMonitor } from './path-activity-monitor.ts'
 import { checkPathCanBeProbed } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
-import type { Router, RouterDeps } from './router.ts'
-import type { KernelCacheInvalidator } from './staleness.ts'
-import { createForwardPolicyResource } from './transit.ts'
 import { createTunnelResource } from './tunnel-device.ts'
 import { createWireguardResource } from './wireguard-device.ts'
 

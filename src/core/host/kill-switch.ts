@@ -10,10 +10,10 @@ import { prefixContainsHostAddress, tunnelEndpointsOf } from '../paths/candidate
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
+import { isRoutePermitted } from '../routing/rib.ts'
 import type { AgentContext } from '../step/context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
-import { isRoutePermitted } from './rib.ts'
 
 interface KillSwitchDeps extends FirewallDeps {
   readonly records: RecordMap

@@ -9,8 +9,8 @@ import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { PathToPeer } from '../paths/path.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { ProbeReadiness } from '../paths/probe.ts'
+import type { Router } from '../routing/router.ts'
 import type { Reconciler } from './reconciler.ts'
-import type { Router } from './router.ts'
 import { wireguardPeerKeyOf } from './wireguard-device.ts'
 
 export function checkPathCanBeProbed(

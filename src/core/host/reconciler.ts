@@ -19,13 +19,13 @@ import type {
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import type { Problem } from '../note.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 
 export type ObservedResourceState<T> =
   | { readonly state: 'present'; readonly value: T }

@@ -16,10 +16,10 @@ import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { UnderlayInfo } from '../records/record.ts'
+import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/context.ts'
 import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
-import type { Router } from './router.ts'
 
 /**
  * The WireGuard keepalive interval. It is below 30 s, because NAT routers commonly forget an idle UDP flow after that

@@ -1,6 +1,5 @@
 /** This host's links, addresses and networks as the kernel reported them. */
 
-import type { CoreConfig } from '../config.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import {
@@ -13,6 +12,7 @@ import {
 } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import { isDeepEqual } from '../step/equal.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
 import type { FibView } from './kernel-routes.ts'
 import {
   type HostAddress,

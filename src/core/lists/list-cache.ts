@@ -1,10 +1,10 @@
 /** Keeps a copy of every node's container lists on disk, so that they are available right after a restart. */
 
-import type { StoredContainerLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { StoredContainerLists } from '../vocabulary/effect.ts'
 
 /**
  * Delay before this node's container lists are saved. A crash loses nothing, because recent changes are also in the

@@ -9,8 +9,6 @@
  * lists.
  */
 
-import type { StoredContainerLists, StoredState } from '../effect.ts'
-import type { Problem } from '../note.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
   haveOnlyContainerListsChanged,
@@ -23,7 +21,9 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { ListSyncMessage } from '../sync-message.ts'
+import type { StoredContainerLists, StoredState } from '../vocabulary/effect.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import type { ListSyncMessage } from '../vocabulary/sync-message.ts'
 import { ContainerListDiskCache } from './list-cache.ts'
 import { type ContainerListDefinition, publishesContainerList } from './list-kind.ts'
 import type { PublishedContainerList } from './own-list.ts'

@@ -1,6 +1,5 @@
 /** Adds this node's container lists to its record, and requests a new record when they change. */
 
-import type { StoredState } from '../effect.ts'
 import {
   type NodeId,
   type NodeRecord,
@@ -12,6 +11,7 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
+import type { StoredState } from '../vocabulary/effect.ts'
 import { type ContainerListDefinition, withoutRecentChanges } from './list-kind.ts'
 import { PublishedContainerList } from './own-list.ts'
 import { type PublishRateLimiter, type PublishUrgency, rateLimitCostOf } from './pacing.ts'

@@ -14,7 +14,7 @@ import { TokenBucket } from '../step/bucket.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ListSyncMessage, syncLimits } from '../sync-message.ts'
+import { type ListSyncMessage, syncLimits } from '../vocabulary/sync-message.ts'
 import {
   type ContainerListPage,
   containerListLimits,

@@ -3,13 +3,13 @@
  * come from the nodes' signed records.
  */
 
-import type { DiscoveredHost, InventoryHost } from '../event.ts'
 import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { DiscoveredHost, InventoryHost } from '../vocabulary/event.ts'
 
 const seedsMax = 5
 

@@ -1,13 +1,13 @@
 /** Describes a path to the operator: its state, and why it carries no packets. */
 
-import type { CoreConfig } from '../config.ts'
 import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { isAgentOrHostDown, type Liveness } from '../liveness/failure-reports.ts'
-import type { LogNote, Problem } from '../note.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
+import type { LogNote, Problem } from '../vocabulary/note.ts'
 import {
   isEncrypted,
   minimumMtuByFamily,

@@ -3,12 +3,12 @@
  * better one.
  */
 
-import type { CoreConfig } from '../config.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { EncapsulationReason, RouteTarget } from '../kernel/route.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId, UnderlayInfo } from '../records/record.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
 import {
   directPathCandidate,
   encryptedPathCandidates,

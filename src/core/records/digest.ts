@@ -2,8 +2,8 @@
  * A digest of a set, in which each bucket holds the XOR of its items' hashes. Adding or removing an item takes O(1).
  */
 
-import { syncLimits } from '../sync-message.ts'
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
+import { syncLimits } from '../vocabulary/sync-message.ts'
 
 interface XorSum {
   high: number

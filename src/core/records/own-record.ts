@@ -3,13 +3,13 @@
  * else publishes a record or an eviction for this node's id, this node overrides (refutes) it.
  */
 
-import type { CoreConfig, TunnelConfig } from '../config.ts'
-import type { OwnNodeState } from '../effect.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
+import type { CoreConfig, TunnelConfig } from '../vocabulary/config.ts'
+import type { OwnNodeState } from '../vocabulary/effect.ts'
 import {
   type AdvertisedTunnelSettings,
   type AdvertisedWireguardSettings,

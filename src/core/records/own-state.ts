@@ -3,10 +3,10 @@
  * disk.
  */
 
-import type { Effect, OwnNodeState } from '../effect.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Effect, OwnNodeState } from '../vocabulary/effect.ts'
 
 const writeTimeoutMs = 2_000
 /**

@@ -1,11 +1,11 @@
 /** Saves other nodes' records to disk, so that the agent still knows them after a restart. */
 
-import type { StoredState } from '../effect.ts'
-import type { ProblemReport } from '../event.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { SignedEntryWithTtl } from '../sync-message.ts'
+import type { StoredState } from '../vocabulary/effect.ts'
+import type { ProblemReport } from '../vocabulary/event.ts'
+import type { SignedEntryWithTtl } from '../vocabulary/sync-message.ts'
 import { haveOnlyContainerListsChanged, recordUnlessTombstone } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 

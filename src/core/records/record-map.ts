@@ -9,7 +9,7 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../step/rng.ts'
-import type { SignedEntryWithTtl, VersionStamp } from '../sync-message.ts'
+import type { SignedEntryWithTtl, VersionStamp } from '../vocabulary/sync-message.ts'
 import { Digest, nonCryptographicHash } from './digest.ts'
 import {
   compareRecordVersions,

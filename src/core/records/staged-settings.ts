@@ -9,10 +9,10 @@
  * decision, so the kernel's rules count as well, and so does a later record of this node that a peer still has.
  */
 
-import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import type { OwnRecord } from './own-record.ts'
 import type { OwnStateStore } from './own-state.ts'
 import type { NodeRecord } from './record.ts'

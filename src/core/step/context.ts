@@ -3,12 +3,12 @@
  * event, timers, and ongoing problems.
  */
 
-import type { CoreConfig } from '../config.ts'
-import type { Effect, FeatureEffect } from '../effect.ts'
-import type { LogNote, Problem } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
-import type { SyncMessage } from '../sync-message.ts'
-import type { AgentView } from '../view.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
+import type { Effect, FeatureEffect } from '../vocabulary/effect.ts'
+import type { LogNote, Problem } from '../vocabulary/note.ts'
+import type { SyncMessage } from '../vocabulary/sync-message.ts'
+import type { AgentView } from '../vocabulary/view.ts'
 import { isDeepEqual } from './equal.ts'
 import type { Millis, Rng } from './rng.ts'
 import { Timer, type TimerDeadlines } from './timer.ts'

@@ -1,7 +1,7 @@
 /** Tracks the ongoing problems that adapters report. */
 
-import type { ProblemReport } from '../event.ts'
-import type { Problem } from '../note.ts'
+import type { ProblemReport } from '../vocabulary/event.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import type { AgentContext } from './context.ts'
 
 export class ReportedProblems {

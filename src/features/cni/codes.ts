@@ -3,7 +3,7 @@
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     cni: typeof cniMessages
   }

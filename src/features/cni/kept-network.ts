@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { isFullyReady } from '../../core/addresses/readiness.ts'
-import type { ProblemReport } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'

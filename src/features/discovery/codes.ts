@@ -2,7 +2,7 @@
 
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     discovery: typeof discoveryMessages
   }

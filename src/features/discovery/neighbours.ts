@@ -1,7 +1,7 @@
 /** Remembers the agents recently discovered on the LAN. Once the limit is reached, new ones are ignored. */
 
-import type { DiscoveredHost } from '../../core/event.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { DiscoveredHost } from '../../core/vocabulary/event.ts'
 
 /** The most neighbours to remember. A low limit is fine, because a single neighbour is enough to join a cluster. */
 const neighboursMax = 64

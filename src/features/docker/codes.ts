@@ -9,7 +9,7 @@ import {
 } from '../../core/codes/code.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     docker: typeof dockerMessages
   }

@@ -2,11 +2,11 @@
 
 import type { ContainerAttachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
 import { toDnsNames } from '../../core/addresses/naming.ts'
-import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { NeighbourQuery } from '../../core/kernel/route.ts'
-import type { SubnetView } from '../../core/view.ts'
+import type { CommandResult } from '../../core/vocabulary/effect.ts'
+import type { SubnetView } from '../../core/vocabulary/view.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
 import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'

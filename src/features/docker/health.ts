@@ -1,7 +1,7 @@
 /** Reports problems that prevent Docker's containers from starting or from resolving each other. */
 
 import { readFile, writeFile } from 'node:fs/promises'
-import type { ProblemReport } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFilePath } from './dockerd.ts'

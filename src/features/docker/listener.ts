@@ -5,7 +5,7 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { withGracefulClose } from '../../api/socket.ts'
-import type { ProblemReport } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { ClosableListener } from '../../ports/listener.ts'

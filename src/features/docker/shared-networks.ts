@@ -4,8 +4,8 @@
  */
 
 import type { Label } from '../../core/addresses/workload.ts'
-import type { ProblemReport } from '../../core/event.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 
 interface ContainerSharingNamespace {

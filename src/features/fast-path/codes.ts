@@ -8,7 +8,7 @@ import {
 } from '../../core/codes/code.ts'
 import { adviceIfModulesMissing } from '../../core/text/kernel-modules.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     fastPath: typeof fastPathMessages
   }

@@ -7,7 +7,7 @@ import {
   warningMessage,
 } from '../../core/codes/code.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     kubernetes: typeof kubernetesMessages
   }

@@ -1,11 +1,11 @@
 /** Keeps the list of the cluster's Nodes, with only the facts that the agent needs. */
 
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
-import type { InventoryHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
+import type { InventoryHost } from '../../core/vocabulary/event.ts'
 import type { KubernetesClient } from './api-server.ts'
 import {
   type CachedKubernetesObject,

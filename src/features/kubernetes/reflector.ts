@@ -7,9 +7,9 @@
  */
 
 import type { ObjectMeta } from 'kubernetes-types/meta/v1.d.ts'
-import type { ProblemReport } from '../../core/event.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
 import { KubernetesRetryBackoff } from './retries.ts'

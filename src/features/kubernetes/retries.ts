@@ -1,8 +1,8 @@
 /** Retries a request to the API server with backoff, and reports a problem if it keeps failing. */
 
-import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Rng } from '../../core/step/rng.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesStatusError } from './api-server.ts'
 

@@ -3,7 +3,7 @@
 import { formatDigestMatch } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
-import type { NodeView, SubnetClaimView } from '../../core/view.ts'
+import type { NodeView, SubnetClaimView } from '../../core/vocabulary/view.ts'
 import {
   allValuesOfUnion,
   countByLabel,

@@ -2,7 +2,7 @@
 
 import type { LeaseSource } from '../../core/addresses/lease.ts'
 import type { EncapsulationReason } from '../../core/kernel/route.ts'
-import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
+import type { RouteState, RouteView, SubnetView } from '../../core/vocabulary/view.ts'
 import { ipFamilyLabelOf, ipFamilyLabels } from './cluster.ts'
 import {
   allValuesOfUnion,

@@ -1,7 +1,7 @@
 /** The definition of a metric: a stable name, and how its values are read. */
 
-import type { LogNote } from '../../core/note.ts'
-import type { AgentView } from '../../core/view.ts'
+import type { LogNote } from '../../core/vocabulary/note.ts'
+import type { AgentView } from '../../core/vocabulary/view.ts'
 import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
 import type { LogNoteFormatter } from '../../messages/catalogue.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'

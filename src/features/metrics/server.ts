@@ -3,7 +3,7 @@
 import type { RequestListener, ServerResponse } from 'node:http'
 import { replyWithText, startHttpServer, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import type { AgentView } from '../../core/view.ts'
+import type { AgentView } from '../../core/vocabulary/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { ClosableListener } from '../../ports/listener.ts'

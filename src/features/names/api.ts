@@ -6,7 +6,7 @@ import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
 import { compareStrings } from '../../core/text/order.ts'
-import type { AgentView } from '../../core/view.ts'
+import type { AgentView } from '../../core/vocabulary/view.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { NameInfo } from './proto/starling.ts'
 

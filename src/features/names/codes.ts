@@ -4,7 +4,7 @@ import { defineProblem, type ReportedProblemFields, warningMessage } from '../..
 import { commandsOr, type FirewallCommands } from '../../core/codes/host.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     names: typeof dnsMessages
   }

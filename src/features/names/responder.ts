@@ -3,7 +3,7 @@
 import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import type { AgentView } from '../../core/view.ts'
+import type { AgentView } from '../../core/vocabulary/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
 import type { ContainerNamesView, DockerContainersView, DockerContainerView } from '../offers.ts'
 import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'

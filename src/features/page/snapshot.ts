@@ -17,7 +17,7 @@ import {
 import { clusterDomain } from '../../core/addresses/naming.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../core/view.ts'
+import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../core/vocabulary/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { LogNoteFormatter } from '../../messages/catalogue.ts'
 import type { TimestampedLogNote } from '../../ports/telemetry.ts'

@@ -3,7 +3,7 @@
  * computed once for all browsers.
  */
 
-import type { LogNote } from '../../core/note.ts'
+import type { LogNote } from '../../core/vocabulary/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { TimestampedLogNote } from '../../ports/telemetry.ts'
 import {

@@ -1,6 +1,6 @@
 /** The failure codes and messages of the podman feature. */
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     podman: typeof podmanMessages
   }

@@ -16,7 +16,7 @@ import {
   formatEnforcementObstacle,
 } from './core/obstacles.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     policy: typeof policyMessages
   }

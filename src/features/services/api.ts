@@ -6,7 +6,7 @@ import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { clusterDomain } from '../../core/addresses/naming.ts'
 import { compareStrings } from '../../core/text/order.ts'
-import type { AgentView } from '../../core/view.ts'
+import type { AgentView } from '../../core/vocabulary/view.ts'
 import type { ServiceView } from '../offers.ts'
 import files from './proto/files.json' with { type: 'json' }
 

@@ -11,7 +11,7 @@ import {
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 
-declare module '../../core/note.ts' {
+declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {
     services: typeof serviceMessages
   }

@@ -3,12 +3,12 @@
 import grpc from '@grpc/grpc-js'
 import { CallRefusedError, unwrapCommandResult } from '../../api/grpc-handlers.ts'
 import type { ContainerAttachment, Lease } from '../../core/addresses/lease.ts'
-import type { AgentCommand } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
 import type { NodeRecord, SubnetClaim } from '../../core/records/record.ts'
+import type { AgentCommand } from '../../core/vocabulary/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 
 /** Stellar's clients match these exact error messages. */

@@ -11,8 +11,8 @@ import {
   connectionGateLimits,
   rateLimitKeyOf,
 } from '../../../src/adapters/libp2p/gate.ts'
-import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
+import type { ProblemReport } from '../../../src/core/vocabulary/event.ts'
 import { makeRecord, testNode } from '../../core/fixtures.ts'
 import { FakeClock } from './fake-clock.ts'
 

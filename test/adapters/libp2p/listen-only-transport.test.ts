@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listen-only-transport.ts'
-import type { SyncMessage } from '../../../src/core/sync-message.ts'
+import type { SyncMessage } from '../../../src/core/vocabulary/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { makeRecord, testNode } from '../../core/fixtures.ts'
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { lpStream } from '@libp2p/utils'
 import { peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
-import type { SyncMessage } from '../../../src/core/sync-message.ts'
+import type { SyncMessage } from '../../../src/core/vocabulary/sync-message.ts'
 import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.ts'
 import {

@@ -20,7 +20,7 @@ import { addressBitLength } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { syncLimits } from '../../../src/core/sync-message.ts'
+import { syncLimits } from '../../../src/core/vocabulary/sync-message.ts'
 import {
   decodeAndVerifyEntry,
   decodeSyncMessage,

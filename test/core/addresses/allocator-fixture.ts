@@ -12,13 +12,13 @@ import type {
   StoredLeases,
 } from '../../../src/core/addresses/lease.ts'
 import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
-import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import {
   AgentContext,
   flattenProblems,
   type ProblemsByTopic,
 } from '../../../src/core/step/context.ts'
+import type { CommandResult, Effect } from '../../../src/core/vocabulary/effect.ts'
 import { makeCoreConfig, parseAddressOrThrow, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {

@@ -1,7 +1,7 @@
 /** Provides an operator key pair for tests, credentials signed with it, and settings that make agents trust it. */
 
 import type { Certificate } from '../../../src/core/admission/credential.ts'
-import type { AdmissionConfig } from '../../../src/core/config.ts'
+import type { AdmissionConfig } from '../../../src/core/vocabulary/config.ts'
 import {
   createCredentialVerifier,
   createJoinToken,

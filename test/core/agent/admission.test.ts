@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { AgentCommand } from '../../../src/core/event.ts'
 import { createTombstoneFor as endOf, isRecord } from '../../../src/core/records/record.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import {
   certificateFor,
   certificateFromToken,

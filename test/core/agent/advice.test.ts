@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { CommandResult } from '../../../src/core/effect.ts'
-import type { AgentCommand } from '../../../src/core/event.ts'
+import type { CommandResult } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { messages } from '../../product.ts'
 import { type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'

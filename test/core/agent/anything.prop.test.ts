@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { AgentCommand, AgentEvent } from '../../../src/core/event.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
+import type { AgentCommand, AgentEvent } from '../../../src/core/vocabulary/event.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
 import {

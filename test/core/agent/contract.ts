@@ -1,11 +1,11 @@
 /** Checks the invariants that every agent must keep, after each step of every test. */
 
 import assert from 'node:assert/strict'
-import type { Effect, OwnNodeState } from '../../../src/core/effect.ts'
-import type { AgentEvent } from '../../../src/core/event.ts'
 import { type Address, addressBitLength } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
+import type { Effect, OwnNodeState } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../../src/core/vocabulary/event.ts'
 
 export class AgentInvariantChecker {
   readonly #self: NodeId

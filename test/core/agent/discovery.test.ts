@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { DiscoveredHost } from '../../../src/core/event.ts'
+import type { DiscoveredHost } from '../../../src/core/vocabulary/event.ts'
 import { testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it, mock } from 'node:test'
-import type { CommandResult } from '../../../src/core/effect.ts'
-import type { AgentCommand } from '../../../src/core/event.ts'
 import {
   createTombstoneFor as endOf,
   isRecord,
   versionNumberLimits,
 } from '../../../src/core/records/record.ts'
+import type { CommandResult } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { decodeAndVerifyEntry } from '../../../src/wire/codec.ts'
 import {
   makeClaim,

@@ -2,7 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import type {
+  Base,
+  FeatureStateMachineFactory,
+} from '../../../src/core/agent/feature-state-machine.ts'
 import { parseAddressOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { FirewallConfig } from '../../../src/core/config.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
+import type { FirewallConfig } from '../../../src/core/vocabulary/config.ts'
 import {
   makeClaim,
   makeRecord,

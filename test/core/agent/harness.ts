@@ -15,17 +15,8 @@ import { Random } from '../../../simulations/sim/random.ts'
 import { replaceContainerListsOfNode } from '../../../simulations/sim/store.ts'
 import { VirtualTimePromise } from '../../../simulations/sim/virtual-promise.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
-import { Agent } from '../../../src/core/agent.ts'
-import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
-import { defaultLimits, defaultTiming } from '../../../src/core/config.ts'
-import type {
-  CommandResult,
-  Effect,
-  FeatureEffect,
-  GossipVerdict,
-  StoredState,
-} from '../../../src/core/effect.ts'
-import type { AgentCommand, AgentEvent } from '../../../src/core/event.ts'
+import { Agent } from '../../../src/core/agent/agent.ts'
+import type { AgentConfig } from '../../../src/core/agent/components.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
   DesiredResources,
@@ -35,10 +26,19 @@ import type {
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
 import type { NftTableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { PeerProbeResult } from '../../../src/core/liveness/watch.ts'
-import type { LogNote, Problem } from '../../../src/core/note.ts'
-import type { AgentConfig } from '../../../src/core/parts.ts'
 import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
+import type { CoreLimits, CoreTiming } from '../../../src/core/vocabulary/config.ts'
+import { defaultLimits, defaultTiming } from '../../../src/core/vocabulary/config.ts'
+import type {
+  CommandResult,
+  Effect,
+  FeatureEffect,
+  GossipVerdict,
+  StoredState,
+} from '../../../src/core/vocabulary/effect.ts'
+import type { AgentCommand, AgentEvent } from '../../../src/core/vocabulary/event.ts'
+import type { LogNote, Problem } from '../../../src/core/vocabulary/note.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { EffectRunnerDeps } from '../../../src/runtime/effect-runner.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { InventoryHost } from '../../../src/core/event.ts'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
+import type { InventoryHost } from '../../../src/core/vocabulary/event.ts'
 import { testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { StoredState } from '../../../src/core/effect.ts'
 import { buildReplyToEntryRequest } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { digestBucketOf } from '../../../src/core/records/digest.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { syncLimits, type VersionStamp } from '../../../src/core/sync-message.ts'
+import type { StoredState } from '../../../src/core/vocabulary/effect.ts'
+import { syncLimits, type VersionStamp } from '../../../src/core/vocabulary/sync-message.ts'
 import {
   makeClaim,
   makeRecord,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { defaultTiming } from '../../../src/core/config.ts'
+import { defaultTiming } from '../../../src/core/vocabulary/config.ts'
 import { makeClaim, makeRecord, type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 

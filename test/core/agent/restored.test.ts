@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import type { StoredState } from '../../../src/core/effect.ts'
+import type { StoredState } from '../../../src/core/vocabulary/effect.ts'
 import { makePool, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 

@@ -1,10 +1,10 @@
 /** Prints an agent's steps as text: one line per event, one indented line per effect. */
 
-import type { Effect } from '../../../src/core/effect.ts'
-import type { AgentEvent } from '../../../src/core/event.ts'
 import type { RouteChange, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { NodeId, RecordOrTombstone } from '../../../src/core/records/record.ts'
-import type { SyncMessage } from '../../../src/core/sync-message.ts'
+import type { Effect } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentEvent } from '../../../src/core/vocabulary/event.ts'
+import type { SyncMessage } from '../../../src/core/vocabulary/sync-message.ts'
 import type { RecordedStep } from './harness.ts'
 
 /**

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { causalLinksBetweenProblems, findProblemCauses } from '../../../src/core/codes/causes.ts'
-import type { Problem, ProblemCode } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
+import type { Problem, ProblemCode } from '../../../src/core/vocabulary/note.ts'
 
 const [h1, h2] = ['h1', 'h2'] as unknown as [NodeId, NodeId]
 const addressesOf = (node: NodeId) => (node === h1 ? ['/ip4/10.0.1.71/tcp/7871'] : [])

@@ -15,7 +15,7 @@ import {
   type SignedEntryWithTtl,
   type SyncMessage,
   syncLimits,
-} from '../../../src/core/sync-message.ts'
+} from '../../../src/core/vocabulary/sync-message.ts'
 import { decodeSyncMessage, encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anySignedEntry } from '../arbitraries.ts'

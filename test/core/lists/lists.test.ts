@@ -2,11 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { AgentEvent } from '../../../src/core/event.ts'
-import type { Base, FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import type {
+  Base,
+  FeatureStateMachineFactory,
+} from '../../../src/core/agent/feature-state-machine.ts'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordUnlessTombstone } from '../../../src/core/records/record.ts'
+import type { AgentEvent } from '../../../src/core/vocabulary/event.ts'
 import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'

@@ -13,13 +13,13 @@ import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { hostContainerInspector } from '../../../src/adapters/host/containers.ts'
 import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
-import type { CommandResult } from '../../../src/core/effect.ts'
-import type { AgentCommand } from '../../../src/core/event.ts'
 import {
   AgentContext,
   flattenProblems,
   type ProblemsByTopic,
 } from '../../../src/core/step/context.ts'
+import type { CommandResult } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, it } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
-import { defaultTiming } from '../../../src/core/config.ts'
+import { defaultTiming } from '../../../src/core/vocabulary/config.ts'
 import { MdnsDiscovery, type MdnsOptions } from '../../../src/features/discovery/discovery.ts'
 import { findMulticastLink, isOnLink } from '../../../src/features/discovery/link.ts'
 import {

@@ -8,12 +8,12 @@ import {
   type Lease,
   type LeaseRequest,
 } from '../../../src/core/addresses/lease.ts'
-import type { CommandResult } from '../../../src/core/effect.ts'
-import type { AgentCommand } from '../../../src/core/event.ts'
 import { type Address, address } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../../../src/core/ip/prefix.ts'
-import type { AgentView } from '../../../src/core/view.ts'
+import type { CommandResult } from '../../../src/core/vocabulary/effect.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
+import type { AgentView } from '../../../src/core/vocabulary/view.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 

@@ -12,7 +12,7 @@ import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
 import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
 import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
-import type { AgentCommand } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { randomSeed as firstSeed } from '../../seed.ts'
 import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
 

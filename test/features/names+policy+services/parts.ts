@@ -6,7 +6,7 @@
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
 import { nomadJobDnsNames } from '../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
-import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { createStateMachine as createProjects } from '../../../src/features/policy/core/projects.ts'

@@ -16,7 +16,7 @@ import { ScenarioAborted } from '../../../simulations/sim/referee.ts'
 import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
-import type { AgentView } from '../../../src/core/view.ts'
+import type { AgentView } from '../../../src/core/vocabulary/view.ts'
 import { randomSeed as first } from '../../seed.ts'
 import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
 

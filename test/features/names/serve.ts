@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
-import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
-import type { LogNote } from '../../../src/core/note.ts'
+import type { LogNote } from '../../../src/core/vocabulary/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
 import { WebPageEventStream } from '../../../src/features/page/stream.ts'
 import {

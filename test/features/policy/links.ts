@@ -1,6 +1,6 @@
 /** Builds a fake `links-read` event, which tells the agent's core about the host's bridge and its ports. */
 
-import type { FeatureEvent } from '../../../src/core/event.ts'
+import type { FeatureEvent } from '../../../src/core/vocabulary/event.ts'
 import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/ports.ts'
 
 export const fakeBridgeAndPorts = (

@@ -5,7 +5,7 @@
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
-import type { FeatureStateMachineFactory } from '../../../src/core/feature-state-machine.ts'
+import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { createStateMachine } from '../../../src/features/policy/core/projects.ts'
 import { fakeBridgeAndPortsEvent } from './links.ts'
 

@@ -86,7 +86,7 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'kill-agent',
     changes: [
       {
-        file: 'src/core/host/rib.ts',
+        file: 'src/core/routing/rib.ts',
         from: '...(refusesUnclaimed ?',
         to: '...(!refusesUnclaimed ?',
       },
@@ -97,7 +97,7 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'delete-routes',
     changes: [
       {
-        file: 'src/core/host/route-writer.ts',
+        file: 'src/core/routing/route-change-planner.ts',
         from: 'this.#kernel.handleRouteChange(route, type)',
         to: "if (type === 'route-removed') return\n    this.#kernel.handleRouteChange(route, type)",
       },

@@ -3,7 +3,7 @@
 import type { Address } from '../../ip/address.ts'
 import { containsAddress } from '../../ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../records/record.ts'
-import type { AgentView, RouteView } from '../../view.ts'
+import type { AgentView, RouteView } from '../../vocabulary/view.ts'
 
 export function findAddressOwner(view: AgentView, address: Address): NodeRecord | undefined {
   const records = allNodeRecords(view)

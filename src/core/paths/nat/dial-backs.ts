@@ -3,7 +3,6 @@
  * Comparing addresses is not enough, because a NAT may forward the port.
  */
 
-import type { AgentEvent } from '../../event.ts'
 import { type Address, address, includesAddress, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { ConnectedPeers } from '../../records/peers.ts'
@@ -13,6 +12,7 @@ import { type Backoff, backoffMs } from '../../step/backoff.ts'
 import type { AgentContext } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
+import type { AgentEvent } from '../../vocabulary/event.ts'
 import { tunnelEndpointsOf } from '../candidates.ts'
 
 export interface DialBackProberDeps {

@@ -4,7 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
-import type { AgentView } from '../../../core/view.ts'
+import type { AgentView } from '../../../core/vocabulary/view.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import {
   isLeaseNewerThanCniCall,

@@ -6,18 +6,18 @@
  * and returns to the fast path if they still let it pass.
  */
 
-import type { FeatureEvent } from '../../../core/event.ts'
 import type {
   Base,
   FeatureStateMachine,
   FeatureStateMachineFactory,
-} from '../../../core/feature-state-machine.ts'
+} from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { backoffMs } from '../../../core/step/backoff.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import {
   type DesiredFlowtable,
   deriveFlowtable,
@@ -25,7 +25,7 @@ import {
   reasonToOffloadNothing,
 } from './flowtable.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     fastPath:
       | { readonly type: 'flowtable-ports-read'; readonly ports: readonly FlowtableDevice[] }
@@ -36,7 +36,7 @@ declare module '../../../core/event.ts' {
   }
 }
 
-declare module '../../../core/effect.ts' {
+declare module '../../../core/vocabulary/effect.ts' {
   interface FeatureEffects {
     fastPath: /** Answered by `flowtable-ports-read`. */
       | { readonly type: 'read-flowtable-ports' }
@@ -47,7 +47,7 @@ declare module '../../../core/effect.ts' {
   }
 }
 
-declare module '../../../core/view.ts' {
+declare module '../../../core/vocabulary/view.ts' {
   interface AgentView {
     readonly fastPath?: {
       /** Why no connection takes the fast path, or undefined if connections can. */

@@ -1,7 +1,6 @@
 /** Derives the flowtable that this host should have: its devices, and the rules that add connections to it. */
 
-import type { CoreConfig } from '../../../core/config.ts'
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { isSubnetOfPool, type Pool } from '../../../core/ip/pool.ts'
 import { excludePrefixes, outermostPrefixes, type Prefix } from '../../../core/ip/prefix.ts'
 import type { Link } from '../../../core/kernel/route.ts'
@@ -9,6 +8,7 @@ import {
   isInterfaceNameUsableInRules,
   type NftTableContents,
 } from '../../../core/kernel/tables/table.ts'
+import type { CoreConfig } from '../../../core/vocabulary/config.ts'
 import { buildOffloadRules } from './rules.ts'
 
 /** A device that is made anew leaves the flowtable, and a flow keeps the MTU that it began with. */

@@ -3,7 +3,7 @@
  * listing them afresh would delay lookups on a host with a thousand containers.
  */
 
-import type { InterfacesView } from '../../../core/host/feature-kernel.ts'
+import type { InterfacesView } from '../../../core/host/kernel-access-for-features.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix, prefix } from '../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'

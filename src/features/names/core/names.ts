@@ -1,8 +1,7 @@
 /** Publishes the DNS names of this host's containers, and looks up container names across the cluster. */
 
 import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
-import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureStateMachine } from '../../../core/feature-state-machine.ts'
+import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
@@ -13,6 +12,7 @@ import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { ContainerNamesAndAddresses, ContainerNamesView, NameQuery } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
 import {

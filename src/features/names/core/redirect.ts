@@ -3,19 +3,19 @@
  * the queries.
  */
 
-import type { FeatureEvent } from '../../../core/event.ts'
-import type { KernelAccessForFeatures } from '../../../core/host/feature-kernel.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
+import type { KernelAccessForFeatures } from '../../../core/host/kernel-access-for-features.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { FirewallNeed } from '../../../core/kernel/firewall-needs.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { type NetworkOfDnsClients, networksContainingClients } from './local-networks.ts'
 import { dnsRedirectTable } from './table.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     names: RedirectEvent
   }

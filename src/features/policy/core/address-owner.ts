@@ -1,6 +1,6 @@
 /** Finds the node that an address is routed to. Only that node is trusted to say which container has the address. */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'

@@ -6,7 +6,7 @@
  * Where there are no such rules, as after a reboot, it admits nobody until a peer has had its say.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/context.ts'

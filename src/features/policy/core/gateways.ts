@@ -5,7 +5,7 @@
  * only sources within the sending node's prefixes.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { type Address, compareAddresses, isLinkLocal } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { NodeId } from '../../../core/records/record.ts'

@@ -8,7 +8,7 @@
  * - the page's addresses may have moved to another node.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'

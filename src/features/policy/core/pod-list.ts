@@ -8,7 +8,7 @@
  *     172.16.8.2 shop/web-0 1798500000
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'

@@ -5,12 +5,12 @@ import {
   isPlaceholderLease,
   type Lease,
 } from '../../../core/addresses/lease.ts'
-import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeatureStateMachineFactory } from '../../../core/feature-state-machine.ts'
-import type { Problem } from '../../../core/note.ts'
+import type { FeatureStateMachineFactory } from '../../../core/agent/feature-state-machine.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
@@ -36,7 +36,7 @@ import { PolicyEnforcer, type PolicySource } from './policy.ts'
 import { findOversizedPolicies, policyLimits } from './policy-limits.ts'
 import { unknownContainerIdentity } from './reuse.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     pods: /** Reports changed Kubernetes objects. First sent once all Pods, namespaces and NetworkPolicies have been loaded. */
       | { readonly type: 'objects-changed'; readonly changes: readonly KubernetesObjectChange[] }

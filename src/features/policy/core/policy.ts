@@ -6,8 +6,7 @@
  */
 
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
-import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureStateMachine } from '../../../core/feature-state-machine.ts'
+import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
@@ -18,13 +17,14 @@ import {
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
 import { publishesContainerList } from '../../../core/lists/list-kind.ts'
-import type { Problem } from '../../../core/note.ts'
 import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { EnforcedPolicy } from '../../offers.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
@@ -39,7 +39,7 @@ import { matchLeasesToNewBridgePorts, type ObservedBridgeAndPorts } from './port
 import { AddressReuseGuard } from './reuse.ts'
 import { type DesiredPolicyTable, policyTable } from './table.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     policy:
       | { readonly type: 'links-read'; readonly links: ObservedBridgeAndPorts }
@@ -49,7 +49,7 @@ declare module '../../../core/event.ts' {
   }
 }
 
-declare module '../../../core/effect.ts' {
+declare module '../../../core/vocabulary/effect.ts' {
   interface FeatureEffects {
     policy: /** Rechecks whether waiting containers may start. A container waits until its policy rules are written. */
       | { readonly type: 'recheck-starts' }
@@ -61,7 +61,7 @@ declare module '../../../core/effect.ts' {
   }
 }
 
-declare module '../../../core/view.ts' {
+declare module '../../../core/vocabulary/view.ts' {
   interface AgentView {
     readonly policy?: PolicyView
   }

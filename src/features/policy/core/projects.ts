@@ -5,16 +5,16 @@ import {
   isPlaceholderLease,
   type Lease,
 } from '../../../core/addresses/lease.ts'
-import type { Base, FeatureStateMachineFactory } from '../../../core/feature-state-machine.ts'
+import type { Base, FeatureStateMachineFactory } from '../../../core/agent/feature-state-machine.ts'
 import { publishesContainerList } from '../../../core/lists/list-kind.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
-import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import { CachedMemberGuard } from './cached-members.ts'
 import { legacyMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'

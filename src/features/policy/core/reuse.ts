@@ -10,7 +10,7 @@ import type {
   PreviousHolderOfAddress,
   ReleasedAddress,
 } from '../../../core/addresses/lease.ts'
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
 import type { AgentContext } from '../../../core/step/context.ts'

@@ -1,6 +1,6 @@
 /** Tracks the backends to which this host sends each service address's traffic. */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { families } from '../../../core/kernel/tables/table.ts'

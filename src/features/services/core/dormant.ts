@@ -4,23 +4,23 @@
  */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
-import type { FeatureEvent } from '../../../core/event.ts'
 import type {
   Base,
   FeatureStateMachine,
   FeatureStateMachineFactory,
-} from '../../../core/feature-state-machine.ts'
+} from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import { findContainerListHeader } from '../../../core/lists/replicas.ts'
 import { readLegacyContainerList, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
 import { lanAddressTable, servicesTable } from './table.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     dormant: {
       readonly type: 'services-loaded'
@@ -29,7 +29,7 @@ declare module '../../../core/event.ts' {
   }
 }
 
-declare module '../../../core/effect.ts' {
+declare module '../../../core/vocabulary/effect.ts' {
   interface FeatureEffects {
     /**
      * Asks the agent to import the services feature's code. The agent emits `services-loaded` when the import is done.
@@ -38,7 +38,7 @@ declare module '../../../core/effect.ts' {
   }
 }
 
-declare module '../../../core/view.ts' {
+declare module '../../../core/vocabulary/view.ts' {
   interface AgentView {
     /** True once the agent has learned of at least one service, and so needs to load the services feature. */
     readonly needsServices?: () => boolean

@@ -18,7 +18,7 @@ import {
 import type { ServiceRuleset } from './ruleset.ts'
 import type { ConntrackFlow } from './stale-flows.ts'
 
-declare module '../../../core/effect.ts' {
+declare module '../../../core/vocabulary/effect.ts' {
   interface FeatureEffects {
     services: ServiceEffect
   }

@@ -6,7 +6,7 @@
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'

@@ -3,10 +3,10 @@
  * container can have the same name.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
-import type { Problem } from '../../../core/note.ts'
 import { memoized } from '../../../core/step/memoized.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { ServiceDnsAnswer } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service } from './directory.ts'

@@ -2,14 +2,14 @@
  * Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { publishesContainerList } from '../../../core/lists/list-kind.ts'
 import { isAgentOrHostDown } from '../../../core/liveness/failure-reports.ts'
-import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import { servicesListDefinition } from './list.ts'
 
 /**

@@ -7,9 +7,9 @@ import {
 } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { Problem } from '../../../core/note.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import {
   describeUnknownLabel,

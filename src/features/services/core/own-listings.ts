@@ -3,17 +3,17 @@
  * one. It remembers the address for a day after the service's last container is gone.
  */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
-import type { Problem } from '../../../core/note.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from './labels.ts'
 import {

@@ -1,7 +1,7 @@
 /** Decides which parts of the pools hold service addresses, and chooses the address of a new service. */
 
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { exclusionsThatApplyToAnyPool } from '../../../core/claims/subnets.ts'
-import type { Base } from '../../../core/feature-state-machine.ts'
 import { type Address, address, addressBitLength } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import {

@@ -1,6 +1,6 @@
 /** Keeps the services' nftables table up to date, and identifies the connections that its changes have made stale. */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/context.ts'

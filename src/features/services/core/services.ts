@@ -4,12 +4,11 @@
  */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
-import type { FeatureEvent } from '../../../core/event.ts'
 import type {
   Base,
   FeatureStateMachine,
   FeatureStateMachineFactory,
-} from '../../../core/feature-state-machine.ts'
+} from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ContainerListChange } from '../../../core/lists/lists.ts'
@@ -20,6 +19,7 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { ServiceBackends } from './backends.ts'
 import { ContainerObservations, type ObservedBridgeState } from './container-observations.ts'
 import { ServiceDirectory } from './directory.ts'
@@ -43,7 +43,7 @@ import { isInRanges, ServiceAddressRanges } from './ranges.ts'
 import { ServiceRuleset } from './ruleset.ts'
 import { ServiceViewBuilder } from './views.ts'
 
-declare module '../../../core/event.ts' {
+declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     services:
       | ({ readonly type: 'bridge-read' } & ObservedBridgeState)
@@ -54,7 +54,7 @@ declare module '../../../core/event.ts' {
   }
 }
 
-declare module '../../../core/view.ts' {
+declare module '../../../core/vocabulary/view.ts' {
   interface AgentView {
     readonly localServices?: () => LocalServices | undefined
   }

@@ -1,12 +1,12 @@
 /** Builds the descriptions of services that the CLI and the web page show. */
 
-import type { Base } from '../../../core/feature-state-machine.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import type { Problem } from '../../../core/note.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
-import type { DnatExplanation } from '../../../core/view.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
+import type { DnatExplanation } from '../../../core/vocabulary/view.ts'
 import type { ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'

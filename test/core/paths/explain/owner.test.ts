@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findAddressOwner } from '../../../../src/core/paths/explain/owner.ts'
-import type { AgentView } from '../../../../src/core/view.ts'
+import type { AgentView } from '../../../../src/core/vocabulary/view.ts'
 import { healthyView, parseAddressOrThrow } from '../../../cli/fake-agent.ts'
 
 const address = parseAddressOrThrow('172.16.4.9')

@@ -8,8 +8,8 @@ import {
   findReadinessProblem,
   isFullyReady,
 } from '../../../../src/core/addresses/readiness.ts'
-import type { Problem } from '../../../../src/core/note.ts'
-import type { AgentView } from '../../../../src/core/view.ts'
+import type { Problem } from '../../../../src/core/vocabulary/note.ts'
+import type { AgentView } from '../../../../src/core/vocabulary/view.ts'
 import {
   checkAddressesStillOwned,
   checkAgainstPrevResult,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
 import { assertNetworkHasWantedSettings } from '../../../../src/cli/network-parameters.ts'
-import type { AgentView } from '../../../../src/core/view.ts'
+import type { AgentView } from '../../../../src/core/vocabulary/view.ts'
 import {
   desiredDockerNetwork,
   formatCommandToCreateNetwork,

@@ -1,7 +1,7 @@
 /** Lets the simulator's hosts isolate projects. */
 
 import type { StageableSetting } from '../../../../simulations/sim/stageable-setting.ts'
-import type { FeatureStateMachineFactory } from '../../../../src/core/feature-state-machine.ts'
+import type { FeatureStateMachineFactory } from '../../../../src/core/agent/feature-state-machine.ts'
 import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
 import { fakeBridgeAndPortsEvent } from '../links.ts'
 

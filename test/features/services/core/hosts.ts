@@ -3,8 +3,8 @@
 import { containerDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
-import type { Problem } from '../../../../src/core/note.ts'
 import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'
+import type { Problem } from '../../../../src/core/vocabulary/note.ts'
 import { servicesFeatureFactory } from '../../../../src/features/services/core/services.ts'
 import { lanAddressTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import {

@@ -3,14 +3,14 @@
  * each, and maintains the nftables table used to probe them.
  */
 
-import type { Base } from '../../../../core/feature-state-machine.ts'
+import type { Base } from '../../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../../core/host/firewall.ts'
 import { type Address, addressBitLength, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
-import type { Problem } from '../../../../core/note.ts'
 import type { AgentContext } from '../../../../core/step/context.ts'
 import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
+import type { Problem } from '../../../../core/vocabulary/note.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isConfirmedOwnerOfLanAddress, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'

@@ -3,7 +3,7 @@
  * taken, such as the LAN's broadcast address.
  */
 
-import type { Base } from '../../../../core/feature-state-machine.ts'
+import type { Base } from '../../../../core/agent/feature-state-machine.ts'
 import { type Address, addressBitLength, includesAddress } from '../../../../core/ip/address.ts'
 import { containsAddress, prefix } from '../../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'

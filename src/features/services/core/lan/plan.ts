@@ -4,13 +4,13 @@
  */
 
 import { formatPortWithProtocol, type PortRange } from '../../../../core/addresses/label-text.ts'
-import type { Base } from '../../../../core/feature-state-machine.ts'
+import type { Base } from '../../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
-import type { Problem } from '../../../../core/note.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
 import type { AgentContext } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
+import type { Problem } from '../../../../core/vocabulary/note.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'

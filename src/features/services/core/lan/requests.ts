@@ -4,7 +4,7 @@
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
-import type { Base } from '../../../../core/feature-state-machine.ts'
+import type { Base } from '../../../../core/agent/feature-state-machine.ts'
 import { isAgentOrHostDown, isHostGone } from '../../../../core/liveness/failure-reports.ts'
 import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
 import type { AgentContext } from '../../../../core/step/context.ts'

@@ -3,26 +3,31 @@
  * features and log messages come last.
  */
 
-import type { ContainerLivenessQuery, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
-import type { KeyRotationProgress } from './admission/keyring.ts'
-import type { DiscoveredHost } from './event.ts'
-import type { NodeHealth } from './health.ts'
-import type { Address, Family } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { ResourceReconcileRequest } from './kernel/resources.ts'
+import type {
+  ContainerLivenessQuery,
+  Lease,
+  LeaseChange,
+  StoredLeases,
+} from '../addresses/lease.ts'
+import type { KeyRotationProgress } from '../admission/keyring.ts'
+import type { Address, Family } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { ResourceReconcileRequest } from '../kernel/resources.ts'
 import type {
   EffectiveRouteQuery,
   IpAddressOnInterface,
   NeighbourQuery,
   NextHopQuery,
   RouteChange,
-} from './kernel/route.ts'
-import type { NftSetElements } from './kernel/tables/table.ts'
-import type { PagedList } from './lists/pages.ts'
+} from '../kernel/route.ts'
+import type { NftSetElements } from '../kernel/tables/table.ts'
+import type { PagedList } from '../lists/pages.ts'
+import type { StoredRelayChoice } from '../paths/path.ts'
+import type { ProbeBatch } from '../paths/probe.ts'
+import type { NodeId, SignedEntry } from '../records/record.ts'
+import type { DiscoveredHost } from './event.ts'
+import type { NodeHealth } from './health.ts'
 import type { FailureCode, LogNote } from './note.ts'
-import type { StoredRelayChoice } from './paths/path.ts'
-import type { ProbeBatch } from './paths/probe.ts'
-import type { NodeId, SignedEntry } from './records/record.ts'
 import type { SignedEntryWithTtl, SyncMessage } from './sync-message.ts'
 
 /**

@@ -1,8 +1,8 @@
 /** Answers the questions that the transport asks before it dials or accepts a peer. */
 
-import type { AgentComponents } from './parts.ts'
-import { fullMeshNodeLimit } from './records/peers.ts'
-import type { NodeId } from './records/record.ts'
+import { fullMeshNodeLimit } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
+import type { AgentComponents } from './components.ts'
 
 export interface AgentViewForTransport {
   /**

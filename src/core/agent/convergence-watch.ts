@@ -1,11 +1,11 @@
 /** Decides whether this node has converged, and names a problem if it has not for minutes. */
 
-import type { Problem } from './note.ts'
-import type { AgentComponents } from './parts.ts'
-import type { NodeId } from './records/record.ts'
-import type { Millis } from './step/rng.ts'
-import type { Timer } from './step/timer.ts'
-import type { ConvergenceStatus } from './view.ts'
+import type { NodeId } from '../records/record.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import type { ConvergenceStatus } from '../vocabulary/view.ts'
+import type { AgentComponents } from './components.ts'
 
 const sampleIntervalMs = 10_000
 const reportAfterMs = 120_000

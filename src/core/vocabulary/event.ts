@@ -6,12 +6,12 @@ import type {
   ContainerLivenessResult,
   LeaseDetails,
   LeaseRequest,
-} from './addresses/lease.ts'
-import type { Keyring } from './admission/keyring.ts'
-import type { ReportedProblemFields } from './codes/code.ts'
-import type { Address } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { ResourceReconcileResult } from './kernel/resources.ts'
+} from '../addresses/lease.ts'
+import type { Keyring } from '../admission/keyring.ts'
+import type { ReportedProblemFields } from '../codes/code.ts'
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { ResourceReconcileResult } from '../kernel/resources.ts'
 import type {
   EffectiveRouteResult,
   KernelChange,
@@ -19,13 +19,13 @@ import type {
   NeighbourScanResult,
   NextHopAnswer,
   RouteChangeResult,
-} from './kernel/route.ts'
-import type { RecentTraffic } from './kernel/tables/activity.ts'
-import type { Uplink } from './kernel/uplink.ts'
-import type { PeerProbeResult } from './liveness/watch.ts'
+} from '../kernel/route.ts'
+import type { RecentTraffic } from '../kernel/tables/activity.ts'
+import type { Uplink } from '../kernel/uplink.ts'
+import type { PeerProbeResult } from '../liveness/watch.ts'
+import type { ProbeBatch, ProbeReply } from '../paths/probe.ts'
+import type { NodeId, SignedEntry } from '../records/record.ts'
 import type { Problem } from './note.ts'
-import type { ProbeBatch, ProbeReply } from './paths/probe.ts'
-import type { NodeId, SignedEntry } from './records/record.ts'
 import type { SyncMessage } from './sync-message.ts'
 
 /** An operator's command. The answer is one `reply` effect with the same id. */

@@ -6,8 +6,8 @@ import type {
   ResourceFailure,
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
-import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import type { KernelResource } from './reconciler.ts'
 
 const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const

@@ -6,8 +6,8 @@ import type { HostInterfaces } from '../kernel/networks.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
+import type { HostKernel } from './dataplane.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
-import type { HostKernel } from './kernel.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */

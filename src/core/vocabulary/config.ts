@@ -1,21 +1,21 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
-import type { ReservedRange } from './addresses/reserve.ts'
-import type { AdmissionMode, CredentialVerifier } from './admission/credential.ts'
-import type { Keyring } from './admission/keyring.ts'
-import type { HealthReportCodec } from './health.ts'
-import type { Address } from './ip/address.ts'
-import type { Pool } from './ip/pool.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { FirewallNeed } from './kernel/firewall-needs.ts'
-import type { NftTableDefinition } from './kernel/tables/table.ts'
-import type { StringHasher } from './lists/pages.ts'
+import type { ReservedRange } from '../addresses/reserve.ts'
+import type { AdmissionMode, CredentialVerifier } from '../admission/credential.ts'
+import type { Keyring } from '../admission/keyring.ts'
+import type { Address } from '../ip/address.ts'
+import type { Pool } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { FirewallNeed } from '../kernel/firewall-needs.ts'
+import type { NftTableDefinition } from '../kernel/tables/table.ts'
+import type { StringHasher } from '../lists/pages.ts'
 import type {
   AdvertisedWireguardSettings,
   EntrySigner,
   NodeId,
   PublicKeyWithProof,
-} from './records/record.ts'
+} from '../records/record.ts'
+import type { HealthReportCodec } from './health.ts'
 
 export interface CoreConfig {
   readonly self: NodeId

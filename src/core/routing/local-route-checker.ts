@@ -7,9 +7,9 @@ import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
-import type { Problem } from '../note.ts'
 import type { AgentContext } from '../step/context.ts'
-import { sampleAddressesIn } from './usage.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import { sampleAddressesIn } from './effective-route-cache.ts'
 
 export interface LocalRouteCheckerDeps {
   readonly locals: LocalNetworks

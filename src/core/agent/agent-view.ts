@@ -1,15 +1,15 @@
 /** Builds the read-only view of the agent's state, which the operator's API and the simulator's checks read. */
 
-import type { ClusterState } from './claims/cluster.ts'
-import { formatPrefixOwner, validateAnnouncedPrefix } from './claims/extras.ts'
-import { earliestValidTimestampMs } from './claims/ownership.ts'
-import type { ConvergenceWatch } from './convergence.ts'
-import type { Problem } from './note.ts'
-import type { AgentComponents } from './parts.ts'
-import { toPathView } from './paths/diagnosis.ts'
-import type { NodeId } from './records/record.ts'
-import { type AgentContext, flattenProblems, type ProblemsByTopic } from './step/context.ts'
-import type { AgentView, NodeView, SubnetClaimView } from './view.ts'
+import type { ClusterState } from '../claims/cluster.ts'
+import { formatPrefixOwner, validateAnnouncedPrefix } from '../claims/extras.ts'
+import { earliestValidTimestampMs } from '../claims/ownership.ts'
+import { toPathView } from '../paths/diagnosis.ts'
+import type { NodeId } from '../records/record.ts'
+import { type AgentContext, flattenProblems, type ProblemsByTopic } from '../step/context.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import type { AgentView, NodeView, SubnetClaimView } from '../vocabulary/view.ts'
+import type { AgentComponents } from './components.ts'
+import type { ConvergenceWatch } from './convergence-watch.ts'
 
 /**
  * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for

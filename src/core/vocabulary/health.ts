@@ -1,9 +1,9 @@
 /** The report in which a node tells other nodes about its own health. */
 
-import { findProblemCauses } from './codes/causes.ts'
-import { type DiagnosticMessage, levelsBySeverity, type SeverityLevel } from './codes/code.ts'
+import { findProblemCauses } from '../codes/causes.ts'
+import { type DiagnosticMessage, levelsBySeverity, type SeverityLevel } from '../codes/code.ts'
+import type { NodeFailureState, NodeId } from '../records/record.ts'
 import type { Problem } from './note.ts'
-import type { NodeFailureState, NodeId } from './records/record.ts'
 import type { AgentView, ConvergenceStatus } from './view.ts'
 
 export interface HealthReport {

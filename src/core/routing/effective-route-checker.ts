@@ -9,10 +9,10 @@ import { formatIpRoute } from '../kernel/route-text.ts'
 import type { PathTable } from '../paths/paths.ts'
 import { kernelRequestBatchSize } from '../step/backlog.ts'
 import type { AgentContext } from '../step/context.ts'
-import { LocalRouteChecker } from './local-route-checks.ts'
+import { EffectiveRouteCache, lookupSuggestsRouteIsMissing } from './effective-route-cache.ts'
+import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
+import { LocalRouteChecker } from './local-route-checker.ts'
 import type { Rib, WantedFib } from './rib.ts'
-import type { KernelCacheInvalidator } from './staleness.ts'
-import { EffectiveRouteCache, lookupSuggestsRouteIsMissing } from './usage.ts'
 
 interface EffectiveRouteCheckerDeps {
   readonly host: HostInterfaces

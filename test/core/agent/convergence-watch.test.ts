@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TestCluster, type TestHost } from './agent/harness.ts'
-import { makeRecord, type NodeFixture, nodesInIdOrder } from './fixtures.ts'
+import { makeRecord, type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 

@@ -1,17 +1,17 @@
 /** The state that an agent shows to the API and to the simulator's checkers. */
 
-import type { ContainerAttachment, Lease, ReleasedAddress } from './addresses/lease.ts'
-import type { AdmissionMode } from './admission/credential.ts'
-import type { ClaimPrecedenceRule } from './claims/ownership.ts'
-import type { RouteRefusalReason } from './codes/refusal.ts'
-import type { WhyRouteIsUnused } from './host/usage.ts'
-import type { Address } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { EncapsulationReason, KernelRoute, RouteTarget } from './kernel/route.ts'
-import type { Liveness } from './liveness/failure-reports.ts'
+import type { ContainerAttachment, Lease, ReleasedAddress } from '../addresses/lease.ts'
+import type { AdmissionMode } from '../admission/credential.ts'
+import type { ClaimPrecedenceRule } from '../claims/ownership.ts'
+import type { RouteRefusalReason } from '../codes/refusal.ts'
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { EncapsulationReason, KernelRoute, RouteTarget } from '../kernel/route.ts'
+import type { Liveness } from '../liveness/failure-reports.ts'
+import type { OffLinkNextHopDiagnosis, PathView } from '../paths/findings.ts'
+import type { NodeId, NodeRecord, SubnetClaim } from '../records/record.ts'
+import type { WhyRouteIsUnused } from '../routing/effective-route-cache.ts'
 import type { Problem } from './note.ts'
-import type { OffLinkNextHopDiagnosis, PathView } from './paths/findings.ts'
-import type { NodeId, NodeRecord, SubnetClaim } from './records/record.ts'
 
 /** A read-only view of the agent's state. Each property is computed when it is read. */
 export interface AgentView {

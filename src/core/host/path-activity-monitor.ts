@@ -15,11 +15,11 @@ import {
 import type { PathToPeer } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { RecordMap } from '../records/record-map.ts'
+import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { createThrottledCache, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
-import type { Router } from './router.ts'
 
 /**
  * Traffic is tracked only in clusters with at least this many nodes. In smaller clusters, routine probing covers the

@@ -14,16 +14,16 @@ import type {
 } from '../kernel/route.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
-import { needsFrequentRecomputation } from './rib.ts'
-import type { RouteDrift } from './route-writer.ts'
-import type { Router } from './router.ts'
 import {
   canAddressAffectRouting,
   classifyKernelChange,
   type KernelCacheInvalidator,
   type KernelCacheName,
   type KernelEventFilter,
-} from './staleness.ts'
+} from './kernel-cache-invalidator.ts'
+import { needsFrequentRecomputation } from './rib.ts'
+import type { RouteDrift } from './route-change-planner.ts'
+import type { Router } from './router.ts'
 
 export class KernelEventHandler {
   readonly #context: AgentContext

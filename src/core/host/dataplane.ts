@@ -1,19 +1,19 @@
 /** Keeps the agent's copy of the kernel state current, and decides when routes and other resources are reconciled. */
 
-import type { AgentEvent } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, RouteChangeResult } from '../kernel/route.ts'
 import { recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
+import { ExcludedSubnetsUpdater } from '../routing/excluded-subnets-updater.ts'
+import { KernelCacheInvalidator } from '../routing/kernel-cache-invalidator.ts'
+import { KernelEventHandler } from '../routing/kernel-event-handler.ts'
+import { Router } from '../routing/router.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { AgentContext } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
-import { ExcludedSubnetsUpdater } from './exclusion-updates.ts'
+import type { AgentEvent } from '../vocabulary/event.ts'
 import { HostKernelResources, type HostKernelResourcesDeps } from './host-resources.ts'
-import { KernelEventHandler } from './kernel-event-handler.ts'
-import { Router } from './router.ts'
-import { KernelCacheInvalidator } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /**

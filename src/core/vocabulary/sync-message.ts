@@ -1,10 +1,10 @@
 /** The messages of anti-entropy. Each is self-contained: they may arrive in any order or get lost. */
 
-import type { Address } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { ContainerListPage } from './lists/pages.ts'
-import type { PathTestMessage } from './paths/probe.ts'
-import type { NodeId, SignedEntry } from './records/record.ts'
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { ContainerListPage } from '../lists/pages.ts'
+import type { PathTestMessage } from '../paths/probe.ts'
+import type { NodeId, SignedEntry } from '../records/record.ts'
 
 /** The version of one replicated item: a node's record or tombstone, or a prefix's fencing token. */
 export interface VersionStamp {

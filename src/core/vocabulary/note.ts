@@ -1,7 +1,7 @@
 /** The types of notes (log events), problems and failures, derived from the declarations of their codes. */
 
-import type { failureDefinitions } from './codes/failures.ts'
-import type { eventDefinitionsByTopic } from './codes/topics.ts'
+import type { failureDefinitions } from '../codes/failures.ts'
+import type { eventDefinitionsByTopic } from '../codes/topics.ts'
 
 /** Each feature's `codes.ts` extends this interface with its own table of message codes. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file

@@ -11,8 +11,8 @@ import {
   firewallResource,
   relayInterfaceNameOf,
 } from './firewall.ts'
+import { sourcePrefixesOfClusterTraffic } from './forward-policy.ts'
 import type { KernelResource } from './reconciler.ts'
-import { sourcePrefixesOfClusterTraffic } from './transit.ts'
 
 export function createAcceptRulesResource(
   context: AgentContext,

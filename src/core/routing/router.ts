@@ -1,6 +1,5 @@
 /** Selects the routes that this host should have, and asks the kernel adapter to install them. */
 
-import type { CoreConfig } from '../config.ts'
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { KernelRoutes } from '../kernel/kernel-routes.ts'
@@ -14,11 +13,12 @@ import type { UnderlayInfo } from '../records/record.ts'
 import { BatchedWorkQueue } from '../step/backlog.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
+import { EffectiveRouteChecker } from './effective-route-checker.ts'
+import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
 import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
-import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
-import { RouteChangePlanner } from './route-writer.ts'
-import type { KernelCacheInvalidator } from './staleness.ts'
-import { EffectiveRouteChecker } from './usage-checks.ts'
+import { RouteChangePlanner } from './route-change-planner.ts'
+import { type NodeLookupDeps, RouteStateTracker } from './route-state-tracker.ts'
 
 export interface RouterDeps extends NodeLookupDeps {
   readonly host: HostInterfaces

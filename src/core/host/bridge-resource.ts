@@ -18,13 +18,13 @@ import {
   type KernelChange,
   type NeighbourProxyConfig,
 } from '../kernel/route.ts'
-import type { Problem } from '../note.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { recordUnlessTombstone } from '../records/record.ts'
 import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import type { Problem } from '../vocabulary/note.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /**

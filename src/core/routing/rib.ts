@@ -11,7 +11,6 @@ import {
   validateAnnouncedPrefix,
 } from '../claims/extras.ts'
 import type { RouteRefusalReason } from '../codes/refusal.ts'
-import type { CoreConfig } from '../config.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { contains, containsAddress, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
@@ -19,13 +18,14 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { WantedRoute } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { RouteKey } from '../kernel/route.ts'
-import type { LogNote } from '../note.ts'
 import { diagnoseOffLinkNextHop } from '../paths/diagnosis.ts'
 import type { OffLinkNextHopDiagnosis } from '../paths/findings.ts'
 import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { NodeId, NodeRecord, UnderlayInfo } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
+import type { CoreConfig } from '../vocabulary/config.ts'
+import type { LogNote } from '../vocabulary/note.ts'
 
 /** The parts of the route policy that depend on this host. */
 export type RibDeps = Pick<

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type RoutePolicy, selectRoute } from '../../../src/core/host/rib.ts'
 import type { NodeRecord } from '../../../src/core/records/record.ts'
+import { type RoutePolicy, selectRoute } from '../../../src/core/routing/rib.ts'
 import {
   defaultPool,
   makeClaim,

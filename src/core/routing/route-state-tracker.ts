@@ -6,16 +6,16 @@ import { isSameRouteTarget, type KernelRoutes } from '../kernel/kernel-routes.ts
 import type { LocalNetworks } from '../kernel/networks.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import type { Problem } from '../note.ts'
 import { toPathView } from '../paths/diagnosis.ts'
 import type { OffLinkNextHopDiagnosis } from '../paths/findings.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { AgentContext } from '../step/context.ts'
-import type { RouteState, RouteView } from '../view.ts'
+import type { Problem } from '../vocabulary/note.ts'
+import type { RouteState, RouteView } from '../vocabulary/view.ts'
+import type { WhyRouteIsUnused } from './effective-route-cache.ts'
+import type { EffectiveRouteChecker } from './effective-route-checker.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
-import type { WhyRouteIsUnused } from './usage.ts'
-import type { EffectiveRouteChecker } from './usage-checks.ts'
 
 interface RouteStatesDeps {
   readonly rib: Rib

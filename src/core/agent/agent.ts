@@ -1,32 +1,32 @@
 /** The agent's state machine: turns each event into effects, which the runtime performs. */
 
-import { createAgentView } from './agent-view.ts'
-import { ConvergenceWatch } from './convergence.ts'
-import type { Effect, StoredState, UnsavedState } from './effect.ts'
-import type { AgentEvent } from './event.ts'
-import type { JoinProgress } from './gossip/joining.ts'
-import { buildOwnHealthReport } from './health.ts'
-import type { KernelAdapterEvent } from './host/kernel.ts'
-import { overlaps } from './ip/prefix.ts'
-import type { Uplink } from './kernel/uplink.ts'
-import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
+import type { JoinProgress } from '../gossip/joining.ts'
+import type { KernelAdapterEvent } from '../host/dataplane.ts'
+import { overlaps } from '../ip/prefix.ts'
+import type { Uplink } from '../kernel/uplink.ts'
 import {
   hasUnderlayChanged,
   haveOnlyContainerListsChanged,
   type NodeId,
   recordUnlessTombstone,
-} from './records/record.ts'
-import { listsRangesToAvoid, type RecordChange } from './records/record-map.ts'
+} from '../records/record.ts'
+import { listsRangesToAvoid, type RecordChange } from '../records/record-map.ts'
 import {
   type AgentComponentName,
   AgentContext,
   componentsInRunOrder,
   type ProblemsByTopic,
-} from './step/context.ts'
-import { invariant, unreachable } from './step/invariant.ts'
-import type { Millis, Rng } from './step/rng.ts'
+} from '../step/context.ts'
+import { invariant, unreachable } from '../step/invariant.ts'
+import type { Millis, Rng } from '../step/rng.ts'
+import type { Effect, StoredState, UnsavedState } from '../vocabulary/effect.ts'
+import type { AgentEvent } from '../vocabulary/event.ts'
+import { buildOwnHealthReport } from '../vocabulary/health.ts'
+import type { AgentView } from '../vocabulary/view.ts'
+import { createAgentView } from './agent-view.ts'
+import { type AgentComponents, type AgentConfig, createAgentComponents } from './components.ts'
+import { ConvergenceWatch } from './convergence-watch.ts'
 import { type AgentViewForTransport, agentViewForTransport } from './transport-view.ts'
-import type { AgentView } from './view.ts'
 
 /**
  * The maximum number of component runs (flushes) while handling one event. It guards against components that wake each

@@ -15,7 +15,7 @@ import {
   firewallResource,
   relayInterfaceNameOf,
 } from './firewall.ts'
-import type { IpForwardingResource } from './forwarding.ts'
+import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 export function createForwardPolicyResource(
