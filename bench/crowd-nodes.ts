@@ -1,7 +1,7 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
-import { selectGossipNeighbours } from '../src/core/gossip/overlay.ts'
+import { selectGossipNeighbours } from '../src/core/gossip/peer-overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
 import { emptyPagedList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'

@@ -21,7 +21,7 @@ import {
   buildReplyToEntryRequest,
   buildReplyToSummary,
 } from '../src/core/gossip/anti-entropy-messages.ts'
-import { buildReplyToPageRequest } from '../src/core/lists/page-exchange.ts'
+import { buildReplyToPageRequest } from '../src/core/lists/container-list-fetcher.ts'
 import type { NodeId, SignedEntry } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/vocabulary/sync-message.ts'

@@ -139,7 +139,7 @@ const projectImportRules: readonly ImportRule[] = [
     from: '^src/cli/',
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
-      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(firewall-needs|resources|tables/table)|host/forward-policy|vocabulary/note)[.]ts$',
+      '^src/core/(records/(digest|record)|admission/(credential|trust-store)|kernel/(firewall-needs|resources|tables/table)|host/forward-policy|vocabulary/note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',

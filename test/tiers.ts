@@ -13,7 +13,7 @@ export const longTierTestGlobs: readonly string[] = [
   'test/simulations/{activity,health-survey,key-rotation,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,staged-encryption,versions}.test.ts',
   'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
   'test/core/gossip/anti-entropy-messages.test.ts',
-  'test/core/lists/pacing.test.ts',
+  'test/core/lists/publish-rate-limiter.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
   'test/features/names+policy+services/{full-host,lock-out,storms,table-parts}.test.ts',
   'test/features/policy/core/{pods.prop,restores,storms}.test.ts',

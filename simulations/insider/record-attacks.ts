@@ -3,7 +3,7 @@
  * both real and simulated agents.
  */
 
-import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
+import { earliestValidTimestampMs } from '../../src/core/claims/prefix-ownership.ts'
 import { address, addressBitLength } from '../../src/core/ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'

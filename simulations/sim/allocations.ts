@@ -1,7 +1,7 @@
 /** Requests addresses for simulated containers, and records and checks the results. */
 
+import { toDnsNames } from '../../src/core/addresses/dns-names.ts'
 import type { LeaseRequest } from '../../src/core/addresses/lease.ts'
-import { toDnsNames } from '../../src/core/addresses/naming.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { CommandResult } from '../../src/core/vocabulary/effect.ts'
 import type { SimulatedHost } from './host.ts'

@@ -5,7 +5,7 @@ import {
   type ClaimWithOwner,
   compareClaimsByPrecedence,
   type ResolvedClaim,
-} from '../../src/core/claims/ownership.ts'
+} from '../../src/core/claims/prefix-ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'

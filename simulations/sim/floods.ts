@@ -1,7 +1,7 @@
 /** Detects an agent that sends messages endlessly. Without this check the simulation would simply never finish. */
 
-import { TokenBucket } from '../../src/core/step/bucket.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
+import { TokenBucket } from '../../src/core/step/token-bucket.ts'
 import type { Effect } from '../../src/core/vocabulary/effect.ts'
 import type { Violation } from './observed.ts'
 

@@ -3,12 +3,12 @@
  * it.
  */
 
+import { OwnershipVotes } from '../../src/core/claims/ownership-tracker.ts'
 import {
   type ClaimWithOwner,
   type ResolvedClaim,
   resolveClaims,
-} from '../../src/core/claims/ownership.ts'
-import { OwnershipVotes } from '../../src/core/claims/tenure.ts'
+} from '../../src/core/claims/prefix-ownership.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
 import type {
   NodeId,

@@ -1,7 +1,7 @@
 /** The simulated network: who can talk to whom, and what gets lost. */
 
 import { parseAddress } from '../../src/core/ip/address.ts'
-import type { PeerProbeResult } from '../../src/core/liveness/watch.ts'
+import type { PeerProbeResult } from '../../src/core/liveness/ring-failure-detector.ts'
 import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import { defaultTiming } from '../../src/core/vocabulary/config.ts'

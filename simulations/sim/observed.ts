@@ -1,7 +1,7 @@
 /** Types for the observed state of a simulated cluster and for violations. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import type { ResolvedClaim } from '../../src/core/claims/ownership.ts'
+import type { ResolvedClaim } from '../../src/core/claims/prefix-ownership.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'

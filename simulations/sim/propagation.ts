@@ -2,8 +2,8 @@
  * Measures how long it takes for all hosts to learn of a new container, while each host starts one container a minute.
  */
 
+import { containerDnsNames } from '../../src/core/addresses/dns-names.ts'
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import { containerDnsNames } from '../../src/core/addresses/naming.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/vocabulary/view.ts'
 import { parsePrefixOrThrow } from '../literal.ts'

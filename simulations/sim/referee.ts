@@ -5,7 +5,7 @@ import { address, addressBitLength } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../src/core/records/connected-peers.ts'
 import {
   type NodeId,
   recordUnlessTombstone,

@@ -1,6 +1,6 @@
 /** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
-import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../src/core/records/connected-peers.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'

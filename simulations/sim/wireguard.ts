@@ -12,11 +12,11 @@ import type {
   PeerEndpoint,
   WireguardDevicePeer,
   WireguardPeerChange,
-} from '../../src/core/paths/encryption/wireguard-peers.ts'
+} from '../../src/core/paths/encryption/wireguard-peer-planner.ts'
 import {
   collectPeerRxBytes,
   WireguardPeerPlanner,
-} from '../../src/core/paths/encryption/wireguard-peers.ts'
+} from '../../src/core/paths/encryption/wireguard-peer-planner.ts'
 import { isDeepEqual } from '../../src/core/step/equal.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { FakeKernel } from './kernel.ts'

@@ -2,7 +2,7 @@
 
 import { exclusionsThatApplyToAnyPool } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
-import { allNodeRecords } from '../core/paths/explain/owner.ts'
+import { allNodeRecords } from '../core/paths/explain/address-owner.ts'
 import { shortenNodeName } from '../core/records/node-name.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView, NodeView, SubnetClaimView } from '../core/vocabulary/view.ts'

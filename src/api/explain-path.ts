@@ -2,8 +2,8 @@
 
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
-import { findAddressOwner } from '../core/paths/explain/owner.ts'
-import { concludeTrace, makeTraceStep } from '../core/paths/explain/step.ts'
+import { findAddressOwner } from '../core/paths/explain/address-owner.ts'
+import { concludeTrace, makeTraceStep } from '../core/paths/explain/trace-step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/vocabulary/view.ts'
 import type { InspectedFlow } from '../ports/inspection.ts'

@@ -8,7 +8,7 @@ import {
   allNodeRecords,
   findAddressOwner,
   longestMatchingRoute,
-} from '../core/paths/explain/owner.ts'
+} from '../core/paths/explain/address-owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
 import type { AgentView, SubnetClaimView } from '../core/vocabulary/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'

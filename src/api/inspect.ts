@@ -7,19 +7,19 @@ import { type Address, isLinkLocal } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { containsAddress, singleAddressPrefix } from '../core/ip/prefix.ts'
 import { isEncapsulating } from '../core/kernel/route.ts'
-import { isHostGone } from '../core/liveness/failure-reports.ts'
+import { isHostGone } from '../core/liveness/failure-report-store.ts'
+import { findAddressOwner, longestMatchingRoute } from '../core/paths/explain/address-owner.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
   type NeighbourState,
 } from '../core/paths/explain/lookup.ts'
-import { findAddressOwner, longestMatchingRoute } from '../core/paths/explain/owner.ts'
-import type { TraceStep } from '../core/paths/explain/step.ts'
 import {
   type ContainerProbeResult,
   type PacketTraceContext,
   tracePacketOnHost,
 } from '../core/paths/explain/trace-host.ts'
+import type { TraceStep } from '../core/paths/explain/trace-step.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { Problem } from '../core/vocabulary/note.ts'
 import type { AgentView } from '../core/vocabulary/view.ts'

@@ -1,7 +1,7 @@
 /** Handles calls about containers' addresses: listing, granting and releasing them. */
 
+import { toDnsNames } from '../core/addresses/dns-names.ts'
 import type { AddressInUse, ContainerAttachment, LeaseSource } from '../core/addresses/lease.ts'
-import { toDnsNames } from '../core/addresses/naming.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
 import type { CommandResult } from '../core/vocabulary/effect.ts'
 import type { AgentControl } from '../ports/agent-control.ts'

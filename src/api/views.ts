@@ -6,7 +6,7 @@ import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { contains } from '../core/ip/prefix.ts'
 import { isEncapsulating, type KernelRoute, type RouteTarget } from '../core/kernel/route.ts'
-import type { PathView } from '../core/paths/findings.ts'
+import type { PathView } from '../core/paths/path-view.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type {

@@ -3,7 +3,7 @@
  * details of its state.
  */
 
-import { formatCountedNoun } from '../core/text/listed.ts'
+import { formatCountedNoun } from '../core/text/format-list.ts'
 import { encryptionStatusRows } from '../messages/status/encryption.ts'
 import { formatDuration } from '../messages/status/facts.ts'
 import { unresponsiveNodeCounts } from '../messages/status/peer.ts'

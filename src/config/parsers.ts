@@ -1,6 +1,6 @@
 /** Parsers for the values of settings. Each returns the parsed value, or an error with a suggested fix. */
 
-import { parseReservedRange, type ReservedRange } from '../core/addresses/reserve.ts'
+import { parseReservedRange, type ReservedRange } from '../core/addresses/reserved-range.ts'
 import {
   type Address,
   type Family,

@@ -1,6 +1,6 @@
 /** Types for the settings read from one source (flags, environment or file): their raw values and locations. */
 
-import { formatCountedNoun } from '../core/text/listed.ts'
+import { formatCountedNoun } from '../core/text/format-list.ts'
 import { unquote } from '../wire/files/text.ts'
 import type { Config } from './derived.ts'
 import type { SettingsSchema } from './schema.ts'

@@ -9,7 +9,7 @@ import type {
   Packet,
   RouteLookup,
 } from '../core/paths/explain/lookup.ts'
-import type { TraceStep } from '../core/paths/explain/step.ts'
+import type { TraceStep } from '../core/paths/explain/trace-step.ts'
 import type { AgentView } from '../core/vocabulary/view.ts'
 import type { ApisOfferedByFeatures } from './offers.ts'
 

@@ -5,7 +5,7 @@
 
 import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
-import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
+import type { Liveness } from '../../src/core/liveness/failure-report-store.ts'
 import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type {
   AgentView,

@@ -9,7 +9,7 @@ import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/liter
 import { formatEndpoint } from '../../src/adapters/netlink/wireguard/control.ts'
 import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
-import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
+import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peer-planner.ts'
 import { runShellCommand, until, withLab } from './lab.ts'
 import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from './pair.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { disabledNeighbourProxyConfig, type RouteChange } from '../../src/core/kernel/route.ts'
-import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../src/core/kernel/tables/tunnel-guard.ts'
 import type { Effect, OwnNodeState } from '../../src/core/vocabulary/effect.ts'
 import type { AgentEvent } from '../../src/core/vocabulary/event.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'

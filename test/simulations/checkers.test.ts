@@ -16,7 +16,7 @@ import {
 import type { GroupOfConnectedHosts, HostSnapshot } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/ownership.ts'
+import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/prefix-ownership.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/vocabulary/view.ts'

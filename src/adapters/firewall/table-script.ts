@@ -4,7 +4,7 @@
  */
 
 import type { NftTableObjects } from '../../core/kernel/tables/table.ts'
-import { diffByIdentity } from '../../core/step/difference.ts'
+import { diffByIdentity } from '../../core/step/diff-by-identity.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
 
 type TableSet = NftTableObjects['sets'][number]

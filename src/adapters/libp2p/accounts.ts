@@ -5,8 +5,8 @@
 
 import QuickLRU from 'quick-lru'
 import type { NodeId, RecordOrTombstone } from '../../core/records/record.ts'
-import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import { TokenBucket, type TokenBucketRate } from '../../core/step/token-bucket.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { RateLimitOnSignatureChecks } from '../../wire/verified.ts'

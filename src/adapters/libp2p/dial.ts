@@ -2,7 +2,7 @@
 
 import type { Connection, PeerId } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { PeerProbeResult } from '../../core/liveness/watch.ts'
+import type { PeerProbeResult } from '../../core/liveness/ring-failure-detector.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'

@@ -3,8 +3,8 @@
  * columns, so that older agent versions can still write to the database.
  */
 
+import { type DnsNames, nomadJobDnsNames, toDnsNames } from '../../core/addresses/dns-names.ts'
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
-import { type DnsNames, nomadJobDnsNames, toDnsNames } from '../../core/addresses/naming.ts'
 import {
   createWorkload,
   nomadWorkload,

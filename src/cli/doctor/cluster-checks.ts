@@ -1,6 +1,6 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
-import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
 import { nestProblemsUnderCauses } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,

@@ -9,7 +9,7 @@ import {
 import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
 import { commandsOr } from '../../core/codes/host.ts'
 import { describeFirewallNeed } from '../../core/kernel/firewall-needs.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import {
   unrestrictedForwardingAdvice,
   unrestrictedForwardingWarning,

@@ -1,6 +1,7 @@
 /** Checks that the kernel has the modules that the settings need. */
 
 import type { KernelModule, ModuleAvailability } from '../../adapters/doctor/modules.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import {
   consequencesOfMissingModules,
   formatMissingModules,
@@ -9,7 +10,6 @@ import {
   moduleInstallAdvice,
   parseMissingModules,
 } from '../../core/text/kernel-modules.ts'
-import { formatShortList } from '../../core/text/listed.ts'
 import {
   type DoctorCheck,
   type DoctorFacts,

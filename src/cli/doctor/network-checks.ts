@@ -3,7 +3,7 @@
 import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
 import { isLinkLocal, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, overlaps } from '../../core/ip/prefix.ts'
-import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import {
   type AgentFacts,

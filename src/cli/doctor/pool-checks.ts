@@ -6,7 +6,7 @@
 import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { tunnelDeviceName, wireguardDeviceNameFor } from '../../core/text/device-names.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import {
   type DoctorCheck,
   type DoctorFacts,

@@ -6,7 +6,7 @@
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
 import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { isLegacyAgentVersion, type NodeId } from '../../core/records/record.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import type { ProblemCode } from '../../core/vocabulary/note.ts'
 import {
   type ClusterKeyChange,

@@ -9,7 +9,7 @@ import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Rng } from '../step/rng.ts'
 import type { SubnetView } from '../vocabulary/view.ts'
 import type { ReleasedAddress } from './lease.ts'
-import { endOfReservedRange, type ReservedRange } from './reserve.ts'
+import { endOfReservedRange, type ReservedRange } from './reserved-range.ts'
 
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
 const releasedAddressesMax = 65_536

@@ -6,12 +6,12 @@
 import type { Address } from '../ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../ip/address-list.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import { refusalResult } from '../vocabulary/effect.ts'
 import type { IpamView } from '../vocabulary/view.ts'
-import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
+import { AddressAllocator, addressesWithin, noSubnetRefusal } from './address-allocator.ts'
 import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
@@ -35,7 +35,7 @@ import {
   resultForGrantedLeases,
   resultForReleasedLeases,
   slowDiskRefusal,
-} from './lease-writes.ts'
+} from './lease-write-queue.ts'
 
 /**
  * If an address goes to a different container within this time of its release, it is counted in `#earlyReuseCount`.

@@ -3,7 +3,7 @@
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { memoized } from '../step/memoized.ts'
-import type { DnsNames } from './naming.ts'
+import type { DnsNames } from './dns-names.ts'
 import type { Workload } from './workload.ts'
 
 export type LeaseSource = 'cni' | 'docker' | 'grpc' | 'manual'

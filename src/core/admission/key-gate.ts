@@ -1,11 +1,11 @@
 /** Keeps out the records and connections that the cluster key does not admit, and removes those that are in. */
 
-import type { OwnStateStore } from '../records/own-state.ts'
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
+import type { OwnStateStore } from '../records/own-state-store.ts'
 import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
-import type { RecordDiskCache } from '../records/record-cache.ts'
+import type { RecordDiskCache } from '../records/record-disk-cache.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import { type KeyAdmission, type KeyOfStoredRecords, provesKey } from './key-admission.ts'
 import { isNewerKey } from './keyring.ts'

@@ -10,7 +10,7 @@
  */
 
 import type { OwnRecord } from '../records/own-record.ts'
-import type { OwnStateStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state-store.ts'
 import {
   type NodeId,
   type NodeRecord,
@@ -19,7 +19,7 @@ import {
   recordUnlessTombstone,
 } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Problem } from '../vocabulary/note.ts'
 import { isOnRoster, KeyAdmission, provesKey } from './key-admission.ts'

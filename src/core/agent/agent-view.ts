@@ -1,11 +1,11 @@
 /** Builds the read-only view of the agent's state, which the operator's API and the simulator's checks read. */
 
-import type { ClusterState } from '../claims/cluster.ts'
-import { formatPrefixOwner, validateAnnouncedPrefix } from '../claims/extras.ts'
-import { earliestValidTimestampMs } from '../claims/ownership.ts'
+import { formatPrefixOwner, validateAnnouncedPrefix } from '../claims/announced-prefix.ts'
+import type { ClusterState } from '../claims/cluster-state.ts'
+import { earliestValidTimestampMs } from '../claims/prefix-ownership.ts'
 import { toPathView } from '../paths/diagnosis.ts'
 import type { NodeId } from '../records/record.ts'
-import { type AgentContext, flattenProblems, type ProblemsByTopic } from '../step/context.ts'
+import { type AgentContext, flattenProblems, type ProblemsByTopic } from '../step/agent-context.ts'
 import type { Problem } from '../vocabulary/note.ts'
 import type { AgentView, NodeView, SubnetClaimView } from '../vocabulary/view.ts'
 import type { AgentComponents } from './components.ts'

@@ -1,7 +1,7 @@
 /** The agent's state machine: turns each event into effects, which the runtime performs. */
 
-import type { JoinProgress } from '../gossip/joining.ts'
-import type { KernelAdapterEvent } from '../host/dataplane.ts'
+import type { JoinProgress } from '../gossip/cluster-joiner.ts'
+import type { KernelAdapterEvent } from '../host/host-kernel.ts'
 import { overlaps } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import {
@@ -16,7 +16,7 @@ import {
   AgentContext,
   componentsInRunOrder,
   type ProblemsByTopic,
-} from '../step/context.ts'
+} from '../step/agent-context.ts'
 import { invariant, unreachable } from '../step/invariant.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 import type { Effect, StoredState, UnsavedState } from '../vocabulary/effect.ts'

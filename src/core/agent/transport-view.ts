@@ -1,6 +1,6 @@
 /** Answers the questions that the transport asks before it dials or accepts a peer. */
 
-import { fullMeshNodeLimit } from '../records/peers.ts'
+import { fullMeshNodeLimit } from '../records/connected-peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { AgentComponents } from './components.ts'
 

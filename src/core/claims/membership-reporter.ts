@@ -2,7 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 import { formatPool, type Pool } from '../ip/pool.ts'
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
 import {
   type NodeId,
   type NodeRecord,
@@ -10,10 +10,10 @@ import {
   type Tombstone,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { earliestValidTimestampMs } from './ownership.ts'
+import { earliestValidTimestampMs } from './prefix-ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**

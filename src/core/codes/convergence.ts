@@ -1,6 +1,6 @@
 /** Problem codes for a node that has not converged for two minutes. */
 
-import { formatShortList } from '../text/listed.ts'
+import { formatShortList } from '../text/format-list.ts'
 import { defineProblem, exampleNodeName, warningMessage } from './code.ts'
 
 const adviceByLack = {

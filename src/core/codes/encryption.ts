@@ -1,6 +1,6 @@
 /** Event and problem codes about encryption, NAT and relays. */
 
-import type { DestinationWithPathProblem, EncryptionRefusalReason } from '../paths/findings.ts'
+import type { DestinationWithPathProblem, EncryptionRefusalReason } from '../paths/path-view.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { adviceIfModulesMissing } from '../text/kernel-modules.ts'

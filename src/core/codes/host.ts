@@ -3,8 +3,8 @@
 import type { BlockingFirewallRule } from '../kernel/resources.ts'
 import type { MissingUplinkReason } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
+import { formatShortList } from '../text/format-list.ts'
 import { adviceIfModulesMissing, consequencesOfMissingModules } from '../text/kernel-modules.ts'
-import { formatShortList } from '../text/listed.ts'
 import { adviceIfNftCrashed } from '../text/nft-crash.ts'
 import {
   type DiagnosticMessage,

@@ -1,7 +1,7 @@
 /** Event and problem codes about rotating the cluster key. */
 
 import type { NodeId } from '../records/record.ts'
-import { formatShortList } from '../text/listed.ts'
+import { formatShortList } from '../text/format-list.ts'
 import {
   defineLogEvent,
   defineProblem,

@@ -1,7 +1,7 @@
 /** Event and problem codes about nodes: joining, connections, failures, and invalid records. */
 
 import type { NodeFailureState, NodeId } from '../records/record.ts'
-import { formatShortList } from '../text/listed.ts'
+import { formatShortList } from '../text/format-list.ts'
 import {
   type DiagnosticMessage,
   defineLogEvent,

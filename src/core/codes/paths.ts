@@ -7,7 +7,7 @@ import type {
   DetectedNat,
   NoTunnelReason,
   OffLinkNextHopDiagnosis,
-} from '../paths/findings.ts'
+} from '../paths/path-view.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'

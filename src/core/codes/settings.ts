@@ -1,6 +1,6 @@
 /** Problem codes for a settings change that is waiting until all hosts are ready. */
 
-import { formatShortList } from '../text/listed.ts'
+import { formatShortList } from '../text/format-list.ts'
 import {
   defineLogEvent,
   defineProblem,

@@ -3,12 +3,12 @@
  * separately.
  */
 
-import { leaseEventDefinitions } from './addresses.ts'
 import { admissionEventDefinitions } from './admission.ts'
 import { convergenceEventDefinitions } from './convergence.ts'
 import { encryptionEventDefinitions } from './encryption.ts'
 import { hostEventDefinitions } from './host.ts'
 import { keyRotationEventDefinitions } from './keys.ts'
+import { leaseEventDefinitions } from './leases.ts'
 import { nodeEventDefinitions } from './nodes.ts'
 import { networkPathEventDefinitions } from './paths.ts'
 import { routeEventDefinitions } from './routes.ts'

@@ -11,15 +11,15 @@
  * its first completed exchange. anti-entropy-messages.ts describes the messages.
  */
 
-import type { AdmissionControl } from '../admission/admission.ts'
+import type { AdmissionControl } from '../admission/admission-control.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import type { SubnetClaimant } from '../claims/claimant.ts'
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
+import { HostOverloadTracker } from '../step/host-overload-tracker.ts'
 import { unreachable } from '../step/invariant.ts'
-import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type {
@@ -35,11 +35,11 @@ import {
   buildReplyToEntryRequest,
   buildReplyToSummary,
 } from './anti-entropy-messages.ts'
-import { PeerClockOffsets } from './clocks.ts'
-import type { ClusterJoiner } from './joining.ts'
-import type { PeerOverlay } from './overlay.ts'
-import type { GossipEntryReceiver } from './receiver.ts'
-import type { JoinSponsor } from './sponsor.ts'
+import type { ClusterJoiner } from './cluster-joiner.ts'
+import type { GossipEntryReceiver } from './gossip-entry-receiver.ts'
+import type { JoinSponsor } from './join-sponsor.ts'
+import { PeerClockOffsets } from './peer-clock-offsets.ts'
+import type { PeerOverlay } from './peer-overlay.ts'
 
 /**
  * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip

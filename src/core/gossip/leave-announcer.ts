@@ -3,9 +3,9 @@
  * tombstone, and the node would no longer be there to send it again.
  */
 
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
 import type { SignedEntry } from '../records/record.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
 
 const recipientsMax = 8

@@ -5,8 +5,8 @@
  * shows that the others will answer.
  */
 
-import { TokenBucket } from '../step/bucket.ts'
 import type { Millis } from '../step/rng.ts'
+import { TokenBucket } from '../step/token-bucket.ts'
 
 export const queryRateLimit = { burst: 32, perMinute: 240 }
 /**

@@ -3,7 +3,7 @@
 import { excludePrefixes } from '../ip/prefix.ts'
 import type { RulesToAcceptForwardedTraffic } from '../kernel/resources.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isStarlingBridgeName } from '../text/device-names.ts'
 import {
   createThrottledCache,

@@ -6,7 +6,7 @@
 import { addressBitLength } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { HostInterfaces } from '../kernel/networks.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type {
   DesiredBridgeState,
   ResourceFailure,
@@ -18,9 +18,9 @@ import {
   type KernelChange,
   type NeighbourProxyConfig,
 } from '../kernel/route.ts'
-import type { OwnStateStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state-store.ts'
 import { recordUnlessTombstone } from '../records/record.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'

@@ -8,7 +8,7 @@ import { outermostPrefixes, type Prefix, singleAddressPrefix } from '../ip/prefi
 import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import {
   createThrottledCache,
   type FirewallDeps,

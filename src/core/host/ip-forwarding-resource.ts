@@ -6,7 +6,7 @@ import type {
   ResourceFailure,
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Problem } from '../vocabulary/note.ts'
 import type { KernelResource } from './reconciler.ts'
 

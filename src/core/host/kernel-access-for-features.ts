@@ -2,12 +2,12 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { HostInterfaces } from '../kernel/networks.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
-import type { HostKernel } from './dataplane.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
+import type { HostKernel } from './host-kernel.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */

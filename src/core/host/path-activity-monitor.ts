@@ -12,11 +12,11 @@ import {
   type TrafficTrackingConfig,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
-import type { PathToPeer } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
+import type { PathToPeer } from '../paths/path-to-peer.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Router } from '../routing/router.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
 import { createThrottledCache, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'

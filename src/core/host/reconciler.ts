@@ -19,8 +19,8 @@ import type {
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { AgentContext } from '../step/context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'

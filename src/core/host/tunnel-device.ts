@@ -2,10 +2,10 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import type { DesiredResources, DesiredTunnelState } from '../kernel/resources.ts'
-import { tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import { minimumMtuByFamily } from '../paths/candidates.ts'
-import { addressForPathTests } from '../paths/path.ts'
-import type { AgentContext } from '../step/context.ts'
+import { addressForPathTests } from '../paths/path-to-peer.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'

@@ -10,14 +10,14 @@ import {
   type PathCandidate,
   wireguardOverheadBytes,
 } from '../paths/candidates.ts'
-import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
-import { addressForPathTests, type PathToPeer } from '../paths/path.ts'
+import type { WireguardHandshakeMonitor } from '../paths/encryption/wireguard-handshake-monitor.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
-import type { PathTable } from '../paths/paths.ts'
+import type { PathTable } from '../paths/path-table.ts'
+import { addressForPathTests, type PathToPeer } from '../paths/path-to-peer.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { Router } from '../routing/router.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 

@@ -12,9 +12,9 @@ import {
 } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
+import { areSeparatedByNat } from '../records/nat-sites.ts'
 import type { NodeId, UnderlayInfo } from '../records/record.ts'
-import { areSeparatedByNat } from '../records/sites.ts'
-import type { NoTunnelReason } from './findings.ts'
+import type { NoTunnelReason } from './path-view.ts'
 
 /** A possible path to another host. `mtu` is the largest packet that the interfaces at both ends allow. */
 export type PathCandidate = { readonly id: string; readonly mtu: number } & (

@@ -2,10 +2,10 @@
 
 import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
-import { isAgentOrHostDown, type Liveness } from '../liveness/failure-reports.ts'
+import { isAgentOrHostDown, type Liveness } from '../liveness/failure-report-store.ts'
+import { areSeparatedByNat } from '../records/nat-sites.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { areSeparatedByNat } from '../records/sites.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
 import type { LogNote, Problem } from '../vocabulary/note.ts'
 import {
@@ -14,8 +14,8 @@ import {
   smallestUplinkMtu,
   tunnelEndpointsOf,
 } from './candidates.ts'
-import type { DetectedNat, OffLinkNextHopDiagnosis, PathView } from './findings.ts'
-import type { PathToPeer } from './path.ts'
+import type { PathToPeer } from './path-to-peer.ts'
+import type { DetectedNat, OffLinkNextHopDiagnosis, PathView } from './path-view.ts'
 
 /** If the remote host can be reached only through a tunnel and no tunnel works, returns the reason. */
 export function diagnoseOffLinkNextHop(

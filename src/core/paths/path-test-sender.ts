@@ -4,16 +4,16 @@
  */
 
 import type { Address } from '../ip/address.ts'
-import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/connected-peers.ts'
+import type { NatSites } from '../records/nat-sites.ts'
 import { agentMultiaddrsOf, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { NatSites } from '../records/sites.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
-import type { PathToPeer } from './path.ts'
+import type { PathTable } from './path-table.ts'
 import type { PathTest, TestRequestOutcome } from './path-test.ts'
-import type { PathTable } from './paths.ts'
+import type { PathToPeer } from './path-to-peer.ts'
 import type { PathTestMessage } from './probe.ts'
 import type { PathTestReason } from './test-schedule.ts'
 

@@ -6,7 +6,7 @@
 import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
-import type { PathToPeer } from './path.ts'
+import type { PathToPeer } from './path-to-peer.ts'
 import type { ProbeFailureReason, ProbeReadiness, ProbeReply } from './probe.ts'
 
 /**

@@ -7,19 +7,19 @@
  * tests are postponed, so that local delays are not mistaken for packet loss.
  */
 
-import type { PeerProbeResult } from '../liveness/watch.ts'
-import { fullMeshNodeLimit } from '../records/peers.ts'
+import type { PeerProbeResult } from '../liveness/ring-failure-detector.ts'
+import { fullMeshNodeLimit } from '../records/connected-peers.ts'
 import type { NodeId } from '../records/record.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
-import { HostOverloadTracker } from '../step/overload.ts'
+import { HostOverloadTracker } from '../step/host-overload-tracker.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { findEncryptionProblem, findPathProblem } from './diagnosis.ts'
-import type { PathToPeer } from './path.ts'
+import { PathTestResponder } from './path-test-responder.ts'
 import { PathTestSender } from './path-test-sender.ts'
+import type { PathToPeer } from './path-to-peer.ts'
 import type { ProbeReply } from './probe.ts'
-import { PathTestResponder } from './responder.ts'
 import { PathTestSchedule, type TrafficDirectionality } from './test-schedule.ts'
 import { PathTester, type PathTesterDeps } from './tester.ts'
 

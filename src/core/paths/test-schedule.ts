@@ -1,12 +1,12 @@
 /** Decides which path to test next. In an idle cluster, the rate of tests does not depend on the cluster's size. */
 
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
 import type { NodeId } from '../records/record.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import type { PathToPeer } from './path.ts'
-import type { PathTable } from './paths.ts'
+import type { PathTable } from './path-table.ts'
+import type { PathToPeer } from './path-to-peer.ts'
 
 /**
  * Why a path is tested. `sample`: a routine check. `retry`: the path is degraded. `news`: something has changed.

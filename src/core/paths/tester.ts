@@ -16,14 +16,14 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { hasCommonPointOfFailure, isEncrypted, type PathCandidate } from './candidates.ts'
 import { describePathChange } from './diagnosis.ts'
-import type { PathToPeer } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
+import type { PathToPeer } from './path-to-peer.ts'
 import type { ProbeBatch, ProbeFailureReason, ProbeReadiness } from './probe.ts'
 import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 

@@ -3,11 +3,11 @@
  * better one.
  */
 
-import type { HostInterfaces } from '../kernel/networks.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type { EncapsulationReason, RouteTarget } from '../kernel/route.ts'
-import type { ConnectedPeers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
+import { areSeparatedByNat } from '../records/nat-sites.ts'
 import type { NodeId, UnderlayInfo } from '../records/record.ts'
-import { areSeparatedByNat } from '../records/sites.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
 import {
   directPathCandidate,
@@ -17,9 +17,9 @@ import {
   type PathCandidate,
   tunnelPathCandidates,
 } from './candidates.ts'
-import type { EncryptionRefusalReason } from './findings.ts'
-import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
-import type { PathToPeer } from './path.ts'
+import type { AnnouncedNextHop, NextHopReachability } from './next-hop-cache.ts'
+import type { PathToPeer } from './path-to-peer.ts'
+import type { EncryptionRefusalReason } from './path-view.ts'
 
 export interface PathCandidateContext {
   readonly config: CoreConfig

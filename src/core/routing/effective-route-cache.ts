@@ -4,7 +4,7 @@ import { type Address, address } from '../ip/address.ts'
 import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
 import { routeKeyString } from '../kernel/kernel-routes.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
-import { kernelRequestBatchSize } from '../step/backlog.ts'
+import { kernelRequestBatchSize } from '../step/batched-work-queue.ts'
 
 /** Why some packets to a prefix do not take our route. */
 export type WhyRouteIsUnused =

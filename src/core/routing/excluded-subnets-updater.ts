@@ -3,9 +3,9 @@
  * for other purposes, and that no node should claim.
  */
 
-import type { SubnetClaimant } from '../claims/claimant.ts'
+import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
 import type { KernelChange } from '../kernel/route.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Router } from './router.ts'

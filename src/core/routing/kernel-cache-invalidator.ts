@@ -2,7 +2,7 @@
 
 import { isLinkLocal } from '../ip/address.ts'
 import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'

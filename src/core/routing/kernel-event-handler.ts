@@ -12,7 +12,7 @@ import type {
   NextHopAnswer,
   RouteChangeResult,
 } from '../kernel/route.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import {
   canAddressAffectRouting,

@@ -5,9 +5,9 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { LocalNetworks } from '../kernel/networks.ts'
+import type { LocalNetworks } from '../kernel/host-interfaces.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
-import type { AgentContext } from '../step/context.ts'
+import type { AgentContext } from '../step/agent-context.ts'
 import type { Problem } from '../vocabulary/note.ts'
 import { sampleAddressesIn } from './effective-route-cache.ts'
 

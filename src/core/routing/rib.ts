@@ -3,25 +3,25 @@
  * or to the reason why it has none.
  */
 
-import type { PrefixRoutingInfo } from '../claims/cluster.ts'
 import {
   formatPrefixOwner,
   isPrefixOnAcceptList,
   type ReasonToRejectAnnouncedPrefix,
   validateAnnouncedPrefix,
-} from '../claims/extras.ts'
+} from '../claims/announced-prefix.ts'
+import type { PrefixRoutingInfo } from '../claims/cluster-state.ts'
 import type { RouteRefusalReason } from '../codes/refusal.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { contains, containsAddress, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type { WantedRoute } from '../kernel/kernel-routes.ts'
-import type { HostInterfaces } from '../kernel/networks.ts'
 import type { RouteKey } from '../kernel/route.ts'
 import { diagnoseOffLinkNextHop } from '../paths/diagnosis.ts'
-import type { OffLinkNextHopDiagnosis } from '../paths/findings.ts'
-import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
-import type { PathTable } from '../paths/paths.ts'
+import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hop-cache.ts'
+import type { PathTable } from '../paths/path-table.ts'
+import type { OffLinkNextHopDiagnosis } from '../paths/path-view.ts'
 import type { NodeId, NodeRecord, UnderlayInfo } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'

@@ -2,7 +2,7 @@
 
 import type { ProblemReport } from '../vocabulary/event.ts'
 import type { Problem } from '../vocabulary/note.ts'
-import type { AgentContext } from './context.ts'
+import type { AgentContext } from './agent-context.ts'
 
 export class ReportedProblems {
   readonly #context: AgentContext

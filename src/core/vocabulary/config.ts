@@ -1,6 +1,6 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
-import type { ReservedRange } from '../addresses/reserve.ts'
+import type { ReservedRange } from '../addresses/reserved-range.ts'
 import type { AdmissionMode, CredentialVerifier } from '../admission/credential.ts'
 import type { Keyring } from '../admission/keyring.ts'
 import type { Address } from '../ip/address.ts'

@@ -22,7 +22,7 @@ import type {
 } from '../kernel/route.ts'
 import type { NftSetElements } from '../kernel/tables/table.ts'
 import type { PagedList } from '../lists/pages.ts'
-import type { StoredRelayChoice } from '../paths/path.ts'
+import type { StoredRelayChoice } from '../paths/path-to-peer.ts'
 import type { ProbeBatch } from '../paths/probe.ts'
 import type { NodeId, SignedEntry } from '../records/record.ts'
 import type { DiscoveredHost } from './event.ts'

@@ -22,7 +22,7 @@ import type {
 } from '../kernel/route.ts'
 import type { RecentTraffic } from '../kernel/tables/activity.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { PeerProbeResult } from '../liveness/watch.ts'
+import type { PeerProbeResult } from '../liveness/ring-failure-detector.ts'
 import type { ProbeBatch, ProbeReply } from '../paths/probe.ts'
 import type { NodeId, SignedEntry } from '../records/record.ts'
 import type { Problem } from './note.ts'

@@ -1,7 +1,7 @@
 /** The problem codes and messages of the CNI feature. */
 
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 
 declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {

@@ -3,7 +3,7 @@
  * its plugins. `podman inspect` would block, because podman holds a lock while it calls the plugin.
  */
 
-import { containerDnsNames } from '../../core/addresses/naming.ts'
+import { containerDnsNames } from '../../core/addresses/dns-names.ts'
 import {
   createWorkload,
   type Label,

@@ -1,13 +1,13 @@
 /** The problem codes and messages of the Docker feature. */
 
-import { clusterNameserverByFamily } from '../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import {
   defineProblem,
   errorMessage,
   type ReportedProblemFields,
   warningMessage,
 } from '../../core/codes/code.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 
 declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {

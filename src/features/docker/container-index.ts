@@ -3,7 +3,7 @@
  * leaves out starling's own network.
  */
 
-import { clusterNameserverByFamily } from '../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainerView } from '../offers.ts'
 import type { DockerEndpoint, InspectedContainer } from './engine.ts'

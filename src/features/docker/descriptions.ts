@@ -1,7 +1,7 @@
 /** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
 
+import { containerDnsNames } from '../../core/addresses/dns-names.ts'
 import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
-import { containerDnsNames } from '../../core/addresses/naming.ts'
 import { createWorkload, type Label, type Workload } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'

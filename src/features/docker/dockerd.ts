@@ -2,7 +2,7 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import { hostPath } from '../../ports/host-path.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { decodeText } from '../../wire/files/text.ts'

@@ -1,7 +1,7 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
+import { toDnsNames } from '../../core/addresses/dns-names.ts'
 import type { ContainerAttachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
-import { toDnsNames } from '../../core/addresses/naming.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { NeighbourQuery } from '../../core/kernel/route.ts'

@@ -6,7 +6,7 @@
 import { readFile } from 'node:fs/promises'
 import { isFullyReady } from '../../core/addresses/readiness.ts'
 import type { Family } from '../../core/ip/address.ts'
-import { formatShortList } from '../../core/text/listed.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'

@@ -1,6 +1,6 @@
 /** Metrics about the paths to other hosts. */
 
-import type { PathView } from '../../core/paths/findings.ts'
+import type { PathView } from '../../core/paths/path-view.ts'
 import type { RouteView } from '../../core/vocabulary/view.ts'
 import { allValuesOfUnion, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
 

@@ -3,7 +3,7 @@
  * they change.
  */
 
-import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'

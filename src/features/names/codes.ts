@@ -2,7 +2,7 @@
 
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 import { commandsOr, type FirewallCommands } from '../../core/codes/host.ts'
-import { formatCountedNoun } from '../../core/text/listed.ts'
+import { formatCountedNoun } from '../../core/text/format-list.ts'
 
 declare module '../../core/vocabulary/note.ts' {
   interface FeatureLogEventDefinitions {

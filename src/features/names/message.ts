@@ -1,7 +1,7 @@
 /** Decodes DNS queries and encodes DNS responses. */
 
 import packet, { type Answer, type Question } from 'dns-packet'
-import { clusterDomain } from '../../core/addresses/naming.ts'
+import { clusterDomain } from '../../core/addresses/dns-names.ts'
 import type { Address } from '../../core/ip/address.ts'
 import {
   type DnsLookupResult,

@@ -1,7 +1,7 @@
 /** Answers DNS queries for the cluster's names, and reverse queries for its addresses. */
 
 import type { Answer, Question } from 'dns-packet'
-import { clusterDomain, isDnsName } from '../../core/addresses/naming.ts'
+import { clusterDomain, isDnsName } from '../../core/addresses/dns-names.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 

@@ -14,7 +14,7 @@ import {
   toRouteInfo,
   toStatusResponse,
 } from '../../api/views.ts'
-import { clusterDomain } from '../../core/addresses/naming.ts'
+import { clusterDomain } from '../../core/addresses/dns-names.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../core/vocabulary/view.ts'

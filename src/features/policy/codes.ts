@@ -7,8 +7,8 @@ import {
   errorMessage,
   warningMessage,
 } from '../../core/codes/code.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
 import { adviceIfModulesMissing } from '../../core/text/kernel-modules.ts'
-import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import {
   type EnforcementObstacle,

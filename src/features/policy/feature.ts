@@ -5,7 +5,7 @@
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { ProblemDetector } from '../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../core/lists/list-kind.ts'
+import { publishesContainerList } from '../../core/lists/list-definition.ts'
 import { defineFeature } from '../feature.ts'
 import { policyMessages } from './codes.ts'
 import { legacyMembersField } from './core/fields.ts'

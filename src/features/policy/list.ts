@@ -2,7 +2,7 @@
 
 import { runProgram } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
-import { compareStrings } from '../../core/text/order.ts'
+import { compareStrings } from '../../core/text/compare-strings.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { ContainerPolicyLookup } from './api.ts'
 import { isolationSetName, type PolicyDirection } from './core/connection-rules.ts'

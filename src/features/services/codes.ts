@@ -8,7 +8,7 @@ import {
   type ReportedProblemFields,
   warningMessage,
 } from '../../core/codes/code.ts'
-import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 
 declare module '../../core/vocabulary/note.ts' {

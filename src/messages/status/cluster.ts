@@ -1,6 +1,6 @@
 /** Sums up the health of all hosts. */
 
-import { formatCountedNoun } from '../../core/text/listed.ts'
+import { formatCountedNoun } from '../../core/text/format-list.ts'
 import type { ClusterHealthResponse } from '../../wire/proto/starling.ts'
 import type { StatusSummary } from './verdict.ts'
 

@@ -11,13 +11,13 @@ import type {
   LeaseRequest,
   StoredLeases,
 } from '../../../src/core/addresses/lease.ts'
-import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
+import type { ReservedRange } from '../../../src/core/addresses/reserved-range.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import {
   AgentContext,
   flattenProblems,
   type ProblemsByTopic,
-} from '../../../src/core/step/context.ts'
+} from '../../../src/core/step/agent-context.ts'
 import type { CommandResult, Effect } from '../../../src/core/vocabulary/effect.ts'
 import { makeCoreConfig, parseAddressOrThrow, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 

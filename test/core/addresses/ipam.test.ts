@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseReservedRange } from '../../../src/core/addresses/reserve.ts'
+import { parseReservedRange } from '../../../src/core/addresses/reserved-range.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../fixtures.ts'
 import { AllocatorFixture, formatAllocationResult } from './allocator-fixture.ts'
 

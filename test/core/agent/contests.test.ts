@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { earliestValidTimestampMs } from '../../../src/core/claims/ownership.ts'
+import { earliestValidTimestampMs } from '../../../src/core/claims/prefix-ownership.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import {

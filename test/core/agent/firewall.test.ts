@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { FirewallConfig } from '../../../src/core/vocabulary/config.ts'
 import {
   makeClaim,

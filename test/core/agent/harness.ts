@@ -25,7 +25,7 @@ import type {
 } from '../../../src/core/kernel/resources.ts'
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
 import type { NftTableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
-import type { PeerProbeResult } from '../../../src/core/liveness/watch.ts'
+import type { PeerProbeResult } from '../../../src/core/liveness/ring-failure-detector.ts'
 import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { CoreLimits, CoreTiming } from '../../../src/core/vocabulary/config.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../../src/core/records/connected-peers.ts'
 import { parsePrefixOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 

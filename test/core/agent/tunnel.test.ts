@@ -6,7 +6,7 @@ import { adapterCallKinds } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
-import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import {
   defaultPool,

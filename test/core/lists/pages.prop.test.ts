@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
-import { PublishedContainerList } from '../../../src/core/lists/own-list.ts'
+import { InvertedIndex } from '../../../src/core/lists/inverted-index.ts'
+import { defineLineBasedList } from '../../../src/core/lists/list-definition.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -14,7 +14,7 @@ import {
   replaceAllLinesOfList,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
-import { InvertedIndex } from '../../../src/core/lists/word-index.ts'
+import { PublishedContainerList } from '../../../src/core/lists/published-container-list.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { truncatedSha256 } from '../../../src/wire/lists.ts'
 import { fc } from '../../seed.ts'

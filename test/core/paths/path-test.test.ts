@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { PathCandidate } from '../../../src/core/paths/candidates.ts'
-import type { PathToPeer } from '../../../src/core/paths/path.ts'
 import { PathTest, type TestRequestOutcome } from '../../../src/core/paths/path-test.ts'
+import type { PathToPeer } from '../../../src/core/paths/path-to-peer.ts'
 import type { ProbeReadiness } from '../../../src/core/paths/probe.ts'
 
 interface Other {

@@ -17,7 +17,7 @@ import {
   AgentContext,
   flattenProblems,
   type ProblemsByTopic,
-} from '../../../src/core/step/context.ts'
+} from '../../../src/core/step/agent-context.ts'
 import type { CommandResult } from '../../../src/core/vocabulary/effect.ts'
 import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'

@@ -3,8 +3,8 @@
  * features' core modules, and containers that use all three.
  */
 
+import { nomadJobDnsNames } from '../../../src/core/addresses/dns-names.ts'
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
-import { nomadJobDnsNames } from '../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
 import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'

@@ -64,7 +64,7 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'stop-agent',
     changes: [
       {
-        file: 'src/core/liveness/failure-reports.ts',
+        file: 'src/core/liveness/failure-report-store.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'host-down' || liveness === 'displaced' || liveness === 'agent-down'",
       },
@@ -75,7 +75,7 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'power-off',
     changes: [
       {
-        file: 'src/core/liveness/failure-reports.ts',
+        file: 'src/core/liveness/failure-report-store.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'displaced'",
       },

@@ -4,7 +4,7 @@ import type {
   PeerEndpoint,
   WireguardDevicePeer,
   WireguardPeerChange,
-} from '../../../core/paths/encryption/wireguard-peers.ts'
+} from '../../../core/paths/encryption/wireguard-peer-planner.ts'
 
 export interface WireguardDeviceSettings {
   readonly privateKey: Uint8Array

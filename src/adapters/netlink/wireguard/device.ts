@@ -7,7 +7,7 @@ import type {
 import {
   collectPeerRxBytes,
   WireguardPeerPlanner,
-} from '../../../core/paths/encryption/wireguard-peers.ts'
+} from '../../../core/paths/encryption/wireguard-peer-planner.ts'
 import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
 import type { LinkDetails } from '../../../ports/links.ts'
 import { ensureSysctl, kernelSysctls } from '../forwarding.ts'

@@ -6,7 +6,7 @@ import type {
   PeerEndpoint,
   WireguardDevicePeer,
   WireguardPeerChange,
-} from '../../../core/paths/encryption/wireguard-peers.ts'
+} from '../../../core/paths/encryption/wireguard-peer-planner.ts'
 import { readAddressValue } from '../interner.ts'
 import {
   errnoOf,

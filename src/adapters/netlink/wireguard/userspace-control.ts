@@ -10,7 +10,7 @@ import { parsePrefix } from '../../../core/ip/prefix.ts'
 import type {
   WireguardDevicePeer,
   WireguardPeerChange,
-} from '../../../core/paths/encryption/wireguard-peers.ts'
+} from '../../../core/paths/encryption/wireguard-peer-planner.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import { errnoToName } from '../socket.ts'
 import {

@@ -3,7 +3,7 @@
  * rather than all.
  */
 
-import { diffByIdentity } from '../../step/difference.ts'
+import { diffByIdentity } from '../../step/diff-by-identity.ts'
 import { isDeepEqual } from '../../step/equal.ts'
 import { fastFlatMap, memoized } from '../../step/memoized.ts'
 import { fnv1aWithFinalizer } from '../../text/fnv1a.ts'

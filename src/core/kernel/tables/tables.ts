@@ -2,10 +2,10 @@
 
 import { trafficActivityTable } from './activity.ts'
 import { dockerNetworksTable } from './docker-networks.ts'
-import { type TunnelGuardConfig, tunnelGuardTable } from './guard.ts'
 import { type DesiredKillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
+import { type TunnelGuardConfig, tunnelGuardTable } from './tunnel-guard.ts'
 
 export const baseNftTables: readonly NftTableDefinition[] = [
   masqueradeTable,

@@ -10,8 +10,12 @@ import {
   type NeighbourState,
   type RouteLookup,
 } from './lookup.ts'
-import { makeTraceStep, type TraceStep } from './step.ts'
-import { type NftTraceContext, traceOutboundNat, tracePacketThroughTunnelGuard } from './tables.ts'
+import { makeTraceStep, type TraceStep } from './trace-step.ts'
+import {
+  type NftTraceContext,
+  traceOutboundNat,
+  tracePacketThroughTunnelGuard,
+} from './trace-tables.ts'
 
 export interface PacketTraceContext {
   readonly from: Address

@@ -10,7 +10,7 @@ import {
   okFinding,
   warningFinding,
 } from '../../../cli/doctor/check.ts'
-import { formatShortList } from '../../../core/text/listed.ts'
+import { formatShortList } from '../../../core/text/format-list.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
   type CniInstallationState,

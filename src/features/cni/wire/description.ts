@@ -4,7 +4,7 @@ import {
   containerDnsNames,
   type DnsNames,
   nomadJobDnsNames,
-} from '../../../core/addresses/naming.ts'
+} from '../../../core/addresses/dns-names.ts'
 import {
   createWorkload,
   hostnameAddedByRuntime,

@@ -11,7 +11,7 @@ import {
   type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
-import { formatShortList } from '../../../core/text/listed.ts'
+import { formatShortList } from '../../../core/text/format-list.ts'
 import type { ProblemInfo, StatusResponse } from '../../../wire/proto/starling.ts'
 import { dnsServersFromStatus } from '../../offers.ts'
 import {

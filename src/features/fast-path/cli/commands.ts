@@ -1,7 +1,7 @@
 /** Adds the fast path to `starling status`. */
 
 import type { FeatureCommands } from '../../../cli/feature.ts'
-import { formatCountedNoun } from '../../../core/text/listed.ts'
+import { formatCountedNoun } from '../../../core/text/format-list.ts'
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ fastPath }) => {
   if (!fastPath) return []

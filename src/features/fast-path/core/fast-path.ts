@@ -12,8 +12,8 @@ import type {
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { backoffMs } from '../../../core/step/backoff.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'

@@ -4,7 +4,7 @@ import type { NameLookupRequest, NameLookupResult } from '../../../cli/feature.t
 import { formatTable, type TableColumn } from '../../../cli/layout.ts'
 import { formatTableOrPlaceholder } from '../../../cli/lists.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
-import { formatShortList } from '../../../core/text/listed.ts'
+import { formatShortList } from '../../../core/text/format-list.ts'
 import type { NameInfo } from '../proto/starling.ts'
 
 export const listNames = (options: CommonOptions): Promise<number> =>

@@ -4,11 +4,11 @@
  * the memory.
  */
 
+import { isDnsName, maxDnsNameLength } from '../../../core/addresses/dns-names.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { isDnsName, maxDnsNameLength } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
+import { defineLineBasedList } from '../../../core/lists/list-definition.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
 export const dnsNameListDefinition = defineLineBasedList({ name: 'names', bytesMax: 12_288 })

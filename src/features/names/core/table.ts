@@ -5,7 +5,7 @@
  * containers can still resolve outside names while the agent is down.
  */
 
-import { clusterNameserverByFamily } from '../../../core/addresses/naming.ts'
+import { clusterNameserverByFamily } from '../../../core/addresses/dns-names.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,

@@ -3,7 +3,7 @@
 import type { NameLookupRequest, NameLookupResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
-import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../../core/text/format-list.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import type { ContainerPolicyInfo, IngressOrEgressInfo } from '../proto/starling.ts'
 

@@ -2,7 +2,7 @@
 
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { isHostGone } from '../../../core/liveness/failure-reports.ts'
+import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
 export function nodeOwningAddress(

@@ -9,7 +9,7 @@
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { legacyMembersField } from './fields.ts'

@@ -1,6 +1,6 @@
 /** Reports containers whose traffic is dropped because of a fault, such as an invalid label or a missing lease. */
 
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'

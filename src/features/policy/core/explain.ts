@@ -1,8 +1,8 @@
 /** Explains whether one of this host's containers lets a connection pass, and what decides that. */
 
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
-import { makeTraceStep, type TraceStep } from '../../../core/paths/explain/step.ts'
-import { formatShortList } from '../../../core/text/listed.ts'
+import { makeTraceStep, type TraceStep } from '../../../core/paths/explain/trace-step.ts'
+import { formatShortList } from '../../../core/text/format-list.ts'
 import type { PolicyDirection } from './connection-rules.ts'
 import { type ConnectionToEvaluate, formatPorts, rulesThatAllowConnection } from './isolation.ts'
 import type { PolicyView } from './policy.ts'

@@ -10,7 +10,7 @@ import {
 } from '../../../core/addresses/label-text.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { formatCountedNoun } from '../../../core/text/listed.ts'
+import { formatCountedNoun } from '../../../core/text/format-list.ts'
 import { formatIpBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
 import type { AddressGroup } from './groups.ts'
 

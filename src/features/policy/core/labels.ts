@@ -1,5 +1,6 @@
 /** Parses a container's `starling.allow` and `starling.routes` labels. */
 
+import { clusterDomain } from '../../../core/addresses/dns-names.ts'
 import {
   isPortOrPortRange,
   type PortRange,
@@ -7,7 +8,6 @@ import {
   splitHostAndPort,
   splitLabelValue,
 } from '../../../core/addresses/label-text.ts'
-import { clusterDomain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../../core/ip/prefix.ts'

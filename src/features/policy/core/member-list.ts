@@ -8,8 +8,8 @@
  * - `=` marks an original spelling, as in `=@Shop`. It appears only if it differs, and then takes precedence.
  */
 
+import { isDnsName } from '../../../core/addresses/dns-names.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { encodeContainerNames, encodeProjectName, toAllowlistName } from './member-tokens.ts'
 

@@ -15,7 +15,7 @@
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ContainerListDefinition } from '../../../core/lists/list-kind.ts'
+import type { ContainerListDefinition } from '../../../core/lists/list-definition.ts'
 import { firstLinesWithinByteLimit } from '../../../core/lists/pages.ts'
 import { legacyMembersField } from './fields.ts'
 import { legacyNameMarker } from './member-list.ts'

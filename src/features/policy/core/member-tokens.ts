@@ -4,7 +4,7 @@
  * belong to.
  */
 
-import { maxDnsNameLength, maxDnsNamesPerContainer } from '../../../core/addresses/naming.ts'
+import { maxDnsNameLength, maxDnsNamesPerContainer } from '../../../core/addresses/dns-names.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { toPrintable } from '../../../core/text/printable.ts'

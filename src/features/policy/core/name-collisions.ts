@@ -3,8 +3,8 @@
  * wrong project's container, whose policy then rejects the caller.
  */
 
+import type { InvertedIndex, PageId } from '../../../core/lists/inverted-index.ts'
 import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'
-import type { InvertedIndex, PageId } from '../../../core/lists/word-index.ts'
 import { isEncodedProjectName, parseProjectMember } from './member-list.ts'
 import { decodeProjectNameForDisplay } from './member-tokens.ts'
 

@@ -10,7 +10,7 @@ import {
   type AddedAndRemovedItems,
   commonHeadAndTailLengths,
   diffByIdentity,
-} from '../../../core/step/difference.ts'
+} from '../../../core/step/diff-by-identity.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'

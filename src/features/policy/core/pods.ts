@@ -8,7 +8,7 @@ import {
 import type { FeatureStateMachineFactory } from '../../../core/agent/feature-state-machine.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import { formatShortList } from '../../../core/text/listed.ts'
+import { formatShortList } from '../../../core/text/format-list.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { AddressGroups } from './groups.ts'

@@ -16,10 +16,10 @@ import {
   type Prefix,
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
-import { publishesContainerList } from '../../../core/lists/list-kind.ts'
+import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'

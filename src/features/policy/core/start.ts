@@ -3,7 +3,7 @@
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { diffByIdentity } from '../../../core/step/difference.ts'
+import { diffByIdentity } from '../../../core/step/diff-by-identity.ts'
 import type { LocalContainer } from './layout.ts'
 import { formatEnforcementObstacle } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'

@@ -2,7 +2,7 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { ServiceListing } from './listing.ts'
 import { type ContainerCheckResults, createTcpReadinessCheck } from './own-containers.ts'
 

@@ -6,7 +6,7 @@
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
 import { keyOfLine, type LineDiff } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { compareStrings } from '../../../core/text/order.ts'
+import { compareStrings } from '../../../core/text/compare-strings.ts'
 import { parseServiceIdFromKey } from './list.ts'
 import {
   parseContainerLine,

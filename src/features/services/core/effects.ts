@@ -3,7 +3,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import type {
   InputForLanAddressElection,

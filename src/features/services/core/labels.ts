@@ -1,5 +1,6 @@
 /** Reads which service a container belongs to, and what its labels ask for. */
 
+import { toDnsNames } from '../../../core/addresses/dns-names.ts'
 import {
   isPortOrPortRange,
   type PortRange,
@@ -7,7 +8,6 @@ import {
   splitHostAndPort,
   splitLabelValue,
 } from '../../../core/addresses/label-text.ts'
-import { toDnsNames } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'

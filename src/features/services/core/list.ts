@@ -8,7 +8,10 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { ContainerListDefinition, ListAsSingleString } from '../../../core/lists/list-kind.ts'
+import type {
+  ContainerListDefinition,
+  ListAsSingleString,
+} from '../../../core/lists/list-definition.ts'
 import {
   firstLinesWithinByteLimit,
   keyOfLine,

@@ -3,10 +3,10 @@
  */
 
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../../core/lists/list-kind.ts'
-import { isAgentOrHostDown } from '../../../core/liveness/failure-reports.ts'
+import { publishesContainerList } from '../../../core/lists/list-definition.ts'
+import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'

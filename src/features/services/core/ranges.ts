@@ -11,7 +11,7 @@ import {
   type Prefix,
   prefix,
 } from '../../../core/ip/prefix.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fnv1aWithFinalizer } from '../../../core/text/fnv1a.ts'
 
 const blockSizeMax = 65_536

@@ -3,7 +3,7 @@
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
-import type { AgentContext } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'

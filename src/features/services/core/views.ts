@@ -3,7 +3,7 @@
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../../core/text/format-list.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { DnatExplanation } from '../../../core/vocabulary/view.ts'

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { RouteLookup } from '../../../../src/core/paths/explain/lookup.ts'
 import {
-  concludeTrace,
-  type TraceHop,
-  type TraceStep,
-} from '../../../../src/core/paths/explain/step.ts'
-import {
   type PacketTraceContext,
   tracePacketOnHost,
 } from '../../../../src/core/paths/explain/trace-host.ts'
+import {
+  concludeTrace,
+  type TraceHop,
+  type TraceStep,
+} from '../../../../src/core/paths/explain/trace-step.ts'
 import { parseAddressOrThrow } from '../../../cli/fake-agent.ts'
 
 const lookupOf = (given: Partial<RouteLookup>): RouteLookup => ({

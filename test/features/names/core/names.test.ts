@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
+import { toDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
   type NodeRecord,

@@ -1,8 +1,8 @@
 /** Runs agent cores with project isolation enabled, and starts containers on them. */
 
 import assert from 'node:assert/strict'
+import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
-import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
+import { toDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import {
   readLegacyContainerList,
   recordUnlessTombstone,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
-import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
+import { parseReservedRange } from '../../../../src/core/addresses/reserved-range.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { parseAddressOrThrow } from '../../../core/fixtures.ts'
 import { fakeBridgeAndPortsEvent } from '../links.ts'

@@ -1,6 +1,6 @@
 /** Runs agent cores with service addresses enabled, and starts containers on them. */
 
-import { containerDnsNames } from '../../../../src/core/addresses/naming.ts'
+import { containerDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'

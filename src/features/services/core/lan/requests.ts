@@ -5,9 +5,9 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/agent/feature-state-machine.ts'
-import { isAgentOrHostDown, isHostGone } from '../../../../core/liveness/failure-reports.ts'
+import { isAgentOrHostDown, isHostGone } from '../../../../core/liveness/failure-report-store.ts'
 import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
-import type { AgentContext } from '../../../../core/step/context.ts'
+import type { AgentContext } from '../../../../core/step/agent-context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {

@@ -4,7 +4,7 @@
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
-import { compareStrings } from '../../../../core/text/order.ts'
+import { compareStrings } from '../../../../core/text/compare-strings.ts'
 import type { LanAddressRequest } from '../listing.ts'
 
 /** A service that wants to use a floating IP address, as reported by one node or merged from several. */

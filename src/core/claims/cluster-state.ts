@@ -1,0 +1,318 @@
+/**
+ * Works out from all nodes' records who owns each subnet, each individual address, and each extra prefix (one that a
+ * node announces besides its subnets).
+ */
+
+import type { TrustStore } from '../admission/trust-store.ts'
+import type { Address } from '../ip/address.ts'
+import { addressesIn } from '../ip/address-list.ts'
+import { isSubnetOfPool } from '../ip/pool.ts'
+import {
+  containsAddress,
+  type Prefix,
+  prefix as prefixOf,
+  singleAddressPrefix,
+} from '../ip/prefix.ts'
+import type { ConnectedPeers } from '../records/connected-peers.ts'
+import {
+  hasSameUnderlay,
+  type NodeId,
+  type NodeRecord,
+  recordUnlessTombstone,
+  type SignedEntry,
+  type SubnetClaim,
+} from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { AgentContext } from '../step/agent-context.ts'
+import type { Timer } from '../step/timer.ts'
+import { AddressOwnerIndex } from './address-owner-index.ts'
+import {
+  type AnnouncedPrefix,
+  AnnouncersByPrefix,
+  type PrefixOwnerLookup,
+} from './announced-prefix.ts'
+import { type ContestedClaim, OwnershipTracker, OwnershipVotes } from './ownership-tracker.ts'
+import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './prefix-ownership.ts'
+
+/** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
+const contestCheckIntervalMs = 1_000
+
+/** The nodes that a prefix could be routed to, according to the nodes' records. */
+export interface PrefixRoutingInfo {
+  readonly prefix: Prefix
+  /** The winning claim, which may be this node's own. */
+  readonly winner: ResolvedClaim | undefined
+  /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet. */
+  readonly announcers: Iterable<NodeId>
+  /**
+   * If `prefix` is the address of a container that remains in its node's former subnet, returns the node to route that
+   * address to.
+   */
+  keptAddressOwner(policy: {
+    readonly self: NodeId
+    isGone(node: NodeId): boolean
+  }): NodeId | undefined
+  readonly ownerLookup: PrefixOwnerLookup
+  record(origin: NodeId): NodeRecord | undefined
+}
+
+export class ClusterState implements PrefixOwnerLookup {
+  readonly records: RecordMap
+  readonly ownership: PrefixOwnership
+  readonly holderTracker: OwnershipTracker
+  readonly keptAddressOwners: AddressOwnerIndex
+  readonly #announcers = new AnnouncersByPrefix()
+  readonly #votes = new OwnershipVotes()
+  readonly #context: AgentContext
+  readonly #trust: TrustStore
+  readonly #peers: ConnectedPeers
+  readonly #contestTimer: Timer
+  /** Prefixes that may belong to a different node than at the last call of `flush`. */
+  readonly #prefixesToReview = new Map<string, Prefix>()
+  /** Prefixes whose route must be re-evaluated in the next `flush`, although no node's claim to them has changed. */
+  readonly #prefixesToReroute = new Map<string, Prefix>()
+  /** When `recheckContestedPrefixes` last re-evaluated the contested prefixes. */
+  #contestsCheckedAt = Number.NEGATIVE_INFINITY
+
+  constructor(
+    context: AgentContext,
+    records: RecordMap,
+    trust: TrustStore,
+    peers: ConnectedPeers,
+    isEvictionPending: (node: NodeId) => boolean,
+  ) {
+    const { config } = context
+    this.#context = context
+    this.#trust = trust
+    this.#peers = peers
+    this.records = records
+    const rules = {
+      isPoolSubnet: (prefix: Prefix) => config.pools.some((pool) => isSubnetOfPool(pool, prefix)),
+      fenceOf: (prefix: Prefix) => records.fenceOf(prefix),
+      isPinned: ({ origin, claim }: ClaimWithOwner) =>
+        context.requiresCertificates && trust.assigneeOf(claim.prefix) === origin,
+    }
+    this.keptAddressOwners = new AddressOwnerIndex(rules.isPoolSubnet)
+    this.ownership = new PrefixOwnership({
+      ...rules,
+      isProtected: (owned) => this.holderTracker.isProtected(owned, context.now),
+      countVotes: ({ origin, claim }) => this.#votes.countVotes(claim.prefix, origin),
+    })
+    this.holderTracker = new OwnershipTracker(config.self, config.timing.tenureMs, {
+      ownership: this.ownership,
+      votes: this.#votes,
+      rules,
+      hasDepartedSinceClaim: ({ origin, claim }) => records.hasLeftSinceClaim(origin, claim),
+      isEvictionPending,
+    })
+    this.#contestTimer = context.createTimer('contest', () =>
+      this.reevaluateHolders(this.holderTracker.contestedPrefixes),
+    )
+  }
+
+  /**
+   * Updates the ownership indexes after a node's record has changed. Must be called for every such change, and at no
+   * other time.
+   */
+  handleRecordChange({ node, before, after, fences }: RecordChange): void {
+    this.reevaluateHolders(fences)
+    if (before === after) return
+    const oldRecord = recordUnlessTombstone(before)
+    const newRecord = recordUnlessTombstone(after)
+    const { config, now } = this.#context
+    if (this.#context.requiresCertificates)
+      this.reevaluateHolders(this.#trust.updatePins(node, certificateIn(after)))
+    if (!newRecord) this.holderTracker.forget(node)
+    else if (!oldRecord && node !== config.self) this.holderTracker.recordFirstSeen(node, now)
+    const published = { before: oldRecord?.witnessed ?? [], after: newRecord?.witnessed ?? [] }
+    if (published.before.length + published.after.length > 0) {
+      const witnessed = this.#votes.update(node, published)
+      this.reevaluateHolders(witnessed.filter((each) => this.ownership.isClaimed(each)))
+    }
+    // If the node's name, addresses or tunnel settings have changed, re-evaluate all of its prefixes, not just the
+    // changed prefixes.
+    const hasNameOrUnderlayChanged =
+      !oldRecord ||
+      !newRecord ||
+      oldRecord.name !== newRecord.name ||
+      !hasSameUnderlay(oldRecord, newRecord)
+    if (hasNameOrUnderlayChanged || !areSameClaims(oldRecord.claims, newRecord.claims)) {
+      const claims = { before: oldRecord?.claims ?? [], after: newRecord?.claims ?? [] }
+      this.#queueForReview(this.ownership.update(node, claims))
+    }
+    if (hasNameOrUnderlayChanged || !areSamePrefixes(oldRecord.extras, newRecord.extras)) {
+      const extras = { before: oldRecord?.extras ?? [], after: newRecord?.extras ?? [] }
+      this.scheduleRouteReview(this.#announcers.update(node, extras))
+    }
+    if (hasKeptOrAwardedAddresses(before) || hasKeptOrAwardedAddresses(after)) {
+      this.scheduleRouteReview(
+        this.keptAddressOwners.update(node, after?.body).map(singleAddressPrefix),
+      )
+    }
+    if (hasNameOrUnderlayChanged) this.scheduleRouteReview(keptAddressPrefixes(newRecord))
+  }
+
+  /**
+   * Re-evaluates who holds the prefixes. The holder can change even if no record does: when a deadline passes, or when
+   * the operator issues a certificate or revocation.
+   */
+  reevaluateHolders(prefixes: Iterable<Prefix>): void {
+    this.#queueForReview(this.ownership.reevaluate(prefixes))
+  }
+
+  /**
+   * Re-evaluates the prefixes that several nodes claim. Time alone can change the winner, because a long-standing
+   * holder's protection against rival claims expires. Runs at most once per `contestCheckIntervalMs`, since many
+   * protections may expire close together.
+   */
+  recheckContestedPrefixes(): void {
+    const { now } = this.#context
+    const { contestedPrefixes } = this.holderTracker
+    if (contestedPrefixes.length === 0 || now < this.#contestsCheckedAt + contestCheckIntervalMs)
+      return
+    this.#contestsCheckedAt = now
+    this.reevaluateHolders(contestedPrefixes)
+  }
+
+  holder(prefix: Prefix): ResolvedClaim | undefined {
+    return this.ownership.holder(prefix)
+  }
+
+  /** Returns the pool subnet that contains the address, or undefined if the address is outside the pools. */
+  subnetOf(address: Address): Prefix | undefined {
+    const pool = this.#context.config.pools.find((each) => containsAddress(each.prefix, address))
+    return pool && prefixOf(address.family, address.value, pool.subnetLength)
+  }
+
+  /**
+   * Returns the node to which packets for the address are routed. `holder` is the node that holds the address's subnet.
+   */
+  ownerOf(
+    address: Address,
+    holder: NodeId | undefined,
+    isGone: (node: NodeId) => boolean,
+  ): NodeId | undefined {
+    if (this.keptAddressOwners.isEmpty) return holder
+    const isHolderGone = holder !== undefined && isGone(holder)
+    const { self } = this.#context.config
+    return (
+      this.keptAddressOwners.resolveOwner(
+        singleAddressPrefix(address),
+        holder,
+        self,
+        isHolderGone,
+      ) ?? holder
+    )
+  }
+
+  /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
+  enclosingAnnouncements(prefix: Prefix): AnnouncedPrefix[] {
+    return this.#announcers.enclosingAnnouncements(prefix)
+  }
+
+  /** Schedules re-evaluation of the routes to these prefixes and to any prefixes inside them. */
+  scheduleRouteReview(prefixes: Iterable<Prefix>): void {
+    for (const prefix of prefixes) this.#prefixesToReroute.set(prefix.text, prefix)
+    if (this.#prefixesToReroute.size > 0) this.#context.wake('cluster')
+  }
+
+  claimsAndAnnouncersOf(prefix: Prefix): PrefixRoutingInfo {
+    return {
+      ownerLookup: this,
+      prefix,
+      winner: this.ownership.winner(prefix),
+      announcers: this.#announcers.announcersOf(prefix),
+      keptAddressOwner: ({ self, isGone }) => {
+        const holder = this.holder(prefix)?.origin
+        const isHolderGone = holder !== undefined && isGone(holder)
+        return this.keptAddressOwners.resolveOwner(prefix, holder, self, isHolderGone)
+      },
+      record: (node) => this.records.record(node),
+    }
+  }
+
+  /**
+   * Processes all changes since the last call, and returns the prefixes whose routes may change.
+   *
+   * When several nodes claim a prefix, nodes vote on who holds it. `haveVotesChanged` is true if this node's votes have
+   * changed and must be published.
+   */
+  flush(): { readonly prefixes: readonly Prefix[]; readonly haveVotesChanged: boolean } {
+    const { now } = this.#context
+    const evaluated = [...this.#prefixesToReview.values()]
+    const touched = [...evaluated, ...this.#prefixesToReroute.values()]
+    this.#prefixesToReview.clear()
+    this.#prefixesToReroute.clear()
+    if (evaluated.length === 0)
+      return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged: false }
+    const { haveVotesChanged, newlyContested, noLongerContested } =
+      this.holderTracker.updateHoldersAndVotes(evaluated, now)
+    for (const contest of newlyContested) this.#reportContested(contest)
+    for (const { text } of noLongerContested) this.#context.reportProblems(`contested/${text}`)
+    this.#contestTimer.dueAt(this.holderTracker.nextDeadline(now))
+    return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged }
+  }
+
+  #queueForReview(prefixes: ReadonlyMap<string, Prefix>): void {
+    for (const [text, prefix] of prefixes) this.#prefixesToReview.set(text, prefix)
+    if (this.#prefixesToReview.size > 0) this.#context.wake('cluster')
+  }
+
+  /**
+   * Adds all routed prefixes that are nested inside the given prefixes. A nested prefix's route depends on who owns
+   * the enclosing subnet.
+   */
+  #withInnerPrefixes(touched: readonly Prefix[]): Prefix[] {
+    const all = new Map(touched.map((prefix) => [prefix.text, prefix]))
+    for (const prefix of touched) {
+      for (const inner of this.#announcers.overlapping(prefix)) all.set(inner.text, inner)
+      for (const { address } of this.keptAddressOwners.keptAddressesIn(prefix)) {
+        const inner = singleAddressPrefix(address)
+        all.set(inner.text, inner)
+      }
+    }
+    return [...all.values()]
+  }
+
+  #reportContested({ prefix, holder, rival }: ContestedClaim): void {
+    const { currentSender } = this.#context
+    this.#context.reportProblems(`contested/${prefix.text}`, {
+      code: 'claim-contested',
+      prefix: prefix.text,
+      holder,
+      name: this.records.nameOf(holder),
+      rival,
+      rivalName: this.records.nameOf(rival),
+      via:
+        this.#peers.addressOf(rival) || (currentSender ? this.#peers.addressOf(currentSender) : ''),
+    })
+  }
+}
+
+const certificateIn = (entry: SignedEntry | undefined): Uint8Array | undefined =>
+  entry?.body.kind === 'tombstone' ? entry.body.ended.body.certificate : entry?.body.certificate
+
+const hasKeptOrAwardedAddresses = (entry: SignedEntry | undefined): boolean => {
+  if (entry?.body.kind === 'tombstone') return entry.body.ended.body.awarded.length > 0
+  return entry !== undefined && entry.body.kept.length + entry.body.awarded.length > 0
+}
+
+const areSamePrefixes = (a: readonly { text: string }[], b: readonly { text: string }[]): boolean =>
+  a.length === b.length && a.every(({ text }, at) => text === b[at]?.text)
+
+const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): boolean =>
+  a.length === b.length &&
+  a.every((claim, at) => {
+    const other = b[at]
+    return (
+      claim.prefix.text === other?.prefix.text &&
+      claim.fence === other.fence &&
+      claim.state === other.state &&
+      claim.used === other.used &&
+      claim.confirmedAtMs === other.confirmedAtMs
+    )
+  })
+
+/** Returns the addresses from the node's former subnets that its containers still use, as /32 or /128 prefixes. */
+const keptAddressPrefixes = (record: NodeRecord | undefined): Prefix[] =>
+  (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)

@@ -1,0 +1,68 @@
+/**
+ * Tracks failure reports that may be outdated. After a network outage, this node can receive an old report about a
+ * host that has already recovered. So we keep routing to that host until we have tried to reach it ourselves.
+ */
+
+import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
+import type { RecordChange } from '../records/record-map.ts'
+import type { AgentContext } from '../step/agent-context.ts'
+import { isDeepEqual } from '../step/equal.ts'
+import type { Timer } from '../step/timer.ts'
+
+/**
+ * For this long after it reconnects to the cluster, this node treats failure reports as possibly outdated. In a busy
+ * cluster, old reports take about a minute to arrive.
+ */
+const distrustAfterReconnectMs = 120_000
+
+export class PossiblyStaleFailureReports {
+  readonly #context: AgentContext
+  readonly #reevaluate: (node: NodeId) => void
+  readonly #timer: Timer
+  /**
+   * The nodes whose failure reports we do not trust yet, because the reports may date from our own outage. When we
+   * reconnect to the cluster, we add every node that we know. We remove a node once our own dial to it fails.
+   */
+  #nodesKnownAtReconnect = new Set<NodeId>()
+  /**
+   * The nodes that were reported down in reports that we do not trust yet. Maps each node to its latest incarnation in
+   * such a report.
+   */
+  readonly #reportedIncarnations = new Map<NodeId, number>()
+
+  constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {
+    this.#context = context
+    this.#reevaluate = reevaluate
+    this.#timer = context.createTimer('doubts', () => {
+      for (const node of this.#nodesKnownAtReconnect) this.trustReportsAbout(node)
+    })
+  }
+
+  handleReconnect(known: readonly NodeId[]): void {
+    this.#nodesKnownAtReconnect = new Set([...known, ...this.#reportedIncarnations.keys()])
+    this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
+  }
+
+  has(node: NodeId, incarnation: number): boolean {
+    return this.#reportedIncarnations.get(node) === incarnation
+  }
+
+  trustReportsAbout(node: NodeId): void {
+    this.#nodesKnownAtReconnect.delete(node)
+    if (this.#reportedIncarnations.delete(node)) this.#reevaluate(node)
+  }
+
+  handleRecordChange({ before, after }: RecordChange): void {
+    const old = recordUnlessTombstone(before)
+    const record = recordUnlessTombstone(after)
+    const next = old && { ...old.version, seqno: old.version.seqno + 1 }
+    // Distrust the record's `host-down` reports, unless the record is known to be recent: it arrived by gossip, and is
+    // exactly one version after our copy.
+    if (!record || (this.#context.isFromGossip && isDeepEqual(record.version, next))) return
+    for (const { node, incarnation, state } of record.observed) {
+      const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)
+      if (state === 'host-down' && isNewest && this.#nodesKnownAtReconnect.has(node))
+        this.#reportedIncarnations.set(node, incarnation)
+    }
+  }
+}
