@@ -170,7 +170,7 @@ static void serve(int connection) {
         if (seconds_now() >= deadline || seconds_now() < *failing_until) break;
     }
     *failing_until = seconds_now() + QUEUE_GAP_SECONDS;
-    /* src/features/docker/health.ts recognizes this message. */
+    /* src/features/docker/docker-health-monitor.ts recognizes this message. */
     respond(connection, "500 Internal Server Error",
             "{\"Err\":\"starling: the agent does not answer: run docker start starling, or see docker logs starling\"}");
 }

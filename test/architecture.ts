@@ -28,6 +28,9 @@ const coreLayers = [
 /** The shared types and message codes, which every layer of the core may import. */
 const sharedCoreFiles = '^src/core/(vocabulary/|codes/|(lists/pages|records/record)[.]ts$)'
 
+/** The folders of network policy's core, lowest first. `identities/` is above them all, and above the loose files. */
+const policyLayers = ['allowed', 'rules', 'placement']
+
 /** The only imports that are allowed between features. */
 const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
   image: ['docker'],
@@ -69,6 +72,13 @@ const strictImportRules: readonly ImportRule[] = [
     from: '^src/features/([\\w-]+)/(core/|codes[.]ts)',
     to: ['^src/core/', '^src/features/($1/core/|offers[.]ts$)'],
   },
+  ...policyLayers.map((layer, at) => ({
+    from: `^src/features/policy/core/${layer}/`,
+    to: [
+      '^src/(core/|features/offers[.]ts$)',
+      `^src/features/policy/core/(${policyLayers.slice(0, at + 1).join('|')})/`,
+    ],
+  })),
   // Every process loads all feature.ts files, so they must import little.
   {
     from: '^src/features/([\\w-]+)/feature[.]ts$',

@@ -16,8 +16,8 @@ export const longTierTestGlobs: readonly string[] = [
   'test/core/lists/publish-rate-limiter.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
   'test/features/names+policy+services/{full-host,lock-out,storms,table-parts}.test.ts',
-  'test/features/policy/core/{pods.prop,restores,storms}.test.ts',
-  'test/features/services/core/{election,many-addresses,services}.test.ts',
+  'test/features/policy/core/{identities/pods/pod-policy-source.prop,restores,storms}.test.ts',
+  'test/features/services/core/{lan/lan-address-election,lan/probe-budget,services}.test.ts',
   'test/fuzz/*.test.ts',
 ]
 
@@ -55,7 +55,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
   [
     'the CNI plugin and the packages (gcc, git, lintian)',
     [
-      'test/features/cni/{cli/install,native/*,installation,kept-network,listener,standard-plugins}.test.ts',
+      'test/features/cni/{cli/install,installation,listener,native/*,network-file,standard-plugins}.test.ts',
       'test/features/image/native/*.test.ts',
       'test/features/podman/{netavark,network}.test.ts',
       'test/cli/docs.test.ts',

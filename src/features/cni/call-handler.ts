@@ -18,16 +18,9 @@ import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
 import type { ContainerStartGate, DnsSettingsSource } from '../offers.ts'
-import { QueuedCniDelCalls } from './del-queue.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
-import {
-  checkAddressesStillOwned,
-  checkAgainstPrevResult,
-  formatCniAddResult,
-  formatCniResultWithDns,
-  leasesToGarbageCollect,
-} from './wire/answers.ts'
+import { QueuedCniDelCalls } from './queued-cni-del-calls.ts'
 import { parseRawCniCall, type RawCniCall } from './wire/call.ts'
 import {
   areDifferentNamespaces,
@@ -36,7 +29,7 @@ import {
   type UptimeTimestamp,
 } from './wire/call-time.ts'
 import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
-import { cniVersionForResponse } from './wire/netconf.ts'
+import { cniVersionForResponse } from './wire/network-config.ts'
 import {
   type CniAddRequest,
   type CniCheckRequest,
@@ -45,7 +38,14 @@ import {
   parseRequest,
   timestampOfCall,
 } from './wire/request.ts'
-import { checkPrefixLengths } from './wire/requested.ts'
+import { checkPrefixLengths } from './wire/requested-addresses.ts'
+import {
+  checkAddressesStillOwned,
+  checkAgainstPrevResult,
+  formatCniAddResult,
+  formatCniResultWithDns,
+  leasesToGarbageCollect,
+} from './wire/results.ts'
 
 const emptySuccessResponse: PluginResponse = { exitCode: 0, text: '' }
 

@@ -31,7 +31,7 @@ import {
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from './wire/conflist.ts'
-import type { CniVersion } from './wire/netconf.ts'
+import type { CniVersion } from './wire/network-config.ts'
 
 export interface CniDirectories {
   /** The plugin directory. If undefined, the directory of the `bridge` plugin is used. */

@@ -1,7 +1,7 @@
 /** Connects LAN discovery to the agent. */
 
 import type { Discovery, DiscoveryOptions } from '../../ports/discovery.ts'
-import { MdnsDiscovery } from './discovery.ts'
+import { MdnsDiscovery } from './mdns-discovery.ts'
 
 export const coreConfigOverrides = { isDiscoveryEnabled: true }
 

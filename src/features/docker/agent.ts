@@ -3,12 +3,12 @@
 import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { createDockerClient } from './docker-client.ts'
+import { DockerEventWatcher } from './docker-event-watcher.ts'
 import { readDockerdInstanceId } from './dockerd.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
-import { createDockerClient } from './engine.ts'
 import type { DockerSettings } from './feature.ts'
-import { serveDockerIpamPlugin } from './listener.ts'
-import { DockerEventWatcher } from './watch.ts'
+import { serveDockerIpamPlugin } from './ipam-plugin.ts'
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config

@@ -6,7 +6,7 @@
 import { clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainerView } from '../offers.ts'
-import type { DockerEndpoint, InspectedContainer } from './engine.ts'
+import type { DockerEndpoint, InspectedContainer } from './docker-client.ts'
 
 const clusterNameserverAddresses = [
   clusterNameserverByFamily[4].text,

@@ -4,8 +4,8 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
+import { type DockerClient, ignoreNotFound } from './docker-client.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
-import { type DockerClient, ignoreNotFound } from './engine.ts'
 
 export interface StaleLeaseDeps {
   readonly engine: Pick<DockerClient, 'networks' | 'attachedContainers'>

@@ -11,7 +11,7 @@ import {
   userDefinedAliases,
   type Workload,
 } from '../../core/addresses/workload.ts'
-import type { DockerLabels, InspectedContainer } from './engine.ts'
+import type { DockerLabels, InspectedContainer } from './docker-client.ts'
 
 /** The facts about a container that are derived from its Docker labels. */
 export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>

@@ -11,17 +11,17 @@ import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import { KubernetesClient } from './api-server.ts'
-import { KubernetesNodeTracker } from './nodes.ts'
+import { KubernetesClient } from './kubernetes-client.ts'
+import { KubernetesNodeTracker } from './kubernetes-node-tracker.ts'
+import { KubernetesRetryBackoff } from './kubernetes-retry-backoff.ts'
 import { Reflector } from './reflector.ts'
-import { KubernetesRetryBackoff } from './retries.ts'
 
 /** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
 
 const coalesceMs = 100
 
-export { fetchClusterWideSettings as prepare } from './shared-settings.ts'
+export { fetchClusterWideSettings as prepare } from './cluster-wide-settings.ts'
 
 export const coreConfigOverrides = { hasInventory: true }
 

@@ -11,8 +11,12 @@ import { isDeepEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
-import { KubernetesRetryBackoff } from './retries.ts'
+import {
+  type KubernetesClient,
+  KubernetesStatusError,
+  requestTimeoutMs,
+} from './kubernetes-client.ts'
+import { KubernetesRetryBackoff } from './kubernetes-retry-backoff.ts'
 
 interface ApiObject {
   readonly metadata?: ObjectMeta

@@ -11,10 +11,10 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { dnsListenPort } from './core/table.ts'
+import { DnsForwarder } from './dns-forwarder.ts'
 import type { DnsSettings } from './feature.ts'
-import { DnsForwarder } from './forwarder.ts'
+import { HostResolvers } from './host-resolvers.ts'
 import { type DnsListener, listenForDns } from './listener.ts'
-import { HostResolvers } from './resolvers.ts'
 import { NameResponder } from './responder.ts'
 
 const refreshIntervalMs = 1_000

@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
 import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
+import { PerClientConcurrencyLimiter } from './per-client-concurrency-limiter.ts'
 
 export interface DnsResponder {
   isClientAllowed(client: string): boolean | Promise<boolean>

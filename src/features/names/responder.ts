@@ -6,8 +6,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/vocabulary/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
 import type { ContainerNamesView, DockerContainersView, DockerContainerView } from '../offers.ts'
-import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
-import type { DnsForwarder } from './forwarder.ts'
+import type { DnsForwarder } from './dns-forwarder.ts'
 import type { DnsResponder } from './listener.ts'
 import {
   type DnsQuery,
@@ -19,6 +18,7 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
+import { PerClientConcurrencyLimiter } from './per-client-concurrency-limiter.ts'
 import { answerFromContainerNames, mayBeQueryForContainerName } from './zone.ts'
 
 export interface NameResponderDeps {

@@ -12,9 +12,9 @@ import {
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { toPrintableJson } from './changes.ts'
-import { type WebPageDataSource, WebPageEventStream } from './stream.ts'
-import { viewersMax } from './viewers.ts'
+import { viewersMax } from './connected-viewers.ts'
+import { toPrintableJson } from './snapshot-diff.ts'
+import { type WebPageDataSource, WebPageEventStream } from './web-page-event-stream.ts'
 
 export interface WebPageOptions extends WebPageDataSource {
   readonly endpoint: WebEndpoint

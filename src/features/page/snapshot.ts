@@ -31,7 +31,7 @@ import type {
   WebPageSnapshot,
 } from './messages.ts'
 import { layOutPoolMap, type PoolMapLayout, poolMapCellsForPrefix } from './pool-map.ts'
-import { RowCache, tableRowsMax } from './rows.ts'
+import { RowCache, tableRowsMax } from './row-cache.ts'
 
 interface HostInfo {
   readonly links: LinkNamesByIndex

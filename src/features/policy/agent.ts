@@ -8,14 +8,14 @@ import { firewallTableName } from '../../core/text/device-names.ts'
 import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { FlowTraceHook } from '../../ports/inspection.ts'
-import { ConntrackCleaner } from './conntrack.ts'
-import { policyDirections } from './core/connection-rules.ts'
+import { watchBridgeLinks } from './bridge-links.ts'
+import { ConntrackCleaner } from './conntrack-cleaner.ts'
+import { createContainerPolicyLister } from './container-policy-lister.ts'
 import { explainPolicy } from './core/explain.ts'
+import { policyDirections } from './core/rules/connection-rules.ts'
 import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
-import { watchBridgeLinks } from './links.ts'
-import { createContainerPolicyLister } from './list.ts'
-import { PolicyReadinessGate } from './start-gate.ts'
+import { PolicyReadinessGate } from './policy-readiness-gate.ts'
 
 const conntrackCheckMs = 10_000
 
@@ -39,7 +39,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   })
   const kubernetes =
     config.isolate === 'policies'
-      ? (await import('./kubernetes.ts')).watchPolicyObjects(context)
+      ? (await import('./watch-policy-objects.ts')).watchPolicyObjects(context)
       : undefined
 
   const unsubscribe = context.effects.subscribe({

@@ -62,7 +62,9 @@ export const policyFeature = defineFeature({
   isEnabled: ({ isolate }) => isolate !== 'off',
   checkWhileOff,
   part: ({ isolate }) =>
-    isolate === 'policies' ? import('./core/pods.ts') : import('./core/projects.ts'),
+    isolate === 'policies'
+      ? import('./core/identities/pods/pod-policy-source.ts')
+      : import('./core/identities/projects/project-policy-source.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),

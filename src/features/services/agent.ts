@@ -18,7 +18,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   const view = agentControl.view()
   let running: Promise<RunningFeature> | undefined
   const load = (): void => {
-    running ??= import('./running.ts').then(({ startServiceAdapters }) =>
+    running ??= import('./service-adapters.ts').then(({ startServiceAdapters }) =>
       startServiceAdapters(context),
     )
   }

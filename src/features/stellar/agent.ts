@@ -12,7 +12,7 @@ import {
   type UnaryHandler,
 } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { StellarNetworkService } from './network.ts'
+import { StellarNetworkService } from './network-service.ts'
 import files from './proto/files.json' with { type: 'json' }
 import { createGrpcTcpListener, type GrpcOverTcpSettings } from './tcp.ts'
 

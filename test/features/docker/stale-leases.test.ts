@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
-import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
+import type { DockerNetwork } from '../../../src/features/docker/docker-client.ts'
 import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
 import { parsePrefixOrThrow } from '../../cli/fake-agent.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'

@@ -12,7 +12,7 @@ import { gzipSync } from 'node:zlib'
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { Status } from 'kubernetes-types/meta/v1.d.ts'
 import { createLoopbackTlsCertificate } from '../../../simulations/lab/certificate.ts'
-import { KubernetesClient } from '../../../src/features/kubernetes/api-server.ts'
+import { KubernetesClient } from '../../../src/features/kubernetes/kubernetes-client.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'
 type Responder = (response: ServerResponse) => void

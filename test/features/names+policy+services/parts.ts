@@ -9,7 +9,7 @@ import { nomadWorkload, type Workload } from '../../../src/core/addresses/worklo
 import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
-import { createStateMachine as createProjects } from '../../../src/features/policy/core/projects.ts'
+import { createStateMachine as createProjects } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
 import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
 

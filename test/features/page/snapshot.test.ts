@@ -14,14 +14,14 @@ import {
   emptySnapshot,
   type SnapshotChange,
 } from '../../../src/features/page/browser/snapshot.ts'
+import { layOutPoolMap, poolMapCellsForPrefix } from '../../../src/features/page/pool-map.ts'
+import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import {
   diffSnapshots,
   formatFullSnapshot,
   serializeSnapshot,
   toPrintableJson,
-} from '../../../src/features/page/changes.ts'
-import { layOutPoolMap, poolMapCellsForPrefix } from '../../../src/features/page/pool-map.ts'
-import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
+} from '../../../src/features/page/snapshot-diff.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
 import {

@@ -1,7 +1,7 @@
 /** Builds a fake `links-read` event, which tells the agent's core about the host's bridge and its ports. */
 
 import type { FeatureEvent } from '../../../src/core/vocabulary/event.ts'
-import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/ports.ts'
+import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/placement/bridge-ports.ts'
 
 export const fakeBridgeAndPorts = (
   overrides: Partial<ObservedBridgeAndPorts> = {},

@@ -8,18 +8,18 @@ import {
   type ContainerNetworkPolicy,
   type Protocol,
   rulesThatAllowConnection,
-} from '../../../src/features/policy/core/isolation.ts'
-import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
-import type { Pod } from '../../../src/features/policy/core/objects.ts'
+} from '../../../src/features/policy/core/allowed/network-policy.ts'
+import type { Pod } from '../../../src/features/policy/core/identities/pods/kubernetes-objects.ts'
 import {
   type KubernetesObjectChange,
   PodPolicySource,
-} from '../../../src/features/policy/core/pods.ts'
+} from '../../../src/features/policy/core/identities/pods/pod-policy-source.ts'
+import type { PolicyRuleInputs } from '../../../src/features/policy/core/rules/rule-inputs.ts'
 import {
   convertNetworkPolicy,
   createPodFieldExtractor,
   extractNamespaceLabels,
-} from '../../../src/features/policy/kubernetes-facts.ts'
+} from '../../../src/features/policy/kubernetes-fields.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../../core/fixtures.ts'
 
 export type Labels = Readonly<Record<string, string>>

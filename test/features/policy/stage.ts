@@ -9,8 +9,8 @@ import { addNamespace } from '../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../simulations/lab/topology.ts'
 import { runProgram } from '../../../src/adapters/firewall/program.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
-import { buildPolicyTable } from '../../../src/features/policy/core/connection-rules.ts'
-import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
+import { buildPolicyTable } from '../../../src/features/policy/core/rules/connection-rules.ts'
+import type { PolicyRuleInputs } from '../../../src/features/policy/core/rules/rule-inputs.ts'
 import { runShellCommand } from '../../e2e/lab.ts'
 import {
   type ConnectionAttempt,

@@ -21,7 +21,7 @@ import {
   uninstallCniPluginAndNetworks,
 } from '../installation.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
-import { cniNameRulesText, isCniName } from '../wire/netconf.ts'
+import { cniNameRulesText, isCniName } from '../wire/network-config.ts'
 
 export type InstallOptions = CommonOptions &
   CniDirectories & { readonly network: readonly string[]; readonly pluginOnly?: true }

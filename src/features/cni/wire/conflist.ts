@@ -3,7 +3,7 @@
 import { objectOrEmpty, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { parseJson } from '../../../wire/files/json.ts'
 import { decodeText } from '../../../wire/files/text.ts'
-import { type CniVersion, cniVersions, isCniVersion, isVersionAtLeast } from './netconf.ts'
+import { type CniVersion, cniVersions, isCniVersion, isVersionAtLeast } from './network-config.ts'
 
 export const ipamPluginName = 'starling-ipam'
 

@@ -15,7 +15,7 @@ import {
   type Workload,
 } from '../../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../../wire/files/foreign-json.ts'
-import type { CniArguments } from './requested.ts'
+import type { CniArguments } from './requested-addresses.ts'
 
 export interface ContainerDescription {
   readonly workload: Workload

@@ -3,12 +3,6 @@
 import type { ContainerAttachment, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
-import {
-  type AddressesInPrevResult,
-  type AttachmentsStillInUse,
-  parseAttachmentsStillInUse,
-  parsePrevResultAddresses,
-} from './answers.ts'
 import type { RawCniCall } from './call.ts'
 import type { UptimeTimestamp } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
@@ -19,14 +13,20 @@ import {
   isCniName,
   isVersionAtLeast,
   parseCniNetworkConfig,
-} from './netconf.ts'
+} from './network-config.ts'
 import {
   type AddressRequest,
   type CniArguments,
   parseCniArguments,
   requestedAddresses,
   stableContainerName,
-} from './requested.ts'
+} from './requested-addresses.ts'
+import {
+  type AddressesInPrevResult,
+  type AttachmentsStillInUse,
+  parseAttachmentsStillInUse,
+  parsePrevResultAddresses,
+} from './results.ts'
 
 export interface CniAddRequest extends ContainerDescription {
   readonly type: 'add'

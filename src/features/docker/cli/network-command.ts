@@ -8,13 +8,13 @@ import {
   withContainerNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
-import { rootlessDockerMessage } from '../dockerd.ts'
 import {
   createDockerClient,
   type DockerClient,
   DockerEngineError,
   type DockerNetwork,
-} from '../engine.ts'
+} from '../docker-client.ts'
+import { rootlessDockerMessage } from '../dockerd.ts'
 
 export const ipamDriverName = 'starling'
 

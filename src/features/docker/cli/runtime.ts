@@ -14,6 +14,7 @@ import {
 import { formatShortList } from '../../../core/text/format-list.ts'
 import type { ProblemInfo, StatusResponse } from '../../../wire/proto/starling.ts'
 import { dnsServersFromStatus } from '../../offers.ts'
+import { createDockerClient, type DockerClient, DockerEngineError } from '../docker-client.ts'
 import {
   daemonJsonPath,
   findDaemonWideDnsSettings,
@@ -21,7 +22,6 @@ import {
   networkNameFilePath,
   rootlessDockerMessage,
 } from '../dockerd.ts'
-import { createDockerClient, type DockerClient, DockerEngineError } from '../engine.ts'
 import type { DockerSettings } from '../feature.ts'
 import { ipamDriverName } from './network-command.ts'
 

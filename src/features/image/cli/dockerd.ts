@@ -3,7 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { createDockerClient, ignoreNotFound } from '../../docker/engine.ts'
+import { createDockerClient, ignoreNotFound } from '../../docker/docker-client.ts'
 import { defaultDockerSocket } from '../layout.ts'
 
 /** The part of Docker's description of a container that an installation reads. */

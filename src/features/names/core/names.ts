@@ -14,6 +14,7 @@ import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { ContainerNamesAndAddresses, ContainerNamesView, NameQuery } from '../../offers.ts'
+import { DnsRedirector } from './dns-redirector.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
@@ -25,7 +26,6 @@ import {
   parseDnsNameLine,
   searchKeyForSubdomains,
 } from './name-list.ts'
-import { DnsRedirector } from './redirect.ts'
 
 /** The maximum number of containers that one DNS lookup examines. */
 const maxContainersPerLookup = 128

@@ -1,8 +1,8 @@
 /** The list of events, latest first. */
 
 import { useSignal } from '@preact/signals'
-import { events, missedEventCount, type NumberedLogEvent } from './follow.ts'
 import { formatCount, formatLocalTime } from './format.ts'
+import { events, missedEventCount, type NumberedLogEvent } from './subscription.ts'
 
 export function EventsSection() {
   const pausedAtEvent = useSignal<number | undefined>(undefined)

@@ -13,8 +13,7 @@ import {
   formatWantedRoute,
 } from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
-import { currentExplanation, type ExplanationState, showExplanation } from './explained.ts'
-import { nodes, routes } from './follow.ts'
+import { currentExplanation, type ExplanationState, showExplanation } from './explanation-state.ts'
 import {
   describeAddress,
   formatCount,
@@ -23,6 +22,7 @@ import {
   formatLocalTime,
 } from './format.ts'
 import { HyperlinkToExplanation, PeerStateLabel } from './lists.tsx'
+import { nodes, routes } from './subscription.ts'
 
 export function SearchForm() {
   return (

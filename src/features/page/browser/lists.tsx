@@ -12,7 +12,15 @@ import { formatPeerState, unresponsiveNodeCounts } from '../../../messages/statu
 import { formatRouteState, formatWantedRoute } from '../../../messages/status/route.ts'
 import type { LeaseInfo, PathInfo, PeerInfo, RouteInfo } from '../../../wire/proto/starling.ts'
 import type { ClaimOnPoolMap, NamedContainerRow } from '../messages.ts'
-import { showExplanation } from './explained.ts'
+import { showExplanation } from './explanation-state.ts'
+import {
+  formatCount,
+  formatKernelRouteCell,
+  formatLeaseHolder,
+  formatLocalTime,
+  formatWithThousandsSeparators,
+} from './format.ts'
+import { colourIndexForNode } from './paint.ts'
 import {
   agentWallClock,
   claims,
@@ -22,15 +30,7 @@ import {
   nodes,
   routes,
   shownAgentStatus,
-} from './follow.ts'
-import {
-  formatCount,
-  formatKernelRouteCell,
-  formatLeaseHolder,
-  formatLocalTime,
-  formatWithThousandsSeparators,
-} from './format.ts'
-import { colourIndexForNode } from './paint.ts'
+} from './subscription.ts'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */

@@ -10,14 +10,14 @@ import { type NestedProblem, nestProblemsUnderCauses } from '../../../messages/s
 import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
 import type { WebPageStatus } from '../messages.ts'
 import { EventsSection } from './events.tsx'
-import { watchUrlFragment } from './explained.ts'
 import { Explanation, SearchForm } from './explanation.tsx'
-import { agentWallClock, shownAgentStatus, streamState, subscribeToAgent } from './follow.ts'
+import { watchUrlFragment } from './explanation-state.ts'
 import { formatCount, formatLocalTime, formatWithThousandsSeparators } from './format.ts'
 import { HealthSection, pollClusterHealth } from './health.tsx'
 import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { ServicesSection } from './services.tsx'
+import { agentWallClock, shownAgentStatus, streamState, subscribeToAgent } from './subscription.ts'
 
 const problemsMax = 50
 const toneSymbols: Readonly<Record<StatusSummary['tone'], string>> = {

@@ -14,11 +14,11 @@ import {
   prefixOfPoolMapCell,
   subnetDisplayStates,
 } from './cells.ts'
-import { showExplanation } from './explained.ts'
-import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
+import { showExplanation } from './explanation-state.ts'
 import { formatWithThousandsSeparators } from './format.ts'
 import { gridSizeFor, hilbertIndexAt, hilbertPointAt, type Point } from './hilbert.ts'
 import { colourIndexForNode, paintCell, readColourPalette } from './paint.ts'
+import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './subscription.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>

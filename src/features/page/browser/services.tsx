@@ -2,9 +2,9 @@
 
 import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
-import { services, shownAgentStatus } from './follow.ts'
 import { formatCount } from './format.ts'
 import { compareNatural, FilterInput, HyperlinkToExplanation } from './lists.tsx'
+import { services, shownAgentStatus } from './subscription.ts'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 const countReadyContainers = ({ containers }: ServiceRow): number =>

@@ -12,7 +12,7 @@ import type { FeatureCommands } from '../../../cli/feature.ts'
 export function addCommands({ program, run }: CommandRegistrationContext): void {
   withSocketAndJsonOptions(program.command('policy'), "List who may reach this host's containers.")
     .helpGroup('See:')
-    .action(run(() => import('./list.ts'), 'showPolicy'))
+    .action(run(() => import('./show-policy.ts'), 'showPolicy'))
 }
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate, staged }) => [
@@ -25,7 +25,7 @@ export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate, s
 ]
 
 export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>
-  (await import('./list.ts')).findContainer(search)
+  (await import('./show-policy.ts')).findContainer(search)
 
 export const examples = `
 policy

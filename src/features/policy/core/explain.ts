@@ -3,9 +3,13 @@
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import { makeTraceStep, type TraceStep } from '../../../core/paths/explain/trace-step.ts'
 import { formatShortList } from '../../../core/text/format-list.ts'
-import type { PolicyDirection } from './connection-rules.ts'
-import { type ConnectionToEvaluate, formatPorts, rulesThatAllowConnection } from './isolation.ts'
-import type { PolicyView } from './policy.ts'
+import {
+  type ConnectionToEvaluate,
+  formatPorts,
+  rulesThatAllowConnection,
+} from './allowed/network-policy.ts'
+import type { PolicyView } from './policy-enforcer.ts'
+import type { PolicyDirection } from './rules/connection-rules.ts'
 
 interface PolicyQuery extends ConnectionToEvaluate {
   readonly direction: PolicyDirection

@@ -16,7 +16,7 @@ export function addCommands({ program, run }: CommandRegistrationContext): void 
     .argument('[name]', 'only this service')
     .option('--forget', 'free the addresses of a service that has no containers any more')
     .helpGroup('See:')
-    .action(run(() => import('./list.ts'), 'servicesCommand'))
+    .action(run(() => import('./services-command.ts'), 'servicesCommand'))
 }
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }) => [
@@ -25,7 +25,8 @@ export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }
 
 export const findServiceAddress: Required<FeatureCommands>['findServiceAddress'] = async (
   search,
-) => (search.status.services ? (await import('./list.ts')).findService(search) : undefined)
+) =>
+  search.status.services ? (await import('./services-command.ts')).findService(search) : undefined
 
 export const examples = `
 services

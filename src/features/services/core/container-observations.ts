@@ -4,7 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { ServiceListing } from './listing.ts'
-import { type ContainerCheckResults, createTcpReadinessCheck } from './own-containers.ts'
+import { type ContainerCheckResults, createTcpReadinessCheck } from './local-service-containers.ts'
 
 export interface ObservedBridgeState {
   readonly mac: string

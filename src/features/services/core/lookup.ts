@@ -5,8 +5,8 @@ import type { ServiceDnsAnswer, ServicesView, ServiceView } from '../../offers.t
 import type { ServiceBackends } from './backends.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
-import type { ServiceNameResolver } from './names.ts'
-import type { ServiceViewBuilder } from './views.ts'
+import type { ServiceNameResolver } from './service-name-resolver.ts'
+import type { ServiceViewBuilder } from './service-view-builder.ts'
 
 interface ServiceLookupDeps {
   readonly directory: ServiceDirectory

@@ -16,7 +16,7 @@ import {
   loadBalancingDnatRules,
 } from './backend-set.ts'
 import type { LanPortForward } from './lan/plan.ts'
-import type { LocalLoadBalancingRule } from './local-calls.ts'
+import type { LocalLoadBalancingRule } from './local-load-balancing-rules.ts'
 
 export interface ServiceRuleInputs {
   readonly families: readonly Family[]

@@ -23,25 +23,25 @@ import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { ServiceBackends } from './backends.ts'
 import { ContainerObservations, type ObservedBridgeState } from './container-observations.ts'
 import { ServiceDirectory } from './directory.ts'
-import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
-import { LanAddressPlanner, type LanEvent } from './lan/lan.ts'
+import { LanAddressPlanner, type LanEvent } from './lan/lan-address-planner.ts'
 import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
-import { LocalLoadBalancingRules } from './local-calls.ts'
-import { ServiceLookup } from './lookup.ts'
-import { ServiceNameResolver } from './names.ts'
-import { NodesThatSupportServices } from './node-support.ts'
+import { LocalLoadBalancingRules } from './local-load-balancing-rules.ts'
 import {
   backendAddressesOf,
   type LocalServiceContainer,
   LocalServiceContainers,
   type SecondaryAndPrimaryAddress,
-} from './own-containers.ts'
-import { LocalServicePublisher } from './own-listings.ts'
-import { isInRanges, ServiceAddressRanges } from './ranges.ts'
+} from './local-service-containers.ts'
+import { LocalServicePublisher } from './local-service-publisher.ts'
+import { ServiceLookup } from './lookup.ts'
+import { NodesThatSupportServices } from './nodes-that-support-services.ts'
 import { ServiceRuleset } from './ruleset.ts'
-import { ServiceViewBuilder } from './views.ts'
+import { isInRanges, ServiceAddressRanges } from './service-address-ranges.ts'
+import { ServiceEffectEmitter } from './service-effect-emitter.ts'
+import { ServiceNameResolver } from './service-name-resolver.ts'
+import { ServiceViewBuilder } from './service-view-builder.ts'
 
 declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {

@@ -3,8 +3,8 @@
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { BackendsOfServiceAddress } from './backends.ts'
-import { isInRanges } from './ranges.ts'
 import type { ServiceRuleInputs } from './rules.ts'
+import { isInRanges } from './service-address-ranges.ts'
 
 export interface StaleFlowDetectionInputs
   extends Omit<ServiceRuleInputs, 'families' | 'backendSets' | 'bridge'> {

@@ -5,11 +5,14 @@ import { isDeepEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import { type CandidateForLanAddress, LanAddressElection } from '../core/lan/election.ts'
-import type { InputForLanAddressElection } from '../core/lan/lan.ts'
+import {
+  type CandidateForLanAddress,
+  LanAddressElection,
+} from '../core/lan/lan-address-election.ts'
+import type { InputForLanAddressElection } from '../core/lan/lan-address-planner.ts'
 import { SharedProbeState } from '../core/lan/prober.ts'
 import { isConfirmedOwnerOfLanAddress } from '../core/listing.ts'
-import type { KernelAdapterForLanAddresses } from './kernel.ts'
+import type { KernelAdapterForLanAddresses } from './kernel-adapter-for-lan-addresses.ts'
 
 interface ElectionDeps {
   readonly kernel: KernelAdapterForLanAddresses

@@ -27,7 +27,7 @@ import {
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
-import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
+import { cniVersions } from '../../../../src/features/cni/wire/network-config.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { runCliProcess } from '../../../cli/run.ts'
 import { ensureNativePluginBuilt, writeFakePlugin } from '../wire/plugins.ts'

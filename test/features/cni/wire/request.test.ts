@@ -4,7 +4,10 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseRawCniCall } from '../../../../src/features/cni/wire/call.ts'
 import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
-import { cniVersionForResponse, cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
+import {
+  cniVersionForResponse,
+  cniVersions,
+} from '../../../../src/features/cni/wire/network-config.ts'
 import { timestampOfCall } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
-import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
-import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
-import { createStateMachine } from '../../../../src/features/policy/core/projects.ts'
+import { rulesThatAllowConnection } from '../../../../src/features/policy/core/allowed/network-policy.ts'
+import { createStateMachine } from '../../../../src/features/policy/core/identities/projects/project-policy-source.ts'
+import type { LocalContainer } from '../../../../src/features/policy/core/rules/rule-inputs.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
   formatAllocationResult,

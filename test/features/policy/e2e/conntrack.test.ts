@@ -10,7 +10,7 @@ const source = (path: string): string => new URL(`../../../../src/${path}`, impo
 const prelude = `
   import { setImmediate } from 'node:timers/promises'
   import { parseAddress } from '${source('core/ip/address.ts')}'
-  import { ConntrackCleaner } from '${source('features/policy/conntrack.ts')}'
+  import { ConntrackCleaner } from '${source('features/policy/conntrack-cleaner.ts')}'
   const [four, six] = ['10.0.0.2', 'fd00::2'].map(parseAddress)
   const conntrack = new ConntrackCleaner([], { warn: console.error, onIdle() {} })`
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type NodeRecord, recordUnlessTombstone } from '../../../../src/core/records/record.ts'
-import { createStateMachine as createDormant } from '../../../../src/features/services/core/dormant.ts'
+import { createStateMachine as createDormant } from '../../../../src/features/services/core/lazy-services-loader.ts'
 import type { ConntrackFlow } from '../../../../src/features/services/core/stale-flows.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'

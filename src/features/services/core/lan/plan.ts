@@ -13,20 +13,23 @@ import { compareStrings } from '../../../../core/text/compare-strings.ts'
 import type { Problem } from '../../../../core/vocabulary/note.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
-import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
+import { type LocalServiceContainer, readyAddresses } from '../local-service-containers.ts'
 import type {
   CandidateForLanAddress,
   LanAddressElectionOutcome,
   RivalForLanAddress,
-} from './election.ts'
-import type { PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
+} from './lan-address-election.ts'
 import {
   allocateLanPorts,
   compareHostsByOldestService,
   computeSeniorityTimestamps,
   type LanAddressRequester,
   type LanPortAllocation,
-} from './sharing.ts'
+} from './port-allocation.ts'
+import type {
+  PublishedLanAddressRequest,
+  RequestsForLanAddresses,
+} from './requests-for-lan-addresses.ts'
 
 export interface PlanForLanAddress {
   readonly address: Address

@@ -1,0 +1,279 @@
+/** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
+
+import { containerDnsNames } from '../../core/addresses/dns-names.ts'
+import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
+import { createWorkload, type Label, type Workload } from '../../core/addresses/workload.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { mayBeServiceBackend } from '../offers.ts'
+import { ContainerIndex } from './container-index.ts'
+import { ContainerLabelStore } from './container-label-store.ts'
+import {
+  type DockerClient,
+  type DockerEndpoint,
+  type InspectedContainer,
+  ignoreNotFound,
+  isDockerErrorResponse,
+} from './docker-client.ts'
+import { containerLabelsFilePath } from './dockerd.ts'
+import { SharedNamespaceWarnings } from './shared-namespace-warnings.ts'
+import {
+  dockerWorkload,
+  notReadyReasonOf,
+  type WorkloadLabels,
+  workloadLabelsOf,
+} from './workload.ts'
+
+export interface ContainerMetadataSyncDeps
+  extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock'> {
+  readonly engine: Pick<DockerClient, 'runningContainers' | 'inspectContainer' | 'imageLabels'>
+  readonly stateDir: string
+  /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
+  readonly onMetadataStored: (address: string) => void
+}
+
+const sigkill = 9
+/**
+ * A container that is still running this long after its stop timeout is assumed to have ignored the signal. The margin
+ * is wide, because `docker stop -t` can extend the timeout.
+ */
+const stopSignalIgnoredAfterMs = 3_600_000
+
+export class ContainerMetadataSync {
+  readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
+  /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
+  readonly containersToRetry = new Set<string>()
+  readonly #deps: ContainerMetadataSyncDeps
+  readonly #labelOrigins: ContainerLabelStore
+  /**
+   * For each container that was sent a stop signal, the time until which it counts as stopping. This has to be
+   * remembered, because Docker reports the signal only as an event, not in the container's state.
+   */
+  readonly #stoppingUntil = new Map<string, Millis>()
+  /**
+   * For each container that we are currently asking Docker about, the state changes that have arrived since we sent
+   * the request.
+   */
+  readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
+  /**
+   * Warns about starling labels on a container that shares another container's network namespace. Needed only with
+   * `isolate: projects`.
+   */
+  readonly #sharedNamespaceWarnings: SharedNamespaceWarnings | undefined
+
+  constructor(deps: ContainerMetadataSyncDeps) {
+    this.#deps = deps
+    this.#labelOrigins = new ContainerLabelStore(containerLabelsFilePath(deps.stateDir))
+    const isolates = deps.agentControl.view().isolate === 'projects'
+    this.#sharedNamespaceWarnings = isolates
+      ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
+      : undefined
+  }
+
+  async syncAllContainers(): Promise<void> {
+    const { engine, agentControl } = this.#deps
+    const running = await engine.runningContainers()
+    const ids = running.map(({ id }) => id)
+    this.index.keepOnly(ids)
+    this.#sharedNamespaceWarnings?.keepOnly(ids)
+    this.containersToRetry.clear()
+    for (const { id, endpoints, networkOwner } of running) {
+      const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
+      if (isOurs || agentControl.view().names || (networkOwner && this.#sharedNamespaceWarnings))
+        await this.syncContainer(id)
+    }
+  }
+
+  /** Deletes the stored labels of containers that were removed while the agent was not watching Docker's events. */
+  async pruneStoredLabels(): Promise<void> {
+    for (const id of this.#labelOrigins.ids.filter((each) => !this.index.byId(each))) {
+      try {
+        if (!(await ignoreNotFound(this.#deps.engine.inspectContainer(id))))
+          this.#labelOrigins.delete(id)
+      } catch (thrown) {
+        if (!isDockerErrorResponse(thrown)) throw thrown
+      }
+    }
+  }
+
+  /** Resolves once all pending state has been written to disk. */
+  close(): Promise<void> {
+    return this.#labelOrigins.lastWrite
+  }
+
+  /** Inspects a container and updates its leases. Resolves with true if it is running. */
+  async syncContainer(id: string): Promise<boolean> {
+    this.containersToRetry.delete(id)
+    const changes = {}
+    this.#changesDuringInspect.set(id, changes)
+    try {
+      return await this.#inspectAndUpdateLeases(id, changes)
+    } catch (thrown) {
+      if (!isDockerErrorResponse(thrown)) throw thrown
+      this.containersToRetry.add(id)
+      return false
+    } finally {
+      if (this.#changesDuringInspect.get(id) === changes) this.#changesDuringInspect.delete(id)
+    }
+  }
+
+  async handleNetworkDisconnect(id: string, network: string): Promise<void> {
+    const container = this.index.disconnect(id, network)
+    const labelled = container && this.#storedWorkloadOf(container)
+    if (labelled) await this.#storeMetadataInLeases(container, labelled)
+  }
+
+  /**
+   * Marks a container as stopped without querying Docker. If dockerd is shutting down, a query would make systemd start
+   * it again.
+   */
+  async markStopped(id: string): Promise<void> {
+    this.containersToRetry.delete(id)
+    this.#stoppingUntil.delete(id)
+    this.#sharedNamespaceWarnings?.set(id, undefined)
+    await this.handleStateChange(id, { isRunning: false })
+  }
+
+  async handleContainerRemoved(id: string): Promise<void> {
+    this.index.remove(id)
+    await this.markStopped(id)
+    this.#labelOrigins.delete(id)
+  }
+
+  async handleStateChange(id: string, state: Partial<InspectedContainer>): Promise<void> {
+    Object.assign(this.#changesDuringInspect.get(id) ?? {}, state)
+    const before = this.index.byId(id)
+    const labelled = before && this.#storedWorkloadOf(before)
+    if (!labelled || !mayBeServiceBackend(labelled)) return
+    const container = { ...before, ...state }
+    this.index.set(container)
+    await this.#storeMetadataInLeases(container, labelled)
+  }
+
+  async handleSignal(id: string, signal: number): Promise<void> {
+    const container = this.index.byId(id)
+    if (!container || (signal !== container.stop.signal && signal !== sigkill)) return
+    this.#markStopping(container)
+    await this.handleStateChange(id, {})
+  }
+
+  async expireStopSignals(): Promise<void> {
+    for (const [id, until] of this.#stoppingUntil) {
+      if (this.#deps.clock.now() < until) continue
+      this.#stoppingUntil.delete(id)
+      await this.handleStateChange(id, {})
+    }
+  }
+
+  #markStopping({ id, stop }: InspectedContainer): void {
+    this.#stoppingUntil.set(id, this.#deps.clock.now() + stop.timeoutMs + stopSignalIgnoredAfterMs)
+  }
+
+  async #inspectAndUpdateLeases(
+    id: string,
+    changes: Partial<InspectedContainer>,
+  ): Promise<boolean> {
+    const answer = await ignoreNotFound(this.#deps.engine.inspectContainer(id))
+    if (!answer) return false
+    const isOutdated = () => this.#changesDuringInspect.get(id) !== changes
+    if (isOutdated()) return answer.isRunning
+    const container = this.#withKnownState(answer)
+    this.index.set(container)
+    const { name, networkOwner, isRunning, endpoints } = container
+    if (endpoints.some((each) => this.#leasesOf(each).length > 0)) {
+      const labelled = await this.#separateLabelsByOrigin(container)
+      if (isOutdated()) return isRunning
+      const latest = { ...container, ...changes }
+      this.index.set(latest)
+      await this.#storeMetadataInLeases(latest, labelled)
+    } else if (networkOwner && this.#sharedNamespaceWarnings) {
+      const { labels = [] } = await this.#separateLabelsByOrigin(container)
+      this.#sharedNamespaceWarnings.set(id, isRunning ? { name, networkOwner, labels } : undefined)
+    }
+    return isRunning
+  }
+
+  /**
+   * Supplements Docker's description of a container with what the agent has seen since the container started, such as
+   * a stop signal.
+   */
+  #withKnownState(container: InspectedContainer): InspectedContainer {
+    const { id, startedAt, health } = container
+    const indexed = this.index.byId(id)
+    if (indexed?.startedAt !== startedAt) this.#stoppingUntil.delete(id)
+    const stored = this.#storedWorkloadOf(container)
+    if (!stored || (stored.startedAt ?? '') !== startedAt) return container
+    if (!indexed && stored.state === 'stopping') this.#markStopping(container)
+    // With live-restore, a restart of dockerd resets the health of running containers to `starting`. Keep treating a
+    // container as healthy if it was healthy before.
+    const wasReset = health === 'starting' && stored.state === undefined
+    return wasReset ? { ...container, health: 'healthy' } : container
+  }
+
+  /**
+   * Separates a container's own labels from those inherited from its image, by comparing the two. If the image has
+   * been deleted, returns the result stored earlier for this container. Docker allows deleting an image that is in
+   * use.
+   */
+  async #separateLabelsByOrigin(container: InspectedContainer): Promise<WorkloadLabels> {
+    const keys = [...container.labels.keys()]
+    if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
+    const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
+    const known = image
+      ? workloadLabelsOf(container, image)
+      : (this.#labelOrigins.labelsOf(container.id) ?? this.#storedWorkloadOf(container))
+    if (known) this.#labelOrigins.set(container.id, known)
+    return known ?? workloadLabelsOf(container, undefined)
+  }
+
+  async #storeMetadataInLeases(
+    container: InspectedContainer,
+    labelled: WorkloadLabels,
+  ): Promise<void> {
+    const { agentControl, onMetadataStored } = this.#deps
+    const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
+    const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
+    for (const endpoint of container.endpoints) {
+      const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
+      const isStopping = this.#stoppingUntil.has(container.id)
+      const run = {
+        state: notReadyReasonOf(container, { isStopping }),
+        startedAt: container.startedAt,
+      }
+      const workload = mayBeServiceBackend(facts) ? createWorkload({ ...facts, ...run }) : facts
+      const details = { workload, naming: containerDnsNames(workload) }
+      for (const { attachment, address } of this.#leasesOf(endpoint)) {
+        await agentControl.command({ type: 'describe', attachment, address, details })
+        onMetadataStored(address.text)
+      }
+    }
+    this.#sharedNamespaceWarnings?.updateReport()
+  }
+
+  #labelsOf(id: string): readonly Label[] | undefined {
+    const container = this.index.byId(id)
+    const labelled = container && this.#storedWorkloadOf(container)
+    return labelled && (labelled.labels ?? [])
+  }
+
+  #storedWorkloadOf({ endpoints }: InspectedContainer): Workload | undefined {
+    return endpoints.flatMap((each) => this.#leasesOf(each)).find(({ workload }) => workload)
+      ?.workload
+  }
+
+  /**
+   * Returns an endpoint's leases. The MAC address distinguishes the container from an earlier one with the same IP
+   * address.
+   */
+  #leasesOf({ addresses, mac }: DockerEndpoint): Lease[] {
+    const { ipam } = this.#deps.agentControl.view()
+    return addresses
+      .flatMap((text) => parseAddress(text) ?? [])
+      .flatMap((address) => ipam.at(address) ?? [])
+      .filter((lease) => mayBeDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
+  }
+}
+
+export const mayBeDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
+  lease.attachment.door === 'docker' || isPlaceholderLease(lease)

@@ -1,0 +1,265 @@
+/**
+ * Watches Docker through its API for as long as dockerd runs, and checks its containers and networks against the
+ * agent's state.
+ */
+
+import type { Lease } from '../../core/addresses/lease.ts'
+import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
+import type { DockerContainersView, DockerContainerView } from '../offers.ts'
+import type { ContainerIndex } from './container-index.ts'
+import { ContainerMetadataSync, mayBeDockerLease } from './container-metadata-sync.ts'
+import type { DockerClient, DockerEvent } from './docker-client.ts'
+import { DockerHealthMonitor } from './docker-health-monitor.ts'
+import type { UnresponsiveAddressFinder } from './driver.ts'
+import { releaseStaleLeases } from './stale-leases.ts'
+
+export interface DockerWatchDeps
+  extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem'> {
+  readonly engine: DockerClient
+  /** Returns an identifier of the running dockerd, or an empty string if none is running. */
+  readonly identifyDockerd: () => Promise<string>
+  /** The name under which Docker knows the agent's IPAM driver. */
+  readonly driver: string
+  readonly stateDir: string
+  readonly findUnresponsive: UnresponsiveAddressFinder
+}
+
+const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
+const pollMs = 2_000
+/**
+ * How long to wait before reconnecting after dockerd has closed the connection. dockerd is probably shutting down, so
+ * this gives it time to finish.
+ */
+const reconnectAfterCloseMs = 30_000
+/**
+ * The longest time that a new container's DNS queries are delayed while the agent waits for its names and labels from
+ * Docker.
+ */
+const metadataTimeoutMs = 10_000
+
+/**
+ * Follows Docker's events.
+ *
+ * With socket activation, any connection restarts a dockerd that the operator has stopped. This class therefore
+ * connects only while dockerd is running, and sends no queries when containers exit.
+ */
+export class DockerEventWatcher implements ClosableListener, DockerContainersView {
+  readonly #deps: DockerWatchDeps
+  readonly #metadata: ContainerMetadataSync
+  readonly #index: ContainerIndex
+  readonly #health: DockerHealthMonitor
+  readonly #reportProblem: (thrown: unknown) => void
+  readonly #unsubscribe: () => void
+  readonly #pollLoop: ReturnType<typeof runRepeatedly>
+  /**
+   * The leased addresses for which Docker has not yet reported a container, each with a deadline. A DNS query from one
+   * of these addresses waits until Docker reports the container or the deadline passes.
+   */
+  readonly #awaitingMetadata = new Map<string, Millis>()
+  /**
+   * The requests to Docker that are in flight. A DNS query from an unknown address waits for them, because a response
+   * may reveal which container sent the query. `until` is the deadline for that wait.
+   */
+  readonly #pendingRequests = new Set<{ readonly until: Millis }>()
+  #connection: AbortController | undefined
+  #hasListed = false
+  /** Which dockerd process we last tried to connect to, and the earliest time to try again. */
+  #lastAttempt = { instance: '', retryAt: 0 }
+  /** True if Docker has requested an address but has not yet reported which container uses it. */
+  #isContainerExpected = false
+  #failures = 0
+  #isClosed = false
+
+  constructor(deps: DockerWatchDeps) {
+    const { agentControl, clock, reportProblem } = deps
+    this.#deps = deps
+    this.#metadata = new ContainerMetadataSync({
+      ...deps,
+      onMetadataStored: (address) => this.#awaitingMetadata.delete(address),
+    })
+    this.#index = this.#metadata.index
+    this.#health = new DockerHealthMonitor(deps)
+    // Report missing container names only if the agent serves DNS. Otherwise the names are only used for display.
+    this.#reportProblem = createProblemReporter(
+      agentControl.view().names ? reportProblem : () => undefined,
+      {
+        code: 'docker-names-missing',
+        subject: 'Docker',
+      },
+    )
+    this.#unsubscribe = deps.effects.subscribe({
+      'lease-granted': ({ lease }) => this.#handleLeaseGranted(lease),
+      'lease-released': ({ lease }) => this.#awaitingMetadata.delete(lease.address.text),
+      'bridge-configured': () => this.#health.checkNetwork(),
+    })
+    const leases = agentControl.view().ipam.leases().filter(mayBeDockerLease)
+    for (const lease of leases) if (!lease.naming) this.#holdDnsQueries(lease)
+    this.#pollLoop = runRepeatedly(clock, () => this.#poll().then(() => pollMs))
+  }
+
+  get revision(): number {
+    return this.#index.revision
+  }
+
+  containerAt(address: string): DockerContainerView | undefined {
+    return this.#index.at(address)
+  }
+
+  otherAddresses(): readonly Address[] {
+    return this.#index.otherAddresses()
+  }
+
+  isPending(text: string): boolean {
+    if (this.#failures > 0 || this.#awaitingMetadata.size + this.#pendingRequests.size === 0)
+      return false
+    const { clock, agentControl } = this.#deps
+    const now = clock.now()
+    const address = parseAddress(text)
+    if (address && agentControl.view().ipam.at(address))
+      return now < (this.#awaitingMetadata.get(text) ?? 0)
+    // An unknown address may belong to a container that is just starting. Treat the address as pending while Docker
+    // still owes us the metadata of any container.
+    const deadlines = [
+      ...this.#awaitingMetadata.values(),
+      ...[...this.#pendingRequests].map(({ until }) => until),
+    ]
+    return !this.#index.at(text) && deadlines.some((until) => now < until)
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#unsubscribe()
+    this.#connection?.abort()
+    await this.#pollLoop.stop()
+    await this.#metadata.close()
+  }
+
+  #handleLeaseGranted({ address, attachment }: Lease): void {
+    if (!mayBeDockerLease({ attachment })) return
+    const lease = this.#deps.agentControl.view().ipam.at(address)
+    if (lease) this.#holdDnsQueries(lease)
+    if (attachment.door === 'docker') this.#isContainerExpected ||= !this.#isConnected
+    // Force a reconnection to Docker, which lists all containers again, to learn which container has the address. No
+    // Docker event will tell us, because Docker did not request this lease: the agent found the address in use on its
+    // bridge.
+    else if (this.#isConnected) this.#connection?.abort()
+    this.#lastAttempt.retryAt = 0
+    void this.#poll()
+  }
+
+  /**
+   * Holds back DNS queries from a leased address until Docker reports which container has the address. Skips a lease
+   * without a MAC address, because it may not belong to a container.
+   */
+  #holdDnsQueries({ address, mac }: Lease): void {
+    if (mac !== '')
+      this.#awaitingMetadata.set(address.text, this.#deps.clock.now() + metadataTimeoutMs)
+  }
+
+  get #isConnected(): boolean {
+    return this.#connection?.signal.aborted === false
+  }
+
+  async #poll(): Promise<void> {
+    if (this.#isConnected) return this.#retryFailedReads()
+    const instance = await this.#deps.identifyDockerd()
+    if (this.#awaitingMetadata.size === 0) {
+      this.#isContainerExpected = false
+      this.#reportProblem(undefined)
+    }
+    if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isContainerExpected))
+      return
+    if (
+      instance === this.#lastAttempt.instance &&
+      this.#deps.clock.now() < this.#lastAttempt.retryAt
+    )
+      return
+    const connection = new AbortController()
+    this.#connection = connection
+    this.#lastAttempt = { instance, retryAt: 0 }
+    this.#hasListed = false
+    this.#watchEvents(connection).catch((thrown) => this.#handleFailure(connection, thrown))
+  }
+
+  #retryFailedReads(): void {
+    const connection = this.#connection
+    if (!connection) return
+    void this.#metadata.expireStopSignals()
+    for (const id of [...this.#metadata.containersToRetry])
+      this.#metadata.syncContainer(id).catch((thrown) => this.#handleFailure(connection, thrown))
+  }
+
+  async #watchEvents(connection: AbortController): Promise<never> {
+    const { signal } = connection
+    const failed = (thrown: unknown) => this.#handleFailure(connection, thrown)
+    const changes = await this.#trackRequest(() => this.#subscribeAndList(signal))
+    this.#hasListed = true
+    this.#isContainerExpected = false
+    this.#failures = 0
+    this.#reportProblem(undefined)
+    await this.#health.handleConnected()
+    this.#metadata.pruneStoredLabels().catch(failed)
+    releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
+    // Handle events concurrently, because inspecting a container blocks until it has started.
+    for await (const change of changes) this.#handleEvent(change).catch(failed)
+    throw new Error('Docker closed the connection')
+  }
+
+  /** Reads the running containers, and returns a stream of Docker events for later changes. */
+  async #subscribeAndList(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
+    const changes = await this.#deps.engine.streamEvents(signal)
+    await this.#metadata.syncAllContainers()
+    return changes
+  }
+
+  async #handleEvent(change: DockerEvent): Promise<void> {
+    switch (change.type) {
+      case 'container':
+        return this.#readContainer(change.id)
+      case 'disconnected':
+        return this.#metadata.handleNetworkDisconnect(change.id, change.network)
+      case 'stopped':
+        return this.#metadata.markStopped(change.id)
+      case 'state':
+        return this.#metadata.handleStateChange(change.id, change.state)
+      case 'signalled':
+        return this.#metadata.handleSignal(change.id, change.signal)
+      case 'removed':
+        await this.#metadata.handleContainerRemoved(change.id)
+        return this.#health.clearContainerDown(change.id)
+      case 'networks':
+        return this.#health.readNetworks()
+      default:
+        return change satisfies never
+    }
+  }
+
+  async #trackRequest<T>(sendRequest: () => Promise<T>): Promise<T> {
+    const request = { until: this.#deps.clock.now() + metadataTimeoutMs }
+    this.#pendingRequests.add(request)
+    return sendRequest().finally(() => this.#pendingRequests.delete(request))
+  }
+
+  #handleFailure(connection: AbortController, thrown: unknown): void {
+    if (connection.signal.aborted) return
+    connection.abort()
+    // Count consecutive failures. A single failure is not reported, because Docker may be restarting.
+    this.#failures = this.#hasListed ? 0 : this.#failures + 1
+    const waitMs = this.#hasListed ? reconnectAfterCloseMs : backoffMs(backoff, this.#failures)
+    this.#lastAttempt.retryAt = this.#deps.clock.now() + waitMs
+    this.#health.handleDisconnected()
+    if (this.#failures > 1 && this.#awaitingMetadata.size > 0) this.#reportProblem(thrown)
+  }
+
+  #readContainer(id: string): Promise<void> {
+    return this.#trackRequest(async () => {
+      if (await this.#metadata.syncContainer(id)) this.#health.clearContainerDown(id)
+    })
+  }
+}

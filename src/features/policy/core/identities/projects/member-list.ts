@@ -1,0 +1,123 @@
+/**
+ * The format in which a node publishes each container's project and names, with one line per container:
+ *
+ *     172.16.8.2,fd00::a =@Shop @shop db.shop
+ *
+ * - The line starts with the container's addresses.
+ * - `@shop` is its project and `db.shop` is its name, both spelled as in DNS.
+ * - `=` marks an original spelling, as in `=@Shop`. It appears only if it differs, and then takes precedence.
+ */
+
+import { isDnsName } from '../../../../../core/addresses/dns-names.ts'
+import type { Lease } from '../../../../../core/addresses/lease.ts'
+import { memoized } from '../../../../../core/step/memoized.ts'
+import { encodeContainerNames, encodeProjectName, toAllowlistName } from './encoded-names.ts'
+
+/**
+ * Marks container data that came from an older agent. Its names are normalized for DNS, and their original spelling is
+ * unknown.
+ */
+export const legacyNameMarker = '~'
+
+export interface ProjectMember {
+  /** The container's IP addresses. They are kept as strings, and parsed only when needed. */
+  readonly addresses: readonly string[]
+  /**
+   * False if we know only the normalized spelling of the project's name, such as `shop` for both `Shop` and `shop`.
+   */
+  readonly isExact: boolean
+  /**
+   * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
+   * the exact spelling is unknown.
+   */
+  readonly exactNames: readonly string[]
+  /** The container's names, normalized for DNS. Its project is included with an `@` prefix, such as `@shop`. */
+  readonly dnsNames: readonly string[]
+}
+
+/**
+ * Formats one container's lines in the published list of project members. Each line holds addresses, followed by the
+ * container's project and names.
+ */
+export const serializeProjectMember = memoized((leases: readonly Lease[]): string[] => {
+  const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
+  return [...Map.groupBy(named, (lease) => encodeProjectAndContainerNames(lease).join(' '))].map(
+    ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
+  )
+})
+
+export function parseProjectMember(line: string): ProjectMember {
+  const [addresses = '', ...all] = line.split(' ')
+  const dnsNames = all.filter((word) => !word.startsWith('=') && word !== legacyNameMarker)
+  const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
+  const isReplaced = (word: string) =>
+    exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
+  return {
+    addresses: addresses.split(','),
+    isExact: all[0] !== legacyNameMarker,
+    exactNames:
+      exact.length === 0 ? dnsNames : [...exact, ...dnsNames.filter((word) => !isReplaced(word))],
+    dnsNames,
+  }
+}
+
+export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
+
+/**
+ * Returns the search key for a Compose project's name. An inexact name gets a prefix, so that it cannot collide with
+ * an exact name. Inexact names come from older agents, which publish `Shop` as `shop`.
+ */
+export const searchKeyForProject = (
+  encodedProject: string,
+  { isExact }: Pick<ProjectMember, 'isExact'>,
+): string => (isExact ? encodedProject : `${legacyNameMarker}${encodedProject}`)
+
+/**
+ * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
+ * labels.
+ */
+export const searchKeyForName = (encodedName: string): string =>
+  toAllowlistName(encodedName).toLowerCase()
+
+/** Returns a search key for every project and container name in a chunk of a node's container list. */
+export function extractSearchKeys(page: string): string[] {
+  const keys: string[] = []
+  for (const line of page.split('\n')) {
+    const [, ...words] = line.split(' ')
+    const isExact = words[0] !== legacyNameMarker
+    for (const each of words) {
+      const word = each.startsWith('=') ? each.slice(1) : each
+      if (isEncodedProjectName(word)) keys.push(searchKeyForProject(word, { isExact }))
+      keys.push(searchKeyForName(word))
+    }
+  }
+  return keys
+}
+
+/** Returns `@` followed by the DNS name of the container's project. Older agents know only this form. */
+export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefined =>
+  naming?.project ? `@${naming.project}` : undefined
+
+export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
+  ...encodeProjectSpellings(lease),
+  ...encodeNameSpellings(lease),
+])
+
+function encodeProjectSpellings(lease: Lease): string[] {
+  const exact = encodeProjectName(lease.workload ?? {})
+  const plain = formatProjectForOlderAgents(lease)
+  return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
+}
+
+/**
+ * Returns a container's names, encoded for publishing. A manually allocated lease has no names from a container
+ * runtime, so its DNS names are used.
+ */
+function encodeNameSpellings({ workload, naming }: Lease): readonly string[] {
+  const plain = naming?.names ?? []
+  const exact = workload?.name ? encodeContainerNames(workload) : plain
+  if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
+  // List the exact spellings, each marked with `=`, followed by the DNS spellings. If `exact` is empty, write a lone
+  // `=`, because a parser that sees no `=` treats the DNS spellings as exact.
+  return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
+}

@@ -1,0 +1,288 @@
+/** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
+
+import {
+  type ContainerLeases,
+  isPlaceholderLease,
+  type Lease,
+} from '../../../../../core/addresses/lease.ts'
+import type {
+  Base,
+  FeatureStateMachineFactory,
+} from '../../../../../core/agent/feature-state-machine.ts'
+import { publishesContainerList } from '../../../../../core/lists/list-definition.ts'
+import { allLinesOfList, type PagedList } from '../../../../../core/lists/pages.ts'
+import type { PublishedContainerList } from '../../../../../core/lists/published-container-list.ts'
+import { type NodeId, recordUnlessTombstone } from '../../../../../core/records/record.ts'
+import type { RecordChange } from '../../../../../core/records/record-map.ts'
+import type { AgentContext } from '../../../../../core/step/agent-context.ts'
+import { diffByIdentity } from '../../../../../core/step/diff-by-identity.ts'
+import { fastFlatMap } from '../../../../../core/step/memoized.ts'
+import type { Problem } from '../../../../../core/vocabulary/note.ts'
+import type { AddressGroups } from '../../allowed/address-groups.ts'
+import {
+  type AllowRule,
+  type ContainerNetworkPolicy,
+  type PolicyPeer,
+  unrestrictedPolicy,
+} from '../../allowed/network-policy.ts'
+import { legacyMembersField } from '../../fields.ts'
+import { PolicyEnforcer, type PolicySource } from '../../policy-enforcer.ts'
+import { CachedMemberGuard } from './cached-member-guard.ts'
+import { decodeProjectNameForDisplay, encodeProjectName } from './encoded-names.ts'
+import { HostsRunningLegacyAgent } from './hosts-running-legacy-agent.ts'
+import { type AllowedClient, parsePolicyLabels, withoutClusterDomain } from './labels.ts'
+import { defineMemberList } from './legacy-member-text.ts'
+import {
+  encodeProjectAndContainerNames,
+  formatProjectForOlderAgents,
+  serializeProjectMember,
+} from './member-list.ts'
+import { NameCollisionDetector } from './name-collision-detector.ts'
+import { type AddressGroupReference, ProjectAddressGroups } from './project-address-groups.ts'
+
+export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
+  new PolicyEnforcer(context, base, new ProjectPolicySource(context, base))
+
+interface ComputedIsolation {
+  readonly isolation: ContainerNetworkPolicy
+  readonly groupReferences: readonly AddressGroupReference[]
+}
+
+/**
+ * Creates the `PolicyPeer` values that say whom a rule allows. `project` matches all containers in a project, and
+ * `named` matches all containers with a given name.
+ */
+interface PeerFactory {
+  project(word: string, dnsWord: string | undefined): PolicyPeer
+  named(name: string): PolicyPeer
+}
+
+class ProjectPolicySource implements PolicySource {
+  readonly mode = 'projects'
+  readonly #context: AgentContext
+  readonly #base: Base
+  readonly #cachedMembers: CachedMemberGuard
+  readonly #members: ProjectAddressGroups
+  readonly #collisions: NameCollisionDetector
+  readonly #legacyHosts = new HostsRunningLegacyAgent()
+  readonly #list: PublishedContainerList
+  /**
+   * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
+   */
+  readonly #isolationCache = new Map<ContainerLeases, ComputedIsolation>()
+  #containers: readonly ContainerLeases[] | undefined
+  #haveLegacyHostsChanged = false
+  /** The names of the nodes on which network isolation between projects is off, by node id. */
+  readonly #nodesWithoutIsolation = new Map<NodeId, string>()
+  /**
+   * A fingerprint of this host's leases when the agent started, used to detect the first change to them. Undefined
+   * once a lease has been granted or released.
+   */
+  #initialLeaseFingerprint: string | undefined
+
+  constructor(context: AgentContext, base: Base) {
+    const kind = defineMemberList((address) => base.cluster.subnetOf(address))
+    this.#context = context
+    this.#base = base
+    this.#cachedMembers = new CachedMemberGuard(context, base)
+    this.#members = new ProjectAddressGroups(base, this.#cachedMembers)
+    this.#collisions = new NameCollisionDetector(this.#members.index)
+    this.#list = base.lists.openOwnList(kind)
+    this.#list.isPublishedWhenEmpty = true
+    this.#collisions.applyLocalChanges({ added: allLinesOfList(this.#list.current), removed: [] })
+    this.#initialLeaseFingerprint = fingerprintLeases(base.ipam.view().leases())
+    base.lists.subscribe(kind, ({ node, after }) => {
+      this.#updateMemberList(node, after)
+      context.wake('leases', 'host')
+    })
+  }
+
+  get groups(): AddressGroups {
+    return this.#members.groups
+  }
+
+  /**
+   * True once a restarted agent should replace its previous run's rules: either the other nodes' container lists have
+   * arrived, or a local container has changed and made the old rules wrong.
+   */
+  get isKnown(): boolean {
+    return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
+  }
+
+  handleRecordChange({ node, after }: RecordChange): boolean {
+    this.#context.wake('leases')
+    this.#cachedMembers.handleRecordChange(node)
+    if (node === this.#context.config.self) return false
+    const record = recordUnlessTombstone(after)
+    if (record && !publishesContainerList(record, legacyMembersField))
+      this.#nodesWithoutIsolation.set(node, record.name)
+    else this.#nodesWithoutIsolation.delete(node)
+    const isChanged = this.#legacyHosts.update(node, record)
+    this.#haveLegacyHostsChanged ||= isChanged
+    return isChanged
+  }
+
+  handleTopologyChange(): void {
+    this.#members.handleOwnershipChange()
+  }
+
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
+    if (containers !== this.#containers) this.#publishMembers(containers)
+    const before = this.#containers ?? []
+    const outdated = this.#haveLegacyHostsChanged
+      ? before
+      : diffByIdentity(before, containers).removed
+    const ended = outdated.flatMap(
+      (leases) => this.#isolationCache.get(leases)?.groupReferences ?? [],
+    )
+    for (const leases of outdated) this.#isolationCache.delete(leases)
+    this.#containers = containers
+    this.#haveLegacyHostsChanged = false
+    const isolations = containers.map(
+      (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
+    )
+    // Release the old address groups only after `#computeIsolation` has acquired the new ones, so that the reference
+    // count of a group that is still needed never drops to zero.
+    for (const use of ended) this.#members.release(use)
+    return isolations
+  }
+
+  identityOf(lease: Lease): string | undefined {
+    return isMetadataComplete(lease) ? identityOf(lease) : undefined
+  }
+
+  updateGroups(): void {
+    this.#members.flush()
+  }
+
+  problems(): Problem[] {
+    // Report the nodes that have isolation turned off. Skip this while isolation is being rolled out, because the
+    // rollout already reports those nodes.
+    const nodes = this.#base.staged.isWaiting('isolate')
+      ? []
+      : [...this.#nodesWithoutIsolation.values()].sort()
+    const hasDns = this.#base.featureViews.names !== undefined
+    const { omittedCount } = this.#list
+    return [
+      ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
+      ...(omittedCount > 0 ? [{ code: 'members-left-out', names: omittedCount } as const] : []),
+      ...(hasDns ? this.#collisions.findCollisions() : []).map(
+        (each) => ({ code: 'names-collide', ...each }) as const,
+      ),
+    ]
+  }
+
+  find(name: string): ReturnType<ProjectAddressGroups['find']> {
+    return this.#members.find(withoutClusterDomain(name))
+  }
+
+  #computeIsolation(leases: ContainerLeases): ComputedIsolation {
+    const groupReferences: AddressGroupReference[] = []
+    const peerOf = (use: AddressGroupReference): PolicyPeer => {
+      groupReferences.push(use)
+      return { kind: 'group', group: use.group }
+    }
+    const isolation = isolationOf(leases, this.#legacyHosts, {
+      project: (word, dnsWord) => peerOf(this.#members.acquireProjectGroup(word, dnsWord)),
+      named: (name) => peerOf(this.#members.acquireNameGroup(name)),
+    })
+    const classified = { isolation, groupReferences }
+    this.#isolationCache.set(leases, classified)
+    return classified
+  }
+
+  #publishMembers(containers: readonly ContainerLeases[]): void {
+    if (
+      this.#initialLeaseFingerprint &&
+      this.#initialLeaseFingerprint !== fingerprintLeases(this.#base.ipam.view().leases())
+    )
+      this.#initialLeaseFingerprint = undefined
+    const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
+    // Publish removals urgently, because other hosts keep trusting a stopped container's address until they get the
+    // update.
+    this.#list.publish(change.removed.length > 0 ? 'urgent' : 'normal')
+    this.#updateMemberList(this.#context.config.self, this.#list.current)
+    this.#collisions.applyLocalChanges(change)
+  }
+
+  #updateMemberList(node: NodeId, list: PagedList): void {
+    this.#collisions.markPagesStale(this.#members.update(node, list))
+  }
+}
+
+const fingerprintLeases = (leases: readonly Lease[]): string =>
+  leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
+
+const allowPublishedPorts: AllowRule = {
+  peers: [{ kind: 'published' }],
+  ports: 'all',
+  by: 'its runtime',
+}
+const egress = unrestrictedPolicy('projects limit only who calls a container')
+
+function isolationOf(
+  leases: ContainerLeases,
+  legacyHosts: HostsRunningLegacyAgent,
+  groups: PeerFactory,
+): ContainerNetworkPolicy {
+  const [lease] = leases
+  const { workload = {} } = lease
+  const name = lease.naming?.names[0] ?? lease.address.text
+  if (!leases.every(isMetadataComplete)) {
+    const ingress = { rules: [], reason: 'its runtime has not described it' }
+    return { name, identity: undefined, ingress, egress }
+  }
+  const project = encodeProjectName(workload)
+  const { labels: own = [], imageLabels = [] } = workload
+  const ignored = imageLabels.map(([key]) => key)
+  const facts = { name, identity: identityOf(lease), egress, ignored }
+  const rules: AllowRule[] = [allowPublishedPorts]
+  if (project) {
+    const peers = [groups.project(project, formatProjectForOlderAgents(lease))]
+    rules.unshift({ peers, ports: 'all', by: 'its project' })
+    if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
+  }
+  // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
+  // access, and a container without a project accepts everything by default, so the label can only restrict access.
+  const restrictingImageLabels = project
+    ? []
+    : imageLabels.filter(([key]) => key === 'starling.allow')
+  const labels = parsePolicyLabels(
+    own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
+  )
+  if ('mistake' in labels)
+    return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
+  const { allowed, routes } = labels
+  if (!project && !allowed)
+    return {
+      ...facts,
+      routes,
+      ingress: unrestrictedPolicy('it has no project, and no label starling.allow'),
+    }
+  for (const { client, ports } of allowed ?? [])
+    rules.push({ peers: [peerOf(client, groups)], ports, by: 'its label starling.allow' })
+  const reason = project
+    ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
+    : 'it has the label starling.allow'
+  return { ...facts, routes, ingress: { rules, reason } }
+}
+
+const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')
+
+/**
+ * True once the container runtime has sent the container's labels, or if no labels are expected. Docker may send them
+ * later than the container's name.
+ */
+function isMetadataComplete(lease: ContainerLeases[0]): boolean {
+  const { door } = lease.attachment
+  return (
+    lease.workload !== undefined ||
+    (door !== 'cni' && door !== 'docker' && !isPlaceholderLease(lease))
+  )
+}
+
+function peerOf(caller: AllowedClient['client'], peers: PeerFactory): PolicyPeer {
+  if (typeof caller === 'object')
+    return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
+  return caller === '*' ? { kind: 'anyone' } : peers.named(caller)
+}

@@ -1,0 +1,448 @@
+/**
+ * Keeps the kernel's network policy rules in sync with this host's containers.
+ *
+ * The rules have two inputs: each container's policy, from a `PolicySource`, and its bridge port, from
+ * `BridgePortMatcher`. After a restart, the old rules remain in force until both inputs have loaded.
+ */
+
+import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
+import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
+import { nftTableResource } from '../../../core/host/firewall.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import {
+  contains,
+  containsAddress,
+  outermostPrefixes,
+  type Prefix,
+} from '../../../core/ip/prefix.ts'
+import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
+import { publishesContainerList } from '../../../core/lists/list-definition.ts'
+import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
+import type { EnforcedPolicy } from '../../offers.ts'
+import type { AddressGroups } from './allowed/address-groups.ts'
+import { allowedPorts, type ContainerNetworkPolicy } from './allowed/network-policy.ts'
+import { legacyMembersField } from './fields.ts'
+import type { EnforcementObstacle } from './obstacles.ts'
+import { AddressReuseGuard } from './placement/address-reuse-guard.ts'
+import { BridgePortMatcher } from './placement/bridge-port-matcher.ts'
+import {
+  matchLeasesToNewBridgePorts,
+  type ObservedBridgeAndPorts,
+} from './placement/bridge-ports.ts'
+import { ContainerProblemReporter } from './placement/container-problem-reporter.ts'
+import { buildPolicyTable } from './rules/connection-rules.ts'
+import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './rules/gateways.ts'
+import type { LocalContainer } from './rules/rule-inputs.ts'
+import { type DesiredPolicyTable, policyTable } from './table.ts'
+
+declare module '../../../core/vocabulary/event.ts' {
+  interface FeatureEvents {
+    policy:
+      | { readonly type: 'links-read'; readonly links: ObservedBridgeAndPorts }
+      | { readonly type: 'links-unreadable'; readonly error: string }
+      /** `lack` names the missing kernel module, or is undefined if conntrack works. */
+      | { readonly type: 'conntrack-checked'; readonly lack: string | undefined }
+  }
+}
+
+declare module '../../../core/vocabulary/effect.ts' {
+  interface FeatureEffects {
+    policy: /** Rechecks whether waiting containers may start. A container waits until its policy rules are written. */
+      | { readonly type: 'recheck-starts' }
+      /**
+       * Signals that the kernel's policy rules now cover these addresses, which containers have on non-starling
+       * networks.
+       */
+      | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
+  }
+}
+
+declare module '../../../core/vocabulary/view.ts' {
+  interface AgentView {
+    readonly policy?: PolicyView
+  }
+}
+
+/** Where the rules come from: projects and labels, or Kubernetes. */
+export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyChange'> {
+  readonly mode: 'projects' | 'policies'
+  readonly groups: AddressGroups
+  /**
+   * True once enough policy data has loaded to generate firewall rules. Until then, the kernel keeps the rules from
+   * the agent's previous run.
+   */
+  readonly isKnown: boolean
+  /**
+   * True while the data needed to compute policies is loading. Becomes false early if loading takes so long that the
+   * delay is reported as a problem.
+   */
+  readonly isLoading?: boolean
+  /** Handles an event. Returns true if `computePolicies` must be called again. */
+  handle?(event: FeatureEvent): boolean
+  /**
+   * Handles a changed node record. Returns true if `computePolicies` must be called to recompute the containers'
+   * policies.
+   */
+  handleRecordChange(change: RecordChange): boolean
+  /** Takes the full list of local containers, and returns the network policy that applies to each. */
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[]
+  /**
+   * Returns a container's policy identity. Containers with the same identity are treated alike by all policies. The
+   * result depends only on the lease, which may come from an earlier run of the agent.
+   */
+  identityOf(lease: Lease): ContainerNetworkPolicy['identity']
+  /** Brings the addresses in `groups` up to date. */
+  updateGroups(): void
+  problems(): Problem[]
+  find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
+  /**
+   * Estimates when other hosts will accept traffic from the new container at `address`. If this is implemented, the
+   * container's start is delayed until then.
+   */
+  admittedAt?(address: string): Millis
+}
+
+export interface PolicyView {
+  /** This host's containers, each with the network policy that should apply to it. */
+  readonly containers: readonly LocalContainer[]
+  /**
+   * The containers whose rules were last written to the kernel. Undefined before this process's first write, and after
+   * a failed write.
+   */
+  readonly containersInKernel: readonly LocalContainer[] | undefined
+  /** True while this host waits for all hosts to be ready before it enforces network policy. */
+  readonly isStaged: boolean
+  readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
+  /** Why this host cannot enforce network policy, or undefined if it can. */
+  readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
+  readonly gateways: readonly GatewayAndNodeAddress[]
+  containerAt(address: string): LocalContainer | undefined
+}
+
+/** The minimum time between two nftables writes. Changes in between are batched into one transaction. */
+const minWriteIntervalMs = 20
+
+const hasSecondaryAddresses = memoized((containers: readonly LocalContainer[]) =>
+  containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
+)
+
+export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
+  readonly view: FeatureStateMachine['view']
+  readonly source: PolicySource
+  containersInKernel: readonly LocalContainer[] | undefined
+  readonly #context: AgentContext
+  readonly #base: Base
+  readonly #portMatcher: BridgePortMatcher
+  readonly #problems: ContainerProblemReporter
+  readonly #reuseGuard: AddressReuseGuard
+  readonly #containersByTable = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
+  #enforced: EnforcedPolicy | undefined
+  #links: ObservedBridgeAndPorts | undefined
+  #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
+  #coveredOtherAddresses = new Set<string>()
+  #readError: string | undefined
+  /** True if we need to enable netfilter on the bridge. Set at start-up, and whenever netfilter is found to be off. */
+  #needsBridgeNetfilter = true
+  #writeFailure: PolicyView['obstacle']
+  #conntrackModuleError: string | undefined
+  /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
+  #evaluatedLeases: readonly ContainerLeases[] | undefined
+  #cachedTable:
+    | { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] }
+    | undefined
+
+  constructor(context: AgentContext, base: Base, source: PolicySource) {
+    const unready = () =>
+      source.isKnown
+        ? undefined
+        : 'network policy cannot write its rules yet: starling status says why'
+    this.view = {
+      policy: this,
+      isolate: source.mode,
+      unready,
+      enforcedPolicy: () => this.#enforced,
+      admittedPorts: (connection) => {
+        const server = this.containerAt(connection.server.text)
+        source.updateGroups()
+        if (server && this.isStaged) return 'all'
+        return server ? allowedPorts(server.ingress, connection) : []
+      },
+    }
+    this.#context = context
+    this.#base = base
+    this.source = source
+    const recheck = context.createTimer('policy', () => this.#scheduleReevaluation())
+    this.#reuseGuard = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
+    this.#portMatcher = new BridgePortMatcher(this.#reuseGuard, recheck)
+    this.#problems = new ContainerProblemReporter(context, this.#portMatcher, recheck)
+    const resource = nftTableResource(context, policyTable, () => this.#desiredTable())
+    base.kernel.maintainTable({
+      ...resource,
+      writeIntervalMsMin: minWriteIntervalMs,
+      handleOutcome: (state: DesiredPolicyTable | undefined, outcome) => {
+        this.#handleTableApplied(state, outcome)
+        resource.handleOutcome?.(state, outcome)
+      },
+      problem: () => undefined,
+    })
+    base.staged.add({
+      setting: 'isolate',
+      value: source.mode,
+      isInKernel: base.tablesAtStart?.has(policyTable.name) === true,
+      isShownBy: (record) => publishesContainerList(record, legacyMembersField),
+      isReadyHere: () => this.#isReadyToEnforce,
+      isCompatibleWith: (record) => base.lists.hasDeliveredList(record, legacyMembersField),
+      takeEffect: () => this.#scheduleReevaluation(),
+    })
+  }
+
+  get containers(): readonly LocalContainer[] {
+    return this.#portMatcher.containers
+  }
+
+  get isStaged(): boolean {
+    return this.#base.staged.isWaiting('isolate')
+  }
+
+  get obstacle(): PolicyView['obstacle'] {
+    if (this.#isBridgeTheUplink) return { why: 'lan-bridge', error: '' }
+    if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
+    if (this.#readError) return { why: 'unreadable', error: this.#readError }
+    if (this.#links?.hasIpvs) return { why: 'ipvs', error: '' }
+    const error = this.#conntrackModuleError
+    return this.#writeFailure ?? (error ? { why: 'no-conntrack', error } : undefined)
+  }
+
+  get isPending(): boolean {
+    if (this.source.isLoading) return true
+    return (
+      this.#links !== undefined && this.#mayEnforce && !this.containersInKernel && !this.obstacle
+    )
+  }
+
+  /** The other hosts' addresses on their container bridges. The same array is returned until its contents change. */
+  get gateways(): readonly GatewayAndNodeAddress[] {
+    const { all, isStale } = this.#gateways
+    const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all
+    this.#gateways = { all: isDeepEqual(all, fresh) ? all : fresh, isStale: false }
+    return this.#gateways.all
+  }
+
+  containerAt(address: string): LocalContainer | undefined {
+    return this.#portMatcher.containerAt(address)
+  }
+
+  handle(event: FeatureEvent): void {
+    if (event.type === 'links-read') this.#handleLinksRead(event.links)
+    if (event.type === 'links-unreadable') this.#readError = event.error
+    if (event.type === 'conntrack-checked') this.#conntrackModuleError = event.lack
+    this.#reportObstacle()
+    if (this.source.handle?.(event)) this.#scheduleReevaluation()
+    this.#recheckStarts()
+    this.#context.wake('host')
+  }
+
+  handleRecordChange(change: RecordChange): void {
+    this.#gateways.isStale ||= hasUnderlayChanged(change)
+    if (this.source.handleRecordChange(change)) this.#scheduleReevaluation()
+    // A new Pod may not start until this node has published the Pod's address. Publishing changes this node's record,
+    // so check whether any waiting Pod can start now.
+    if (change.node === this.#context.config.self) this.#recheckStarts()
+    this.#context.wake('host')
+  }
+
+  handleTopologyChange(): void {
+    this.#gateways.isStale = true
+    this.source.handleTopologyChange()
+    this.#context.wake('host')
+  }
+
+  flush(): void {
+    if (this.#base.ipam.containers !== this.#evaluatedLeases) this.#evaluateContainers()
+    this.#context.reportProblems('policy/source', ...this.source.problems())
+  }
+
+  #evaluateContainers(): void {
+    const { ipam } = this.#base
+    const portMatcher = this.#portMatcher
+    if (this.#links && portMatcher.mayLackPorts(ipam.containers))
+      for (const [{ attachment, address }, port] of matchLeasesToNewBridgePorts(
+        ipam.view().leases(),
+        this.#links,
+      ))
+        ipam.addLeaseDetails(attachment, address, { port })
+    const attached = ipam.containers
+    this.#evaluatedLeases = attached
+    portMatcher.update(attached, this.source.computePolicies(attached))
+    this.#problems.report({
+      isKnown: this.source.isKnown,
+      isEnforced: this.containersInKernel !== undefined,
+    })
+    this.#recheckStarts()
+    this.#context.wake('host')
+  }
+
+  #scheduleReevaluation(): void {
+    this.#evaluatedLeases = undefined
+    this.#context.wake('leases')
+  }
+
+  #handleLinksRead(links: ObservedBridgeAndPorts): void {
+    this.#readError = undefined
+    this.#needsBridgeNetfilter ||= links.bridge === 'unfiltered' && links.hasNetfilter
+    if (isDeepEqual(links, this.#links)) return
+    this.#scheduleReevaluation()
+    this.#links = links
+    this.#portMatcher.updatePorts(links.ports)
+  }
+
+  #desiredTable(): DesiredPolicyTable | undefined | 'undecided' {
+    const links = this.#links
+    const source = this.source
+    this.#reuseGuard.recordFirstSync()
+    if (!this.#context.isMet('uplink')) return 'undecided'
+    if (this.#isPurged || this.#isBridgeTheUplink || this.isStaged) return undefined
+    if (this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
+    this.#needsBridgeNetfilter = false
+    // Install no rules while the bridge is `unfiltered`, meaning that its frames bypass br_netfilter. Our rules drop
+    // every frame that bypasses br_netfilter, so even allowed traffic would be blocked.
+    const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
+    if (!isReady || !this.#mayEnforce) return 'undecided'
+    source.updateGroups()
+    const { containers } = this
+    const { name: uplink } = this.#base.own.uplink
+    const coversOtherNetworks = hasSecondaryAddresses(containers)
+    const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
+    // Take the subnets from this node's published record. The record is up to date, because a subnet is published
+    // before containers can use it.
+    const subnets =
+      recordUnlessTombstone(this.#base.own.stateToStore.entry)?.claims.map(
+        ({ prefix }) => prefix,
+      ) ?? []
+    const claimed = subnets.map(({ text }) => text).join()
+    const gateways = this.#portMatcher.hasIpBlockRules ? this.gateways : undefined
+    const { reservedPrefixes, interfaces } = this.#base.kernel
+    const { bridge, pools } = this.#context.config
+    const hostAddresses = (source.mode === 'projects' ? interfaces.routableAddresses() : [])
+      .map(({ address }) => address)
+      .filter((address) => pools.some(({ prefix }) => containsAddress(prefix, address)))
+    const trustedPorts = this.#portMatcher.otherPorts.flatMap(({ name, isVeth }) =>
+      isVeth ? [] : name,
+    )
+    const inputs = [
+      containers,
+      source.groups.revision,
+      uplink,
+      reachable,
+      claimed,
+      gateways,
+      coversOtherNetworks && reservedPrefixes,
+      hostAddresses.map(({ text }) => text).join(),
+      trustedPorts.join(),
+    ]
+    if (this.#cachedTable?.inputs.every((each, at) => each === inputs[at]))
+      return this.#cachedTable.value
+    const contents = buildPolicyTable({
+      bridge,
+      uplink,
+      subnets,
+      containers,
+      hostAddresses,
+      groups: [...source.groups.all()],
+      mode: source.mode,
+      gateways: gateways ?? [],
+      pools: pools.map(({ prefix }) => prefix),
+      trustedPorts,
+      remoteSubnets: coversOtherNetworks ? this.#remoteSubnets() : [],
+      serviceRanges: coversOtherNetworks ? reservedPrefixes : [],
+    })
+    const value = { revision: (this.#cachedTable?.value.revision ?? 0) + 1, contents }
+    this.#cachedTable = { value, inputs }
+    this.#containersByTable.set(value, containers)
+    return value
+  }
+
+  #remoteSubnets(): Prefix[] {
+    const { pools } = this.#context.config
+    const { reachablePrefixes } = this.#base.kernel
+    return outermostPrefixes(
+      reachablePrefixes.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
+    )
+  }
+
+  #handleTableApplied(
+    state: DesiredPolicyTable | undefined,
+    { error, isProgramMissing }: ResourceReconcileResult,
+  ): void {
+    const before = this.containersInKernel
+    if (!state || error === undefined) this.#writeFailure = undefined
+    else
+      this.#writeFailure = isProgramMissing
+        ? { why: 'no-nft', error: '' }
+        : { why: 'nft-failed', error }
+    this.containersInKernel =
+      state && error === undefined ? this.#containersByTable.get(state) : undefined
+    this.#enforced = this.containersInKernel && { containers: this.containersInKernel }
+    if (this.containersInKernel && this.containersInKernel !== before)
+      this.#handleRulesWritten(this.containersInKernel)
+    // Re-evaluate the containers when our rules are installed or removed, because that changes which containers are
+    // blocked.
+    if (!this.containersInKernel !== !before) this.#scheduleReevaluation()
+    this.#reportObstacle()
+    this.#recheckStarts()
+  }
+
+  #handleRulesWritten(containers: readonly LocalContainer[]): void {
+    const covered = containers.flatMap(({ otherNetworks }) => otherNetworks.addresses)
+    const addresses = covered.filter(({ text }) => !this.#coveredOtherAddresses.has(text))
+    this.#coveredOtherAddresses = new Set(covered.map(({ text }) => text))
+    if (addresses.length > 0)
+      this.#context.emitToFeatures({ type: 'other-addresses-covered', addresses })
+    this.#context.note({ code: 'policy-written', containers: containers.length })
+  }
+
+  #recheckStarts(): void {
+    this.#context.emitToFeatures({ type: 'recheck-starts' })
+  }
+
+  #reportObstacle(): void {
+    const { obstacle } = this
+    this.#context.reportProblems('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
+  }
+
+  /**
+   * Whether policy rules may be written. False while the stored leases are unreadable, because rules built without
+   * leases would cut off all containers.
+   */
+  get #mayEnforce(): boolean {
+    const isWanted = !this.#isPurged && !this.#isBridgeTheUplink && !this.isStaged
+    return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
+  }
+
+  /**
+   * True if this host is ready to enforce network policy. We first need every container's metadata from the container
+   * runtime, because an unidentified container would be cut off.
+   */
+  get #isReadyToEnforce(): boolean {
+    const isDescribed = this.containers.every(
+      ({ identity, port }) => identity !== undefined || !port,
+    )
+    const isRead = this.#links !== undefined && this.#evaluatedLeases !== undefined
+    return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
+  }
+
+  get #isBridgeTheUplink(): boolean {
+    return this.#base.own.uplink.name === this.#context.config.bridge
+  }
+
+  get #isPurged(): boolean {
+    return this.#base.kernel.isPurged
+  }
+}
