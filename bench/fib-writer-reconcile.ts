@@ -11,7 +11,7 @@ import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/vocab
 import { defaultNoteFormatter } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
-import { AgentCommandChannel } from '../src/runtime/agent-operator.ts'
+import { AgentCommandChannel } from '../src/runtime/agent-command-channel.ts'
 import { EffectRunner } from '../src/runtime/effect-runner.ts'
 import { EventLoop } from '../src/runtime/event-loop.ts'
 import { truncatedSha256 } from '../src/wire/lists.ts'

@@ -229,7 +229,7 @@ static void prepare_for_ipv6_forwarding(const char *sysctls) {
     size_t is_default_one = replace_sysctls(sysctls, "ipv6/conf/default/accept_ra", 1, NULL);
     replace_sysctls(sysctls, "ipv6/conf/*/accept_ra", 1, "2");
     if (is_default_one) replace_sysctls(sysctls, "ipv6/conf/default/accept_ra", 2, "1");
-    /* The marker of src/adapters/firewall/transit/mark.ts for "starling has switched IPv6 forwarding on". */
+    /* The marker of src/adapters/firewall/forward-policy/forwarding-change.ts for "starling has switched IPv6 forwarding on". */
     replace_sysctls(sysctls, "ipv4/conf/lo/tag", 0, "8301");
 }
 

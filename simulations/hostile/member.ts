@@ -5,15 +5,15 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
 import {
+  decodeHeartbeat,
+  encodeHeartbeat,
+  readFrames,
+} from '../../src/adapters/libp2p/frame-send-queue.ts'
+import {
   createLibp2pNode,
   type Libp2pNode,
   startLibp2pNode,
 } from '../../src/adapters/libp2p/node.ts'
-import {
-  decodeHeartbeat,
-  encodeHeartbeat,
-  readFrames,
-} from '../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
 import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'

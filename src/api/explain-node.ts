@@ -9,7 +9,7 @@ import type { AgentView, NodeView, SubnetClaimView } from '../core/vocabulary/vi
 import type * as api from '../wire/proto/starling.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
-import { type LinkNamesByIndex, toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
+import { type LinkNamesByIndex, toClaimInfo, toPeerInfo, toRouteInfo } from './status-response.ts'
 
 /**
  * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the

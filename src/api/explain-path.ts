@@ -6,7 +6,7 @@ import { findAddressOwner } from '../core/paths/explain/address-owner.ts'
 import { concludeTrace, makeTraceStep } from '../core/paths/explain/trace-step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/vocabulary/view.ts'
-import type { InspectedFlow } from '../ports/inspection.ts'
+import type { InspectedFlow } from '../ports/host-inspector.ts'
 import type { ExplainPathResponse, InspectResponse, TraceStepInfo } from '../wire/proto/starling.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 

@@ -13,13 +13,13 @@ import type { NodeId, NodeRecord } from '../core/records/record.ts'
 import type { AgentView, SubnetClaimView } from '../core/vocabulary/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import { errorMessageOf } from '../ports/errors.ts'
-import type { HostInspector } from '../ports/inspection.ts'
+import type { HostInspector } from '../ports/host-inspector.ts'
 import type { ExplainResponse, LeaseInfo } from '../wire/proto/starling.ts'
 import { compareClaimsWinnerFirst } from './explain-node.ts'
-import { describeKernelRouteLookup } from './inspect.ts'
 import { formatTimestamp, toLeaseInfoList } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
-import { toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
+import { toClaimInfo, toPeerInfo, toRouteInfo } from './status-response.ts'
+import { describeKernelRouteLookup } from './trace-flow.ts'
 
 /**
  * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown

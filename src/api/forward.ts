@@ -6,21 +6,25 @@ import type { FailureCode } from '../core/vocabulary/note.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import { errorMessageOf } from '../ports/errors.ts'
-import { type HostInspector, type InspectedFlow, transportProtocols } from '../ports/inspection.ts'
+import {
+  type HostInspector,
+  type InspectedFlow,
+  transportProtocols,
+} from '../ports/host-inspector.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { createRateLimiter } from './call-limits.ts'
 import { explainAddress, type RemoteLeaseLookup } from './explain.ts'
 import { type FlowInspector, sanitizeTraceSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
-import { traceFlowOnThisHost } from './inspect.ts'
 import { parseAddressFromRequest } from './leases.ts'
+import { createRateLimiter } from './long-running-call-registry.ts'
 import {
   buildOperatorGrpcService,
   type FeatureGrpcService,
   findGrpcMethodOrThrow,
   type UnaryHandler,
 } from './service.ts'
+import { traceFlowOnThisHost } from './trace-flow.ts'
 
 // A request consists of the call's name, a line feed and the gRPC message. A successful response is `+` followed by the
 // gRPC message. A failure is `-` followed by the JSON array [status, code, text].

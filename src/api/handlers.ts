@@ -7,13 +7,13 @@ import type { AgentCommand } from '../core/vocabulary/event.ts'
 import type { LogNoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { HostInspector } from '../ports/inspection.ts'
+import type { HostInspector } from '../ports/host-inspector.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { createRateLimiter, type LongRunningCallRegistry } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
+import { createConvergenceWaiter } from './convergence-waiter.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { explainPath, type FlowInspector } from './explain-path.ts'
@@ -25,9 +25,9 @@ import {
   toGrpcHandlers,
   unwrapCommandResult,
 } from './grpc-handlers.ts'
-import { traceFlowOnThisHost } from './inspect.ts'
 import { leaseHandlers, parseAddressFromRequest } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
+import { createRateLimiter, type LongRunningCallRegistry } from './long-running-call-registry.ts'
 import {
   type LinkNamesByIndex,
   snapshotForStatus,
@@ -36,9 +36,9 @@ import {
   toPeerInfo,
   toRouteInfo,
   toStatusResponse,
-} from './views.ts'
-import { createConvergenceWaiter } from './wait.ts'
-import { streamLogNotes } from './watchers.ts'
+} from './status-response.ts'
+import { streamLogNotes } from './stream-log-notes.ts'
+import { traceFlowOnThisHost } from './trace-flow.ts'
 
 export interface HandlerDeps {
   readonly agentControl: AgentControl

@@ -4,8 +4,8 @@
  */
 
 import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
-import type { LongRunningCallRegistry } from './call-limits.ts'
 import { CallRefusedError, toGrpcHandlers } from './grpc-handlers.ts'
+import type { LongRunningCallRegistry } from './long-running-call-registry.ts'
 
 interface HealthCheckRequest {
   readonly service: string

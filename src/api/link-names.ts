@@ -1,7 +1,7 @@
 /** Maps interface indexes to names, by reading /proc for the current network namespace. */
 
 import { readFile } from 'node:fs/promises'
-import type { LinkNamesByIndex } from './views.ts'
+import type { LinkNamesByIndex } from './status-response.ts'
 
 /**
  * Reads interface names from `igmp` (IPv4 interfaces) and `if_inet6` (IPv6 interfaces). Together, the two files list

@@ -2,7 +2,7 @@
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
-import type { LongRunningCallRegistry } from './call-limits.ts'
+import type { LongRunningCallRegistry } from './long-running-call-registry.ts'
 import type { ProtoFile } from './service.ts'
 
 interface ReflectionRequest {

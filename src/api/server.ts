@@ -6,12 +6,12 @@ import type { Address } from '../core/ip/address.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
-import { LongRunningCallRegistry } from './call-limits.ts'
 import { explainAddress } from './explain.ts'
 import { createRemoteLeaseLookup, serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
 import { type HandlerDeps, operatorServiceHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
+import { LongRunningCallRegistry } from './long-running-call-registry.ts'
 import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {

@@ -27,7 +27,7 @@ export async function runCli(args: readonly string[], features: CliFeatures): Pr
 }
 
 async function runCommand(args: readonly string[], features: CliFeatures): Promise<number> {
-  if (args.length === 0) return (await import('./first-steps.ts')).printGettingStarted()
+  if (args.length === 0) return (await import('./getting-started.ts')).printGettingStarted()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
   if ((command === 'up' || command === 'down') && !asksForHelp)

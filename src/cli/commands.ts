@@ -78,7 +78,7 @@ function parseSecondsOption(text: string): number {
   throw new InvalidArgumentError('Give a number of seconds, at most 3600.')
 }
 
-const importActionCommands = () => import('./actions.ts')
+const importActionCommands = () => import('./action-commands.ts')
 
 /**
  * Registers the commands in the "Change:" group of the help. They change things such as settings, announced prefixes,

@@ -9,7 +9,7 @@ import {
   formatLeaseNames,
   multiaddrToHostAndPort,
   truncateToSeconds,
-} from '../messages/status/facts.ts'
+} from '../messages/status/format.ts'
 import {
   formatConnectionState,
   formatPeerStateInDetail,

@@ -1,9 +1,9 @@
 /** Implements `starling ip`, which lists, grants and releases containers' addresses. */
 
 import { parseAddress } from '../core/ip/address.ts'
-import { formatLeaseNames, truncateToSeconds } from '../messages/status/facts.ts'
+import { formatLeaseNames, truncateToSeconds } from '../messages/status/format.ts'
 import type { LeaseInfo } from '../wire/proto/starling.ts'
-import { readLeasesFromCniCache } from './adopt.ts'
+import { readLeasesFromCniCache } from './cni-cache.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { formatSubnetUsage } from './lease-text.ts'
 import { type CommonOptions, callAndPrint, printableMessageOf, reportFailure } from './session.ts'

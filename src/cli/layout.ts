@@ -2,7 +2,7 @@
 
 import { stripVTControlCharacters, styleText } from 'node:util'
 import { toPrintable } from '../core/text/printable.ts'
-import type { StatusSummary } from '../messages/status/verdict.ts'
+import type { StatusSummary } from '../messages/status/summary.ts'
 
 type TextStyle = Parameters<typeof styleText>[0]
 

@@ -3,11 +3,11 @@
  * running. The installed package runs it when Docker starts and after an upgrade.
  */
 
-import { ProgramError } from '../adapters/firewall/program.ts'
 import {
   ForwardPolicyInstaller,
   inferWhoEnabledForwarding,
-} from '../adapters/firewall/transit/transit.ts'
+} from '../adapters/firewall/forward-policy/forward-policy-installer.ts'
+import { ProgramError } from '../adapters/firewall/program.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'

@@ -1,7 +1,7 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
 import { describePath } from '../core/text/path.ts'
-import { multiaddrToHostAndPort, truncateToSeconds } from '../messages/status/facts.ts'
+import { multiaddrToHostAndPort, truncateToSeconds } from '../messages/status/format.ts'
 import { formatPathState, formatRtt, formatTimeSinceLastReply } from '../messages/status/path.ts'
 import { formatPeerStateInDetail, isUnresponsive } from '../messages/status/peer.ts'
 import { formatKernelRoute, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'

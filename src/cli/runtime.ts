@@ -5,7 +5,7 @@ import { delimiter, join } from 'node:path'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
-import type { StepReporter } from './steps.ts'
+import type { StepReporter } from './step-reporter.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
   readonly name: string

@@ -3,7 +3,7 @@
 import type { Environment } from '../config/environment.ts'
 import type { LoadedConfig } from '../config/source.ts'
 import { parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
-import type { StepAction, StepReporter } from './steps.ts'
+import type { StepAction, StepReporter } from './step-reporter.ts'
 
 export const defaultSettingsPath = '/etc/starling/starling.yaml'
 

@@ -5,11 +5,11 @@
 
 import { formatCountedNoun } from '../core/text/format-list.ts'
 import { encryptionStatusRows } from '../messages/status/encryption.ts'
-import { formatDuration } from '../messages/status/facts.ts'
+import { formatDuration } from '../messages/status/format.ts'
 import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../messages/status/problems.ts'
 import { formatRouteTarget } from '../messages/status/route.ts'
-import { summarizeStatus } from '../messages/status/verdict.ts'
+import { summarizeStatus } from '../messages/status/summary.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
 import { clusterStatusCommand } from './cluster-status.ts'
 import {

@@ -19,7 +19,6 @@ import {
 import { parseSettingsFromFlags } from './flags.ts'
 import { readKeyHistory } from './key-changes.ts'
 import { configFileEnvVarName, configFileFlag } from './names.ts'
-import { type ParsedSettings, validateSettings } from './rules.ts'
 import type { SettingsSchema } from './schema.ts'
 import {
   type ConfigProblem,
@@ -28,6 +27,7 @@ import {
   type RawSetting,
   type SettingsSource,
 } from './source.ts'
+import { type ParsedSettings, validateSettings } from './validate-settings.ts'
 
 export { formatConfigProblems, stringifySetting }
 

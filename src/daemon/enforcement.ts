@@ -1,7 +1,7 @@
 /** Keeps what the agent has enforced in places that a restore of the state directory does not reach. */
 
+import { readTableSets } from '../adapters/firewall/managed-nft-table.ts'
 import { ProgramError } from '../adapters/firewall/program.ts'
-import { readTableSets } from '../adapters/firewall/table.ts'
 import type { Log } from '../adapters/telemetry/log.ts'
 import {
   enforcedSettingsFileOf,

@@ -1,7 +1,7 @@
 /** Turns the configuration into the options of the core and its adapters, for the daemon and the dry run. */
 
 import type { Libp2pOptions } from '../adapters/libp2p/options.ts'
-import { resolveSeedAddresses } from '../adapters/libp2p/seeds.ts'
+import { resolveSeedAddresses } from '../adapters/libp2p/seed-resolver.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
 import type { Config } from '../config/derived.ts'
 import { version } from '../config/version.ts'

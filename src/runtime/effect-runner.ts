@@ -17,7 +17,7 @@ import type { ProbeSender } from '../ports/probes.ts'
 import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
 import type { Transport } from '../ports/transport.ts'
-import type { FeatureEffectDispatcher } from './feature-effects.ts'
+import type { FeatureEffectDispatcher } from './feature-effect-dispatcher.ts'
 
 export interface EffectRunnerDeps {
   readonly clock: Pick<Clock, 'now'>

@@ -27,8 +27,8 @@ import {
   type Tombstone,
   versionNumberLimits,
 } from '../core/records/record.ts'
-import { decodeReachabilityFields, packReachabilityFields } from './offers.ts'
 import { pack, unpack } from './packing.ts'
+import { decodeReachabilityFields, packReachabilityFields } from './reachability-fields.ts'
 import {
   type AddressParseCache,
   expectBoolean,

@@ -27,7 +27,7 @@ import {
   throwMalformed,
 } from './shape.ts'
 import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
-import { type RateLimitOnSignatureChecks, VerifiedEntryCache } from './verified.ts'
+import { type RateLimitOnSignatureChecks, VerifiedEntryCache } from './verified-entry-cache.ts'
 
 export type DecodeResult<T> =
   | { readonly ok: true; readonly value: T }

@@ -11,7 +11,7 @@ import {
   findGrpcMethodOrThrow,
   grpcServiceNames,
 } from '../../src/api/service.ts'
-import { type EventStream, streamLogNotes } from '../../src/api/watchers.ts'
+import { type EventStream, streamLogNotes } from '../../src/api/stream-log-notes.ts'
 import type { LogNote } from '../../src/core/vocabulary/note.ts'
 import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import type { EventInfo } from '../../src/wire/proto/starling.ts'

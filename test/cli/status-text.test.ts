@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { toStatusResponse } from '../../src/api/views.ts'
+import { toStatusResponse } from '../../src/api/status-response.ts'
 import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/vocabulary/note.ts'
 import type { AgentView } from '../../src/core/vocabulary/view.ts'

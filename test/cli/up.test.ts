@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { toPeerInfo } from '../../src/api/views.ts'
+import { toPeerInfo } from '../../src/api/status-response.ts'
 import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
   commandToChangeSetting,

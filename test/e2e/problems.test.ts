@@ -329,7 +329,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
     await t.test('somebody sends unsigned entries', async () => {
       await insider.publishes({ publish: 'forgeries', to: h2.address })
       assert.match(await shows(h2, 'peer-flooding'), /sends more forged signatures than it may/)
-      // The problem disappears a minute after the last attempt. test/adapters/libp2p/gate.test.ts tests that with its
+      // The problem disappears a minute after the last attempt. test/adapters/libp2p/connection-gate.test.ts tests that with its
       // own clock.
     })
     insider.end()

@@ -1,7 +1,8 @@
 /** Fuzzes the base's decoders: none throws unexpectedly, and accepted values survive another round trip. */
 
 import assert from 'node:assert/strict'
-import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/sync-stream.ts'
+import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/frame-send-queue.ts'
+import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import {
   decodeCachedNodeEntries,
   decodeOwnState,
@@ -9,8 +10,7 @@ import {
   encodeStateFile,
   packCachedNodeEntries,
   packOwnState,
-} from '../../src/adapters/store/frame.ts'
-import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
+} from '../../src/adapters/store/state-file-codec.ts'
 import { isRecord, type RecordOrTombstone } from '../../src/core/records/record.ts'
 import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
 import { decodeAndVerifyEntry, decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'

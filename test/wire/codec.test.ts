@@ -21,7 +21,7 @@ import {
   packSignedEntryWithTtl,
 } from '../../src/wire/codec.ts'
 import { hashEnvelope } from '../../src/wire/signature.ts'
-import { VerifiedEntryCache } from '../../src/wire/verified.ts'
+import { VerifiedEntryCache } from '../../src/wire/verified-entry-cache.ts'
 import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import { anySignedEntry } from '../core/arbitraries.ts'
 import {

@@ -4,9 +4,9 @@ import { networkInterfaces } from 'node:os'
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import { type FirewallSite, mainAddressOf } from '../../core/kernel/firewall-needs.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
-import { type RulesetReader, readForeignBaseChains } from '../firewall/forwarded.ts'
+import type { ChainsByFamily } from '../firewall/evaluate-chains.ts'
+import { type RulesetReader, readForeignBaseChains } from '../firewall/forwarded-packet.ts'
 import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
-import type { ChainsByFamily } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 
 export async function readFirewallChains(

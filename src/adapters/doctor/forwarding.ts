@@ -5,7 +5,13 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
-import { readForeignBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
+import {
+  evaluateChains,
+  isOnForwardingPath,
+  sampleFlowOfStranger,
+} from '../firewall/evaluate-chains.ts'
+import { familiesWhereAgentEnabledForwarding } from '../firewall/forward-policy/forward-policy-installer.ts'
+import { readForeignBaseChains, readNftBaseChains } from '../firewall/forwarded-packet.ts'
 import {
   dumpIptablesVariants,
   type IptablesVariantDump,
@@ -13,8 +19,6 @@ import {
 } from '../firewall/iptables-variants.ts'
 import { evaluateNftChain, type NftBaseChainInfo } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
-import { familiesWhereAgentEnabledForwarding } from '../firewall/transit/transit.ts'
-import { evaluateChains, isOnForwardingPath, sampleFlowOfStranger } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 import { listRules } from './firewall.ts'
 

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { hasNetAdmin } from '../host/limitations.ts'
+import { hasNetAdmin } from '../host/missing-privileges.ts'
 import { type HostFact, knownFact, tryReadText, unknownFact } from './fact.ts'
 
 /**

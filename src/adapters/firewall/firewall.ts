@@ -19,11 +19,22 @@ import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
-import { HostFirewallRulesCache } from './host-rules.ts'
+import {
+  AcceptRuleInstaller,
+  type DockerNetworkSeparator,
+} from './accept-rules/accept-rule-installer.ts'
+import { ForwardPolicyInstaller } from './forward-policy/forward-policy-installer.ts'
+import { isDockerEnabledAtBoot } from './forward-policy/host-settings.ts'
+import { HostFirewallRulesCache } from './host-firewall-rules-cache.ts'
 import { findFirewallLeftovers, type LeftoverFirewallRules } from './leftovers.ts'
-import { ManagedNftTables } from './managed-tables.ts'
+import {
+  kernelTableNames,
+  removeTable,
+  TableMissingError,
+  type TableWriteOutcome,
+} from './managed-nft-table.ts'
+import { ManagedNftTables } from './managed-nft-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
-import { AcceptRuleInstaller, type DockerNetworkSeparator } from './opening/opening.ts'
 import {
   type FirewallCommandRunner,
   ProgramError,
@@ -32,14 +43,6 @@ import {
   stopPrespawnedNft,
 } from './program.ts'
 import { surveyHostFirewall } from './survey.ts'
-import {
-  kernelTableNames,
-  removeTable,
-  TableMissingError,
-  type TableWriteOutcome,
-} from './table.ts'
-import { isDockerEnabledAtBoot } from './transit/host-settings.ts'
-import { ForwardPolicyInstaller } from './transit/transit.ts'
 
 export interface FirewallOptions {
   readonly name: string

@@ -1,6 +1,5 @@
 /** Parses the output of `iptables-save`, and extracts the chains that may drop packets. */
 
-import { parseIptablesTable } from './iptables-variants.ts'
 import {
   type BaseChain,
   conntrackStateOf,
@@ -13,7 +12,8 @@ import {
   type RuleAction,
   threeValuedAnd,
   threeValuedOr,
-} from './verdict.ts'
+} from './evaluate-chains.ts'
+import { parseIptablesTable } from './iptables-variants.ts'
 
 /** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
 const builtInChains = [

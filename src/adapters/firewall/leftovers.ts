@@ -3,14 +3,17 @@
 import type { Family } from '../../core/ip/address.ts'
 import { dockerNetworksTable } from '../../core/kernel/tables/docker-networks.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
+import { AcceptRuleInstaller } from './accept-rules/accept-rule-installer.ts'
+import { iptablesChainOfAgent } from './accept-rules/iptables-scripts.ts'
+import { nameOfAcceptChain } from './accept-rules/nft-accept-rule-installer.ts'
+import {
+  didAgentSetIpv6DropPolicy,
+  removeForwardPolicyRules,
+} from './forward-policy/forward-policy-installer.ts'
+import { starlingPassChainName } from './forward-policy/pass-chain.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
-import { iptablesChainOfAgent } from './opening/iptables-opening.ts'
-import { nameOfAcceptChain } from './opening/nft-opening.ts'
-import { AcceptRuleInstaller } from './opening/opening.ts'
+import { kernelTableNames, removeTable } from './managed-nft-table.ts'
 import { ignoreMissingProgram, runProgramAllowingNonzeroExit } from './program.ts'
-import { kernelTableNames, removeTable } from './table.ts'
-import { starlingPassChainName } from './transit/pass-chain.ts'
-import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface LeftoverFirewallRules {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */

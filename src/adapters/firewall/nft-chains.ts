@@ -2,8 +2,6 @@
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
-import { isBuiltInIptablesChain } from './iptables-chains.ts'
-import { ProgramError } from './program.ts'
 import {
   type BaseChain,
   conntrackStateOf,
@@ -20,7 +18,9 @@ import {
   type RuleAction,
   threeValuedAnd,
   threeValuedOr,
-} from './verdict.ts'
+} from './evaluate-chains.ts'
+import { isBuiltInIptablesChain } from './iptables-chains.ts'
+import { ProgramError } from './program.ts'
 
 /** Identifies a base chain: a chain that is attached to a netfilter hook. */
 export interface NftBaseChainInfo {

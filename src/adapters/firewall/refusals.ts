@@ -11,7 +11,7 @@ import {
   type FirewallFlow,
   type NetfilterHook,
   sampleFlowOfStranger,
-} from './verdict.ts'
+} from './evaluate-chains.ts'
 
 export interface ChainRefusal {
   readonly need: FirewallNeed

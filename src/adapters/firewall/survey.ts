@@ -12,9 +12,6 @@ import type {
   FirewallSurveyRequest,
 } from '../../core/kernel/resources.ts'
 import { findProtectingRules } from './docker/protection.ts'
-import { formatStep, planOpenings } from './frontends/frontends.ts'
-import type { HostFirewallRulesCache } from './host-rules.ts'
-import { findRefusals } from './refusals.ts'
 import {
   type BaseChain,
   type ChainsByFamily,
@@ -22,7 +19,10 @@ import {
   type FirewallChain,
   type FirewallFlow,
   isOnForwardingPath,
-} from './verdict.ts'
+} from './evaluate-chains.ts'
+import { formatStep, planOpenings } from './frontends/plan-openings.ts'
+import type { HostFirewallRulesCache } from './host-firewall-rules-cache.ts'
+import { findRefusals } from './refusals.ts'
 
 export async function surveyHostFirewall(
   rules: HostFirewallRulesCache,

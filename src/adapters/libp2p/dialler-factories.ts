@@ -6,12 +6,12 @@
 import { invariant } from '../../core/step/invariant.ts'
 import type { DiscoveredHost } from '../../core/vocabulary/event.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import type { Dialler } from './dial.ts'
-import type { DialAllowlist } from './dial-networks.ts'
-import type { PeerLinks } from './links.ts'
+import type { DialAllowlist } from './dial-allowlist.ts'
+import type { Dialler } from './dialler.ts'
 import type { Libp2pOptions } from './options.ts'
+import type { PeerLinks } from './peer-links.ts'
 import { isOwnListenAddress, SeedDialler, type SeedDiallerDeps } from './seed-dialler.ts'
-import { parseSeed, type Seed, SeedResolver } from './seeds.ts'
+import { parseSeed, type Seed, SeedResolver } from './seed-resolver.ts'
 
 export interface DiallerFactoryDeps {
   readonly dialler: Dialler

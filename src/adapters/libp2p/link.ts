@@ -3,7 +3,7 @@
 import type { Connection } from '@libp2p/interface'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import type { FrameSendQueue } from './sync-stream.ts'
+import type { FrameSendQueue } from './frame-send-queue.ts'
 
 export interface PeerLink {
   readonly peer: NodeId

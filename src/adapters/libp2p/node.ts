@@ -7,18 +7,18 @@ import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
 import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import type { KeyPair } from '../../wire/signature.ts'
+import { handshakeTimeoutRangeMs } from './adaptive-handshake-timeout.ts'
 import {
   type CertificateCheckListener,
   createEncrypterFactories,
   type HandshakeCredentials,
-} from './certified.ts'
-import { createGossipsubFactory, gossipProtocol } from './gossip.ts'
-import { handshakeTimeoutRangeMs } from './handshake-limit.ts'
+} from './encrypters.ts'
+import { createGossipsubFactory, gossipProtocol } from './gossip-channel.ts'
 import { createStubIdentifyService } from './internals/identify.ts'
-import { noiseWithSelfDialDetection } from './internals/own-identity.ts'
+import { noiseWithSelfDialDetection } from './internals/self-dial-detection.ts'
 import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeListener } from './protector.ts'
-import { tcpMultiaddr } from './seeds.ts'
+import { tcpMultiaddr } from './seed-resolver.ts'
 
 export interface Libp2pNodeSettings {
   readonly keys: KeyPair
@@ -98,7 +98,7 @@ export function createLibp2pNode(options: NodeOptions) {
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutRangeMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutRangeMs.max,
     },
-    // Disable libp2p's liveness checks. The heartbeats in heartbeats.ts are cheaper, and do not abort healthy
+    // Disable libp2p's liveness checks. The heartbeats in heartbeat-monitor.ts are cheaper, and do not abort healthy
     // connections after a stall.
     connectionMonitor: { enabled: false },
     services: {

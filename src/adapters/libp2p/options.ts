@@ -6,7 +6,7 @@ import type { Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
 import type { Libp2pNodeSettings } from './node.ts'
-import type { HostnameLookup } from './seeds.ts'
+import type { HostnameLookup } from './seed-resolver.ts'
 
 export interface Libp2pOptions
   extends Libp2pNodeSettings,

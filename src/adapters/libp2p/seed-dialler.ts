@@ -5,9 +5,9 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { DialFailure, Dialler, DialOutcome } from './dial.ts'
-import type { RedialTask } from './redial.ts'
-import { type Seed, type SeedResolver, tcpMultiaddr } from './seeds.ts'
+import type { DialFailure, Dialler, DialOutcome } from './dialler.ts'
+import type { RedialTask } from './redial-scheduler.ts'
+import { type Seed, type SeedResolver, tcpMultiaddr } from './seed-resolver.ts'
 
 export interface SeedDiallerDeps {
   readonly clock: Clock

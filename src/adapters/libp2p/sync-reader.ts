@@ -4,15 +4,14 @@ import type { Connection } from '@libp2p/interface'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeSyncMessage, splitDeltaMessage } from '../../wire/codec.ts'
-import type { VerifiedEntryCache } from '../../wire/verified.ts'
-import type { PeerRateLimiter } from './accounts.ts'
+import type { VerifiedEntryCache } from '../../wire/verified-entry-cache.ts'
 import {
   entriesPerEventLoopTurn,
   estimateMessageCost,
   type MessageProcessingSteps,
-} from './inbox.ts'
-
+} from './inbound-message-queue.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
+import type { PeerRateLimiter } from './peer-rate-limiter.ts'
 
 export interface SyncReaderDeps {
   readonly verified: VerifiedEntryCache

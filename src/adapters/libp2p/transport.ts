@@ -6,8 +6,8 @@
 import type { PeerRpc } from '../../ports/peer-rpc.ts'
 import type { Transport } from '../../ports/transport.ts'
 import { encodeSyncMessage } from '../../wire/codec.ts'
-import { PeerRpcServer } from './calls.ts'
 import type { Libp2pOptions } from './options.ts'
+import { PeerRpcServer } from './peer-rpc-server.ts'
 import { openTransportSession, type TransportSession } from './session.ts'
 
 export function createLibp2pTransport(options: Libp2pOptions): Transport & PeerRpc {

@@ -3,8 +3,8 @@
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import type { NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { messageFlag, netlinkHeaderLength } from './rtnetlink.ts'
-import type { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nfnetlink_conntrack.h.
 const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const

@@ -1,8 +1,8 @@
 /** Performs a netlink dump, which reads all kernel objects of one kind, such as all routes. */
 
 import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
+import { errnoToName, NetlinkError, type NetlinkRequestSocket } from './netlink-request-socket.ts'
 import * as rt from './rtnetlink.ts'
-import { errnoToName, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 /**
  * How many times to try a dump. The kernel marks a dump as interrupted if its objects change while they are being

@@ -8,6 +8,7 @@ import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { type AddressWriteRequest, encodeAddressChange } from './address-message.ts'
 import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
+import type { KernelReader } from './kernel-reader.ts'
 import {
   encodeLinkAttributeChanges,
   encodeLinkCreation,
@@ -21,9 +22,8 @@ import {
   encodeProxyArpSetting,
   encodeProxyNeighbourChange,
 } from './neighbour-message.ts'
-import type { KernelReader } from './reader.ts'
+import type { NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { encodeBroadcastRouteRemoval, encodeRemovalOfAdvertisedRoute } from './route-message.ts'
-import type { NetlinkRequestSocket } from './socket.ts'
 
 export interface LinkEditor
   extends Pick<KernelReader, 'links' | 'addresses' | 'proxyNdpEntries' | 'routerAdvertisedRoutes'> {

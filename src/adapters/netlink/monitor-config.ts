@@ -1,12 +1,12 @@
 /** Encodes the monitor process's configuration, in a format that is easy to parse in C. */
 
-import { addressFamilyNumbers, ipVersionFromAddressFamily } from './rtnetlink.ts'
 import {
   prefixFromMapKey,
   type SerializedPrefix,
   type SerializedRoutesOfInterest,
   serializedPrefixToMapKey,
-} from './scope.ts'
+} from './relevant-route-filter.ts'
+import { addressFamilyNumbers, ipVersionFromAddressFamily } from './rtnetlink.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
 export interface NetlinkMonitorConfig {

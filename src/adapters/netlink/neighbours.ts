@@ -11,7 +11,7 @@ import type {
   NeighbourQuery,
   NeighbourScanResult,
 } from '../../core/kernel/route.ts'
-import type { KernelReader } from './reader.ts'
+import type { KernelReader } from './kernel-reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
 /**

@@ -5,11 +5,11 @@
 
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { NftChange, NftChangeHandlers, NftListener } from '../../ports/nftables.ts'
+import { nativeMonitorPath } from './kernel-monitor.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
-import { nativeMonitorPath } from './monitor.ts'
 import { NetlinkMonitorProcess } from './monitor-process.ts'
+import { NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { netfilterSocketProtocol, netlinkHeaderLength } from './rtnetlink.ts'
-import { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
 const messageType = { newChain: 0xa03, newGeneration: 0xa0f, getGeneration: 0xa10 } as const

@@ -5,9 +5,9 @@
 
 import type { NetlinkMessage } from './message.ts'
 import type { NetlinkMonitorConfig } from './monitor-config.ts'
+import { RelevantRouteFilter } from './relevant-route-filter.ts'
 import { type DecodedRouteMessage, decodeRouteMessage } from './route-message.ts'
 import { messageType, netlinkHeaderLength } from './rtnetlink.ts'
-import { RelevantRouteFilter } from './scope.ts'
 
 /**
  * The monitor does not report the agent's own route writes one by one. It sends one short summary for up to this many

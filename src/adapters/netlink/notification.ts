@@ -2,14 +2,14 @@
 
 import type { KernelChange } from '../../core/kernel/route.ts'
 import type { LinkDetails } from '../../ports/links.ts'
+import { type AddressInterner, toLinkSummary } from './address-interner.ts'
 import { decodeAddressMessage } from './address-message.ts'
-import { type AddressInterner, toLinkSummary } from './interner.ts'
+import type { KernelNotification } from './kernel-notification-queue.ts'
 import { decodeLinkMessage } from './link-message.ts'
 import { type NetlinkMessage, walkMessages } from './message.ts'
-import type { KernelNotification } from './monitor-queue.ts'
+import type { RelevantRouteFilter } from './relevant-route-filter.ts'
 import { decodeRouteMessage } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
-import type { RelevantRouteFilter } from './scope.ts'
 
 interface SequencedChange {
   readonly change: KernelChange

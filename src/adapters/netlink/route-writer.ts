@@ -2,8 +2,8 @@
 
 import type { RouteChange, RouteChangeResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
+import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
-import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 /**
  * The receive buffer space to reserve per route change. The kernel answers a failed change with a 0.8 KiB error

@@ -5,8 +5,8 @@
 
 import { dumpObjects } from './dump.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { messageFlag, netlinkHeaderLength } from './rtnetlink.ts'
-import type { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
 const familyNumber = { inet: 1, arp: 3 } as const

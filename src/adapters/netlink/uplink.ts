@@ -12,7 +12,7 @@ import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { MissingUplinkReason, Uplink } from '../../core/kernel/uplink.ts'
 import { recordLimits } from '../../core/records/record.ts'
 import type { LinkDetails } from '../../ports/links.ts'
-import type { KernelAddress, KernelReader } from './reader.ts'
+import type { KernelAddress, KernelReader } from './kernel-reader.ts'
 import { loopbackIndex } from './rtnetlink.ts'
 
 export interface UplinkOptions {

@@ -12,7 +12,7 @@ import { decodePagedList, packPagedList } from '../../wire/lists.ts'
 import { expectList } from '../../wire/shape.ts'
 import { isNodeId } from '../../wire/signature.ts'
 import { DurableFile, listDirectory, pathOf, readIfPresent } from './durable-file.ts'
-import { decodeStateFile, encodeStateFile } from './frame.ts'
+import { decodeStateFile, encodeStateFile } from './state-file-codec.ts'
 import { unwritableFileError } from './store-error.ts'
 
 export const containerListsDirectory = (stateDirectory: string): string =>

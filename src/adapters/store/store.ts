@@ -17,6 +17,7 @@ import {
   readIfPresent,
   removeStaleTemporaryFiles,
 } from './durable-file.ts'
+import { containerListsDirectory, readContainerLists, writeContainerLists } from './list-files.ts'
 import {
   decodeCachedNodeEntries,
   decodeOwnState,
@@ -25,8 +26,7 @@ import {
   packCachedNodeEntries,
   packOwnState,
   type StateFileKind,
-} from './frame.ts'
-import { containerListsDirectory, readContainerLists, writeContainerLists } from './list-files.ts'
+} from './state-file-codec.ts'
 import { invalidContentError } from './store-error.ts'
 
 /**

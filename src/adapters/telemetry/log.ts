@@ -9,7 +9,7 @@ import { toPrintable } from '../../core/text/printable.ts'
 import type { LogNote } from '../../core/vocabulary/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
-import { createLogBurstLimiter } from './bursts.ts'
+import { createLogBurstLimiter } from './log-burst-limiter.ts'
 import { type LogOutput, logOutputTo } from './log-output.ts'
 
 type Fields = Readonly<Record<string, unknown>>

@@ -1,19 +1,19 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
 import { type ForwardingChain, makeSamplePacketsForPool } from '../../adapters/doctor/forwarding.ts'
+import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/evaluate-chains.ts'
 import { parseIptablesChains } from '../../adapters/firewall/iptables-chains.ts'
 import {
   type IptablesVariantDump,
   parseIptablesTable,
 } from '../../adapters/firewall/iptables-variants.ts'
-import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
 import { commandsOr } from '../../core/codes/host.ts'
 import { describeFirewallNeed } from '../../core/kernel/firewall-needs.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 import {
   unrestrictedForwardingAdvice,
   unrestrictedForwardingWarning,
-} from '../unlimited-forwarding.ts'
+} from '../unrestricted-forwarding.ts'
 import {
   type DoctorCheck,
   type DoctorFacts,

@@ -47,7 +47,7 @@ import {
   type SeedFacts,
 } from './check.ts'
 import { surveyFirewall } from './firewall-survey.ts'
-import { dismissFalseProbeFailures, probeGateways } from './reachability.ts'
+import { dismissFalseProbeFailures, probeGateways } from './probe-gateways.ts'
 
 /** Collects all facts. Uses the running agent's settings, or `fallbackSettings` if no agent responds. */
 export async function gatherFacts(

@@ -12,12 +12,12 @@ import { findService } from '../find-service.ts'
 import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
-import { StepReporter } from '../steps.ts'
-import { unrestrictedForwardingWarning } from '../unlimited-forwarding.ts'
+import { StepReporter } from '../step-reporter.ts'
+import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { listInterfacesOnOwnBridge, removeKernelState, usesStarlingBridge } from './kernel.ts'
-import { leaveCluster, withAgentRunning } from './membership.ts'
+import { leaveCluster, withAgentRunning } from './leave-cluster.ts'
 
 const commandFlags = ['--json', '--dry-run', '--delete-settings']
 

@@ -21,7 +21,7 @@ import type { InstalledAgent } from '../runtime.ts'
 import { defaultSettingsPath, type Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import { temporaryFilePathOf } from '../settings-file.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 
 export interface Installation extends InstalledAgent {
   /** The flags and environment variables with which to start the agent. */

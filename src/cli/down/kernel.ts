@@ -13,7 +13,7 @@ import {
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 
 const disableBridgeNetfilterArgs = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 

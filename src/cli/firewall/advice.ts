@@ -6,7 +6,7 @@ import {
   type FirewallOpening,
   formatStep,
   planOpenings,
-} from '../../adapters/firewall/frontends/frontends.ts'
+} from '../../adapters/firewall/frontends/plan-openings.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { findRefusals } from '../../adapters/firewall/refusals.ts'
 import { stringifySetting } from '../../config/config.ts'
@@ -17,7 +17,7 @@ import { describeFirewallNeed, type FirewallSite } from '../../core/kernel/firew
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import type { CliFeatures } from '../feature.ts'
 import type { Service } from '../service.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 import { guessHostAddresses } from '../up/host-networks.ts'
 import { runFirewallSteps } from './opened-rules.ts'
 

@@ -13,7 +13,7 @@ import {
   offlineCommandFor,
 } from '../../adapters/firewall/frontends/firewalld.ts'
 import type { FirewallStep } from '../../adapters/firewall/frontends/frontend.ts'
-import { formatCommandLine } from '../../adapters/firewall/frontends/frontends.ts'
+import { formatCommandLine } from '../../adapters/firewall/frontends/plan-openings.ts'
 import type { CommandLine } from '../../adapters/firewall/nft.ts'
 import { runProgramAllowingNonzeroExit } from '../../adapters/firewall/program.ts'
 import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
@@ -22,7 +22,7 @@ import { firewallTableName } from '../../core/text/device-names.ts'
 import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { defaultSettingsPath } from '../service.ts'
 import { CommandError } from '../session.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 
 /** Runs the steps that need no operator. Throws a CommandError if one fails. */
 export async function runFirewallSteps(

@@ -23,7 +23,7 @@ import {
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import { withSettingsLock } from '../settings-file.ts'
-import { StepReporter } from '../steps.ts'
+import { StepReporter } from '../step-reporter.ts'
 import { fetchNodes } from '../up/running-agent.ts'
 import {
   askAgentToReloadClusterKey,

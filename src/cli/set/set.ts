@@ -7,7 +7,7 @@ import { settingsSchemaOf } from '../../config/schema.ts'
 import { isSubnetOfPool } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../core/text/format-list.ts'
-import { summarizeStatus } from '../../messages/status/verdict.ts'
+import { summarizeStatus } from '../../messages/status/summary.ts'
 import { CodedError } from '../../ports/errors.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import { loadContainerRuntimes } from '../feature.ts'
@@ -21,7 +21,7 @@ import {
   type SettingsFile,
   withSettingsLock,
 } from '../settings-file.ts'
-import { StepReporter } from '../steps.ts'
+import { StepReporter } from '../step-reporter.ts'
 import { isNetworkUp, pollStatusUntilNetworkIsUp, printNetworkStatus } from '../up/running-agent.ts'
 import { type DetectedRuntime, setUpContainerRuntimes } from '../up/runtimes.ts'
 import { parseSettingEdits, planSettingEdits, type SettingsChangePlan } from './plan.ts'

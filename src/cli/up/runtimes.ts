@@ -9,7 +9,7 @@ import type { LoadedConfig } from '../../config/source.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { ContainerRuntime, RuntimeSetupPlan } from '../runtime.ts'
 import { exitCode } from '../session.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 
 export type DetectedRuntime = RuntimeSetupPlan & { readonly runtime: ContainerRuntime }
 

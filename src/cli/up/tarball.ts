@@ -11,7 +11,7 @@ import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/erro
 import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
-import type { StepReporter } from '../steps.ts'
+import type { StepReporter } from '../step-reporter.ts'
 import { findUnitFilePath, reloadSystemdAndRestartService } from '../systemd.ts'
 
 export const installDirectory = '/opt/starling'

@@ -21,12 +21,12 @@ import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
 import type { Service } from '../service.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson, wrapWriteErrors } from '../session.ts'
-import { StepReporter } from '../steps.ts'
+import { StepReporter } from '../step-reporter.ts'
 import { serviceEnvironmentFile } from '../systemd.ts'
 import {
   unrestrictedForwardingAdvice,
   unrestrictedForwardingWarning,
-} from '../unlimited-forwarding.ts'
+} from '../unrestricted-forwarding.ts'
 import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from './host-networks.ts'
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'

@@ -2,8 +2,8 @@
 
 import { randomBytes } from 'node:crypto'
 import { readBootId } from '../../adapters/host/boot.ts'
-import { hasNetAdmin } from '../../adapters/host/limitations.ts'
-import { isPortTaken } from '../../adapters/host/listening.ts'
+import { hasNetAdmin } from '../../adapters/host/missing-privileges.ts'
+import { isPortTaken } from '../../adapters/host/port-taken.ts'
 import { loadAdmissionConfig } from '../../adapters/store/admission.ts'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredState } from '../../adapters/store/store.ts'
@@ -25,7 +25,7 @@ import { ClusterKeys } from '../cluster-keys.ts'
 import { addEnforcement } from '../enforcement.ts'
 import type { LoadedFeatures } from '../feature.ts'
 import type { CoreDeps } from '../wiring.ts'
-import { type SimulatedStartResult, simulateAgentStart } from './trial.ts'
+import { type SimulatedStartResult, simulateAgentStart } from './simulate-start.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
 export async function dryRun(

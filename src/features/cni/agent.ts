@@ -1,7 +1,7 @@
 /** Starts the CNI feature: serves calls from the plugin, and maintains the network's conflist file. */
 
 import { dirname, join } from 'node:path'
-import { hostContainerInspector } from '../../adapters/host/containers.ts'
+import { hostContainerInspector } from '../../adapters/host/container-inspector.ts'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { CniSettings } from './feature.ts'

@@ -1,7 +1,7 @@
 /** Counts the connections that are on the fast path. The kernel shows flows only as a flag of their conntrack entries. */
 
 import { type ConntrackEntry, dumpConntrackEntries } from '../../adapters/netlink/conntrack.ts'
-import type { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
+import type { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 

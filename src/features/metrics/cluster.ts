@@ -1,6 +1,6 @@
 /** Metrics about the cluster: convergence, problems, nodes, subnet claims and the address pool. */
 
-import { formatDigestMatch } from '../../api/views.ts'
+import { formatDigestMatch } from '../../api/status-response.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { NodeView, SubnetClaimView } from '../../core/vocabulary/view.ts'

@@ -1,7 +1,7 @@
 /** Serves /metrics, /healthz and /readyz. */
 
 import type { RequestListener, ServerResponse } from 'node:http'
-import { replyWithText, startHttpServer, type WebEndpoint } from '../../adapters/web/listener.ts'
+import { replyWithText, startHttpServer, type WebEndpoint } from '../../adapters/web/http-server.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/vocabulary/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'

@@ -1,9 +1,9 @@
 /** Implements the API for listing the DNS names of the cluster's containers. */
 
-import { toArrayWithoutBlocking } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
+import { toArrayWithoutBlocking } from '../../api/to-array.ts'
 import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import { compareStrings } from '../../core/text/compare-strings.ts'
 import type { AgentView } from '../../core/vocabulary/view.ts'

@@ -8,7 +8,7 @@ import {
   replyWithText,
   startHttpServer,
   type WebEndpoint,
-} from '../../adapters/web/listener.ts'
+} from '../../adapters/web/http-server.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'

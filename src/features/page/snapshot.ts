@@ -13,7 +13,7 @@ import {
   toPeerInfo,
   toRouteInfo,
   toStatusResponse,
-} from '../../api/views.ts'
+} from '../../api/status-response.ts'
 import { clusterDomain } from '../../core/addresses/dns-names.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'

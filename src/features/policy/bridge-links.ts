@@ -4,10 +4,10 @@
  */
 
 import { existsSync } from 'node:fs'
+import { BridgePortReader, formatMac } from '../../adapters/netlink/bridge-port-reader.ts'
+import { dumpNeighbours } from '../../adapters/netlink/kernel-reader.ts'
 import { solicitNeighbours } from '../../adapters/netlink/neighbours.ts'
-import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
-import { dumpNeighbours } from '../../adapters/netlink/reader.ts'
-import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'

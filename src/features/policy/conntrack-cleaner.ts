@@ -6,8 +6,8 @@ import {
   deleteConntrackEntries,
   requireConntrackSupport,
 } from '../../adapters/netlink/conntrack.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
-import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'

@@ -7,7 +7,7 @@ import QuickLRU from 'quick-lru'
 import { parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
-import { transportProtocols } from '../../ports/inspection.ts'
+import { transportProtocols } from '../../ports/host-inspector.ts'
 import type { IpBlock } from './core/allowed/ip-blocks.ts'
 import type { Protocol } from './core/allowed/network-policy.ts'
 import {

@@ -3,10 +3,10 @@
  * themselves.
  */
 
+import { BridgePortReader, formatMac } from '../../adapters/netlink/bridge-port-reader.ts'
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
-import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
+import type { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
-import type { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { ObservedBridgeState } from './core/container-observations.ts'

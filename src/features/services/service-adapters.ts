@@ -2,8 +2,8 @@
 
 import { setMaxListeners } from 'node:events'
 import { deleteConntrackEntries } from '../../adapters/netlink/conntrack.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
-import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'

@@ -2,7 +2,7 @@
 
 import { formatCountedNoun } from '../../core/text/format-list.ts'
 import type { ClusterHealthResponse } from '../../wire/proto/starling.ts'
-import type { StatusSummary } from './verdict.ts'
+import type { StatusSummary } from './summary.ts'
 
 type HostStateStyle = Omit<StatusSummary, 'text'>
 

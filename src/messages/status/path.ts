@@ -1,7 +1,7 @@
 /** Describes the state of the path to another host. */
 
 import type { PathInfo } from '../../wire/proto/starling.ts'
-import { formatDuration } from './facts.ts'
+import { formatDuration } from './format.ts'
 
 /** Formats a path's state, such as `untested (older agent)`. */
 export const formatPathState = ({ state, untested }: PathInfo): string =>

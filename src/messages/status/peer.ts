@@ -1,7 +1,7 @@
 /** Describes the state of a node. */
 
 import type { PeerInfo, UnresponsiveNodeCounts } from '../../wire/proto/starling.ts'
-import { formatDuration, formatLiveness } from './facts.ts'
+import { formatDuration, formatLiveness } from './format.ts'
 
 export const isUnresponsive = ({ self, liveness }: PeerInfo): boolean =>
   !self && liveness !== 'alive'

@@ -13,13 +13,13 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
+import { ManagedNftTable } from '../../../src/adapters/firewall/managed-nft-table.ts'
 import {
   type FirewallCommandRunner,
   ProgramError,
   runProgram,
   runProgramAllowingNonzeroExit,
 } from '../../../src/adapters/firewall/program.ts'
-import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import type { DesiredMasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'

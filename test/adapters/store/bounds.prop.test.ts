@@ -10,7 +10,7 @@ import {
   maxCachedNodeEntries,
   packCachedNodeEntries,
   packOwnState,
-} from '../../../src/adapters/store/frame.ts'
+} from '../../../src/adapters/store/state-file-codec.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
 import {
   buildReplyToBucketDigests,

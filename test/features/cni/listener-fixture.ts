@@ -10,7 +10,7 @@ import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { until as pollUntil } from '../../../simulations/lab/poll.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
-import { hostContainerInspector } from '../../../src/adapters/host/containers.ts'
+import { hostContainerInspector } from '../../../src/adapters/host/container-inspector.ts'
 import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import {

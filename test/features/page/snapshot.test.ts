@@ -22,7 +22,7 @@ import {
   serializeSnapshot,
   toPrintableJson,
 } from '../../../src/features/page/snapshot-diff.ts'
-import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
+import { summarizeStatus } from '../../../src/messages/status/summary.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
 import {
   fakeContainerNamesView,

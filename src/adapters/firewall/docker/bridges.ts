@@ -1,7 +1,7 @@
 /** Recognizes Docker's chains and bridges in the host's firewall rules. */
 
+import type { FirewallRule } from '../evaluate-chains.ts'
 import type { IptablesTable } from '../iptables-variants.ts'
-import type { FirewallRule } from '../verdict.ts'
 
 /** The table in which Docker keeps its rules if it runs with `--firewall-backend=nftables`. */
 export const dockerNftTableName = 'docker-bridges'

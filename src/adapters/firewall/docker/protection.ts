@@ -7,13 +7,13 @@
 import { parseAddress } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
-import type { IptablesTable } from '../iptables-variants.ts'
 import {
   type BaseChain,
   evaluateIgnoringUnknownRules,
   type FirewallRule,
   isOnForwardingPath,
-} from '../verdict.ts'
+} from '../evaluate-chains.ts'
+import type { IptablesTable } from '../iptables-variants.ts'
 import { dockerNftTableName } from './bridges.ts'
 
 /** Returns the rules by which Docker drops the cluster's packets to the containers in `subnet`, one for each chain. */

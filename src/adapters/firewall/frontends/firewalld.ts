@@ -1,10 +1,10 @@
 /** Opens firewalld. */
 
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import type { BaseChain } from '../evaluate-chains.ts'
 import type { CommandLine } from '../nft.ts'
 import { runProgram } from '../program.ts'
 import type { ChainRefusal } from '../refusals.ts'
-import type { BaseChain } from '../verdict.ts'
 import type { FirewallFrontend, FirewallStep, FrontendSite } from './frontend.ts'
 
 export const firewalldTableName = 'firewalld'

@@ -2,9 +2,9 @@
 
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { FirewallSite } from '../../../core/kernel/firewall-needs.ts'
+import { evaluateIgnoringUnknownRules } from '../evaluate-chains.ts'
 import type { CommandLine } from '../nft.ts'
 import type { ChainRefusal } from '../refusals.ts'
-import { evaluateIgnoringUnknownRules } from '../verdict.ts'
 
 export interface FirewallFrontend {
   readonly name: string

@@ -4,8 +4,8 @@ import { existsSync } from 'node:fs'
 import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { hostPath } from '../../../ports/host-path.ts'
+import { readFileOrEmpty } from '../forward-policy/forwarding-change.ts'
 import type { ChainRefusal } from '../refusals.ts'
-import { readFileOrEmpty } from '../transit/mark.ts'
 import {
   type FirewallFrontend,
   type FrontendSite,

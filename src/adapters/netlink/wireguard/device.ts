@@ -15,7 +15,7 @@ import { type LinkEditor, MissingModuleError } from '../link-editor.ts'
 import { bringUpTunnelDevice } from '../tunnel.ts'
 import type { WireguardControl } from './control.ts'
 import { KernelWireguardControl } from './kernel-control.ts'
-import { WireguardGoControl } from './userspace-control.ts'
+import { WireguardGoControl } from './wireguard-go-control.ts'
 
 export class WireguardDevice {
   readonly #editor: LinkEditor

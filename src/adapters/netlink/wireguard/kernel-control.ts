@@ -7,7 +7,7 @@ import type {
   WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peer-planner.ts'
-import { readAddressValue } from '../interner.ts'
+import { readAddressValue } from '../address-interner.ts'
 import {
   errnoOf,
   type MessageWriter,
@@ -15,13 +15,18 @@ import {
   walkAttributes,
 } from '../message.ts'
 import {
+  chunksOf,
+  errnoToName,
+  NetlinkError,
+  NetlinkRequestSocket,
+} from '../netlink-request-socket.ts'
+import {
   addressFamilyNumbers,
   ipVersionFromAddressFamily,
   messageFlag,
   messageType,
   netlinkHeaderLength,
 } from '../rtnetlink.ts'
-import { chunksOf, errnoToName, NetlinkError, NetlinkRequestSocket } from '../socket.ts'
 import type { WireguardControl, WireguardDeviceSettings, WireguardDeviceState } from './control.ts'
 
 const genericNetlinkProtocol = 16

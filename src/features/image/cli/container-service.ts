@@ -3,7 +3,7 @@
 import type { CliFeatures } from '../../../cli/feature.ts'
 import type { Service } from '../../../cli/service.ts'
 import { CommandError } from '../../../cli/session.ts'
-import { StepReporter } from '../../../cli/steps.ts'
+import { StepReporter } from '../../../cli/step-reporter.ts'
 import { loadConfig } from '../../../config/config.ts'
 import { settingsSchemaOf } from '../../../config/schema.ts'
 import { releaseIpv6Forwarding } from '../forwarding-hold.ts'

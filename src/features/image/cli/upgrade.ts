@@ -2,7 +2,7 @@
 
 import type { CliFeatures } from '../../../cli/feature.ts'
 import { CommandError } from '../../../cli/session.ts'
-import type { StepReporter } from '../../../cli/steps.ts'
+import type { StepReporter } from '../../../cli/step-reporter.ts'
 import { pollStatusUntilNetworkIsUp } from '../../../cli/up/running-agent.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
 import {

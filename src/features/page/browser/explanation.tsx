@@ -6,7 +6,7 @@ import {
   describeClaim,
   formatLiveness,
   multiaddrToHostAndPort,
-} from '../../../messages/status/facts.ts'
+} from '../../../messages/status/format.ts'
 import {
   formatRouteLookup,
   formatRouteState,

@@ -1,6 +1,6 @@
 /** Formats times, numbers, leases and addresses for the page. */
 
-import { formatLeaseNames } from '../../../messages/status/facts.ts'
+import { formatLeaseNames } from '../../../messages/status/format.ts'
 import { formatKernelRoute } from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
 

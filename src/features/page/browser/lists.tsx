@@ -2,7 +2,7 @@
 
 import { computed, type Signal, useSignal } from '@preact/signals'
 import { describePath } from '../../../core/text/path.ts'
-import { formatDuration, formatLiveness } from '../../../messages/status/facts.ts'
+import { formatDuration, formatLiveness } from '../../../messages/status/format.ts'
 import {
   formatPathState,
   formatRtt,

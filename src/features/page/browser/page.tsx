@@ -5,9 +5,9 @@
 
 import { effect } from '@preact/signals'
 import { render } from 'preact'
-import { formatDuration } from '../../../messages/status/facts.ts'
+import { formatDuration } from '../../../messages/status/format.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../../../messages/status/problems.ts'
-import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
+import { type StatusSummary, summarizeStatus } from '../../../messages/status/summary.ts'
 import type { WebPageStatus } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { Explanation, SearchForm } from './explanation.tsx'

@@ -3,21 +3,21 @@
  * the nftables rules from probe-rules.ts.
  */
 
+import { readAddressValue } from '../../../adapters/netlink/address-interner.ts'
 import {
   decodeAddressMessage,
   encodeAddressChange,
 } from '../../../adapters/netlink/address-message.ts'
+import { formatMac } from '../../../adapters/netlink/bridge-port-reader.ts'
 import { dumpObjects, encoderForDumpRequest } from '../../../adapters/netlink/dump.ts'
-import { readAddressValue } from '../../../adapters/netlink/interner.ts'
-import { formatMac } from '../../../adapters/netlink/port-reader.ts'
-import { dumpLinks } from '../../../adapters/netlink/reader.ts'
+import { dumpLinks } from '../../../adapters/netlink/kernel-reader.ts'
+import { NetlinkRequestSocket } from '../../../adapters/netlink/netlink-request-socket.ts'
 import {
   decodeRouteMessage,
   offsetsOfMultipathGateways,
 } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
-import { NetlinkRequestSocket } from '../../../adapters/netlink/socket.ts'
 import { type Address, addressBitLength } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallTableName } from '../../../core/text/device-names.ts'

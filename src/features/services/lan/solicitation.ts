@@ -1,20 +1,20 @@
 /** Makes the kernel send a single ARP request or neighbour solicitation, which needs no raw socket. */
 
 import { createSocket } from 'node:dgram'
-import { readAddressValue } from '../../../adapters/netlink/interner.ts'
+import { readAddressValue } from '../../../adapters/netlink/address-interner.ts'
 import { decodeLinkMessage, encodeLinkQuery } from '../../../adapters/netlink/link-message.ts'
 import type { MessageWriter } from '../../../adapters/netlink/message.ts'
 import { encodeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
+import {
+  kernelErrorOf,
+  NetlinkError,
+  type NetlinkRequestSocket,
+} from '../../../adapters/netlink/netlink-request-socket.ts'
 import {
   decodeRouteLookupReply,
   encodeRouteLookup,
 } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
-import {
-  kernelErrorOf,
-  NetlinkError,
-  type NetlinkRequestSocket,
-} from '../../../adapters/netlink/socket.ts'
 import { type Address, address as addressOf, isLinkLocal } from '../../../core/ip/address.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import { triggerAddressFor } from '../core/lan/probe-rules.ts'

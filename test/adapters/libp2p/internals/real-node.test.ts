@@ -11,18 +11,18 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { RateLimitersByPeer } from '../../../../src/adapters/libp2p/accounts.ts'
 import {
   ConnectionGate,
   type ConnectionGateLimits,
   connectionGateLimits,
-} from '../../../../src/adapters/libp2p/gate.ts'
+} from '../../../../src/adapters/libp2p/connection-gate.ts'
 import {
   socketOf,
   toMultiaddrConnection,
 } from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { createHandshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
 import { createStubIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
+import { RateLimitersByPeer } from '../../../../src/adapters/libp2p/peer-rate-limiter.ts'
 import { FakeClock } from '../fake-clock.ts'
 
 const protocol = '/test/1'

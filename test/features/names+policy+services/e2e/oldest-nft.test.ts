@@ -11,8 +11,8 @@ import { nftOf } from '../../../../setup/other-nft.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
+import { kernelTableNames } from '../../../../src/adapters/firewall/managed-nft-table.ts'
 import { listOwnNftTables } from '../../../../src/adapters/firewall/own-tables.ts'
-import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
 import {
   scriptToReplaceTable,
   scriptToRewriteTableInPlace,

@@ -1,0 +1,69 @@
+/**
+ * Finds the bridges on which another program, such as Incus, LXD or libvirt, routes for its guests. Such a program
+ * switches forwarding on too, which leaves no trace if starling did so first.
+ */
+
+import { existsSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
+import { address } from '../../../core/ip/address.ts'
+import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
+import { isNamedByDocker } from '../docker/bridges.ts'
+import { runProgram } from '../program.ts'
+import { readFileOrEmpty } from './forwarding-change.ts'
+
+/** Returns the guests' bridges. `excluded` names the bridges of Docker and starling. */
+export async function findGuestBridges(
+  excluded: readonly string[],
+  iptables: string,
+): Promise<string[]> {
+  const candidates = (await readdir('/sys/class/net').catch(() => []))
+    .filter((link) => existsSync(`/sys/class/net/${link}/bridge`))
+    .filter(
+      (link) => !excluded.includes(link) && !isNamedByDocker(link) && !isStarlingBridgeName(link),
+    )
+    .filter((link) => /^[\w.-]+$/.test(link))
+    .sort()
+  // Incus and LXD switch forwarding on for any bridge. For another program, NAT shows that it needs forwarding.
+  const hasUsualName = (link: string) => /^(incus|lxd)br/.test(link)
+  if (candidates.every(hasUsualName)) return candidates
+  const natRules = await readSourceNatRules(iptables)
+  const isTranslated = (link: string) =>
+    networksOf(link).some((network) => natRules.some((rule) => rule.includes(` ${network} `)))
+  return candidates.filter((link) => hasUsualName(link) || isTranslated(link))
+}
+
+/** True if the bridge is older than Docker's default bridge. The kernel numbers interfaces as it creates them. */
+export const isOlderThanDocker = (bridge: string): boolean =>
+  ifindexOf(bridge) < ifindexOf('docker0')
+
+const ifindexOf = (link: string): number =>
+  Number(readFileOrEmpty(`/sys/class/net/${link}/ifindex`) || Number.POSITIVE_INFINITY)
+
+/** Returns the rules that masquerade or translate the source of IPv4 packets. Rules that cannot be read are left out. */
+async function readSourceNatRules(iptables: string): Promise<string[]> {
+  const read = (...words: [string, ...string[]]) => runProgram(words).catch(() => '')
+  const tables = (await read('nft', 'list', 'chains'))
+    .split(/^table /m)
+    .filter((table) => table.includes('type nat hook postrouting'))
+    .flatMap((table) => /^(?:ip|inet) (?!nat |kube-proxy |starling)\S+/.exec(table)?.[0] ?? [])
+  const listings = await Promise.all([
+    read(`${iptables}-save`, '-t', 'nat'),
+    ...tables.map((table) => read('nft', 'list', 'table', ...table.split(' '))),
+  ])
+  return listings
+    .flatMap((text) => text.split('\n'))
+    .filter((rule) => /masquerade|snat/i.test(rule))
+}
+
+/** Returns the IPv4 networks that are routed to a link, also while it has no carrier. */
+function networksOf(link: string): string[] {
+  const parse = (hex: string) => Buffer.from(hex, 'hex').readUInt32LE()
+  return readFileOrEmpty('/proc/net/route')
+    .split('\n')
+    .map((line) => line.split('\t'))
+    .filter(([name]) => name === link)
+    .map(([, first = '', , , , , , mask = '']) => {
+      const length = Math.clz32(~parse(mask))
+      return `${address(4, BigInt(parse(first))).text}/${length}`
+    })
+}

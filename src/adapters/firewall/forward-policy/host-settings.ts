@@ -1,0 +1,131 @@
+/** Reads the host's configuration files to determine how forwarding would be set up without starling. */
+
+import { existsSync, globSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import type { Family } from '../../../core/ip/address.ts'
+import { hostPath } from '../../../ports/host-path.ts'
+import { readFileOrEmpty } from './forwarding-change.ts'
+
+const ownSysctlFileName = '50-starling.conf'
+
+/** The common places besides sysctl.d where an operator enables forwarding at boot. */
+const bootConfigGlobs = [
+  '{etc,run}/systemd/network/{*.network,*.d/*.conf}',
+  'etc/systemd/networkd.conf{,.d/*.conf}',
+  'etc/systemd/system/{*.wants/*.service,*.d/*.conf}',
+  'etc/network/interfaces{,.d/*}',
+  'etc/rc.local',
+]
+
+const dockerConfigGlobs = [
+  'etc/docker/daemon.json',
+  'var/snap/docker/current/config/daemon.json',
+  'etc/{default,sysconfig}/docker',
+  '{etc,usr/lib}/systemd/system/docker.service{,.d/*.conf}',
+]
+
+/** True if the host's own configuration enables forwarding or sets the FORWARD policy to ACCEPT. */
+export function isConfiguredAsRouter(family: Family, root = hostPath('/')): boolean {
+  const patterns = [
+    enableForwardingPattern(family),
+    new RegExp(`^\\s*IP(Forward|v${family}Forwarding)\\s*=\\s*(1|yes|true|on|ipv${family})`, 'm'),
+    new RegExp(`^\\s*IPMasquerade\\s*=\\s*(both|${family === 4 ? 'ipv4|yes|true' : 'ipv6'})`, 'm'),
+    new RegExp(`ip${family === 4 ? '' : 6}tables.* (-P|--policy) FORWARD ACCEPT`),
+  ]
+  const texts = findFiles([...bootConfigGlobs, ...filesOfEnabledServices(root)], root).map(
+    readWithoutComments,
+  )
+  return (
+    isForwardingSetBySysctls(family, root) ||
+    texts.some((text) => patterns.some((pattern) => pattern.test(text)))
+  )
+}
+
+/**
+ * True if starling's own sysctl file enables forwarding. This can happen if the host still has an edited copy of the
+ * file from version 0.2.0.
+ */
+export const isForwardingSetByOurSysctlFile = (family: Family, root = hostPath('/')): boolean =>
+  enableForwardingPattern(family).test(
+    readWithoutComments(join(root, 'etc/sysctl.d', ownSysctlFileName)),
+  )
+
+/**
+ * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
+ * alone.
+ */
+export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
+  const optOutPattern =
+    /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
+  return !findFiles(dockerConfigGlobs, root).some((path) =>
+    optOutPattern.test(readWithoutComments(path)),
+  )
+}
+
+/** A cheap test for Docker, which saves listing the firewall rules on hosts without Docker. */
+export const isDockerPossiblyRunning = (): boolean =>
+  ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
+
+/**
+ * Whether docker.service is enabled. Returns false unless this agent runs as starling.service, because an agent started
+ * by hand may not share Docker's network namespace.
+ */
+export const isDockerEnabledAtBoot = (): boolean =>
+  /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup')) &&
+  existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
+
+/** True if br_netfilter is loaded, in which case bridged frames can traverse FORWARD too. */
+export const isBridgeNetfilterLoaded = (): boolean => existsSync('/proc/sys/net/bridge')
+
+/** The interfaces that have a global IPv6 address. */
+export const linksWithGlobalIpv6Address = (): string[] =>
+  readFileOrEmpty('/proc/net/if_inet6')
+    .split('\n')
+    .map((line) => line.split(/ +/))
+    .flatMap(([, , , scope, , link = '']) => (scope === '00' ? link : []))
+
+/**
+ * Whether the host's sysctl files enable forwarding. Files apply in name order and the last assignment wins. A file in
+ * /etc overrides files with the same name elsewhere.
+ */
+function isForwardingSetBySysctls(family: Family, root: string): boolean {
+  const paths = ['usr/lib', 'usr/local/lib', 'run', 'etc'].flatMap((folder) =>
+    findFiles([`${folder}/sysctl.d/*.conf`], root),
+  )
+  const byName = new Map(paths.map((path) => [basename(path), path]))
+  byName.delete(ownSysctlFileName)
+  if (!byName.has('99-sysctl.conf')) byName.set('99-sysctl.conf', join(root, 'etc/sysctl.conf'))
+  const text = [...byName]
+    .sort()
+    .map(([, path]) => readWithoutComments(path))
+    .join('\n')
+  return (
+    text
+      .match(new RegExp(`${forwardingSysctlPattern(family)}\\s*=\\s*\\d`, 'g'))
+      ?.at(-1)
+      ?.endsWith('1') === true
+  )
+}
+
+function filesOfEnabledServices(root: string): string[] {
+  const hasUfw = /^ENABLED=yes/m.test(readFileOrEmpty(join(root, 'etc/ufw/ufw.conf')))
+  const tunnels = findFiles(['etc/systemd/system/*.wants/wg-quick@*.service'], root)
+  return [
+    ...(hasUfw ? ['etc/ufw/sysctl.conf'] : []),
+    ...tunnels.map((unit) => unit.replace(/.*@(.*)\.service$/, 'etc/wireguard/$1.conf')),
+  ]
+}
+
+const forwardingSysctlPattern = (family: Family): string =>
+  `ipv${family}[./](ip_forward|conf[./]all[./]forwarding)`
+
+const enableForwardingPattern = (family: Family): RegExp =>
+  new RegExp(
+    `${forwardingSysctlPattern(family)}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${forwardingSysctlPattern(family)}`,
+  )
+
+const findFiles = (globs: readonly string[], root: string): string[] =>
+  globSync([...globs], { cwd: root }).map((path) => join(root, path))
+
+const readWithoutComments = (path: string): string =>
+  readFileOrEmpty(path).replace(/^\s*[#;].*/gm, '')

@@ -1,0 +1,47 @@
+/** Turns the refusals of the host's firewall into steps in that firewall's own terms. */
+
+import { existsSync } from 'node:fs'
+import type { FirewallSite } from '../../../core/kernel/firewall-needs.ts'
+import { quoteShellWord } from '../../../core/text/shell-word.ts'
+import { isDockerPossiblyRunning } from '../forward-policy/host-settings.ts'
+import type { ChainRefusal } from '../refusals.ts'
+import { firewalld } from './firewalld.ts'
+import type { FirewallFrontend, FirewallStep } from './frontend.ts'
+import { iptables } from './iptables.ts'
+import { nftables } from './nftables.ts'
+import { ufw } from './ufw.ts'
+
+/** The first front end that manages a refusal is responsible for it. */
+const frontends: readonly FirewallFrontend[] = [ufw, firewalld, nftables, iptables]
+
+/** The traffic that one firewall refuses, and the steps that admit it. A host may have several firewalls. */
+export interface FirewallOpening {
+  readonly firewall: string
+  readonly refusals: readonly ChainRefusal[]
+  readonly steps: readonly FirewallStep[]
+}
+
+export function planOpenings(
+  refusals: readonly ChainRefusal[],
+  site: FirewallSite,
+): FirewallOpening[] {
+  const byFrontend = Map.groupBy(
+    refusals,
+    (refusal) => frontends.find((each) => each.manages(refusal)) ?? iptables,
+  )
+  return [...byFrontend].map(([frontend, own]) => {
+    const steps = frontend.stepsToOpen(own, { ...site, hasDocker: hasDocker() })
+    const unique = new Map(steps.map((step) => [formatStep(step), step]))
+    return { firewall: frontend.name, refusals: own, steps: [...unique.values()] }
+  })
+}
+
+export const formatStep = (step: FirewallStep): string =>
+  step.type === 'manual' ? step.line : formatCommandLine(step.words)
+
+/** Quotes only the value of an option, as the manuals of these programs do. */
+export const formatCommandLine = (words: readonly string[]): string =>
+  words.map((word) => word.replace(/(?<=^--[\w-]+=).*|^(?!--).*/, quoteShellWord)).join(' ')
+
+const hasDocker = (): boolean =>
+  isDockerPossiblyRunning() || ['/usr/bin/dockerd', '/usr/sbin/dockerd'].some(existsSync)

@@ -1,0 +1,194 @@
+/**
+ * Maintains the agent's nftables tables, and repairs them when another program changes them.
+ *
+ * Our own transactions are recognized by counting: each write is exactly one transaction, so any additional transaction
+ * on the table is foreign. The sender's pid cannot be used, because it is ambiguous across pid namespaces.
+ */
+
+import type { NftTableContents } from '../../core/kernel/tables/table.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { NftChange } from '../../ports/nftables.ts'
+import { ManagedNftTable, type TableWriteOutcome } from './managed-nft-table.ts'
+import { type FirewallCommandRunner, ProgramError } from './program.ts'
+
+export interface ManagedNftTablesDeps {
+  readonly clock: Clock
+  readonly write: FirewallCommandRunner
+  /**
+   * Waits until we have been notified of every nftables transaction committed so far. Resolves with false if the
+   * kernel does not answer.
+   */
+  catchUp(): Promise<boolean>
+  /** Called when a table needs repair. */
+  onRepairNeeded(): void
+  /** Called when another program has committed a transaction whose contents are unknown. */
+  onMissedTransaction(): void
+}
+
+interface Entry {
+  readonly names: readonly string[]
+  readonly table: ManagedNftTable
+  /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
+  isAwaitingOwnCommit: boolean
+  /**
+   * The nftables sets that our own commit changed. We presume that the first commit reported after our write began is
+   * ours.
+   */
+  presumedOwnSets: readonly string[]
+  /**
+   * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
+   * a quiet period.
+   */
+  repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
+}
+
+/**
+ * Limits the rate of repairs. Otherwise another program, such as a second agent, could keep the host busy by undoing
+ * every repair.
+ */
+const repairRateLimit = {
+  burst: 3,
+  quietPeriodMs: 10_000,
+  delayMsMin: 1_000,
+  delayFactor: 4,
+} as const
+
+export class ManagedNftTables {
+  readonly #deps: ManagedNftTablesDeps
+  /** The managed tables, by name. Tables that are written together share one entry, under the first table's name. */
+  readonly #entries = new Map<string | undefined, Entry>()
+  /**
+   * The number of nftables commits whose notifications were lost, not counting our own commits. Each could be another
+   * program's change to our tables.
+   */
+  #unexplainedCommits = 0
+  readonly #delayCancellers = new Set<() => void>()
+
+  constructor(deps: ManagedNftTablesDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Updates an nftables table to match `contents`. `isResync` forces a full rewrite. On failure, rejects with a
+   * ProgramError or a TableMissingError.
+   */
+  async reconcile(
+    names: readonly string[],
+    contents: NftTableContents,
+    { isResync = false } = {},
+  ): Promise<TableWriteOutcome> {
+    const { clock, catchUp } = this.#deps
+    const isWatched = await catchUp()
+    const entry = this.#ensureEntry(names)
+    const { table, repairs } = entry
+    const isRepair = isWatched && table.needsRepair
+    const count = clock.now() < repairs.endedAt + repairRateLimit.quietPeriodMs ? repairs.count : 0
+    if (isRepair && count >= repairRateLimit.burst) {
+      const delayMs = Math.max(
+        repairRateLimit.delayMsMin,
+        repairRateLimit.delayFactor * repairs.tookMs,
+      )
+      await this.#sleepUntil(repairs.endedAt + delayMs)
+    }
+    if (isResync || !isWatched) table.markInDoubt()
+    const startedAt = clock.now()
+    const outcome = await table.reconcile(contents)
+    const endedAt = clock.now()
+    if (isRepair) entry.repairs = { count: count + 1, endedAt, tookMs: endedAt - startedAt }
+    return outcome
+  }
+
+  forget(names: readonly string[]): void {
+    this.#entries.delete(names[0])
+  }
+
+  /**
+   * Handles the kernel's report of a committed nftables transaction. Returns the changes to tables that this class
+   * does not manage.
+   */
+  handleCommit(changes: readonly NftChange[]): readonly NftChange[] {
+    let rest = changes
+    for (const entry of this.#entries.values()) {
+      const { own, others = [] } = Object.groupBy(rest, ({ table }) =>
+        entry.names.includes(table) ? 'own' : 'others',
+      )
+      if (!own) continue
+      rest = others
+      const sets = own.map(({ set }) => set)
+      if (entry.isAwaitingOwnCommit) {
+        entry.isAwaitingOwnCommit = false
+        entry.presumedOwnSets = sets
+        continue
+      }
+      // Another program has changed the table, so mark the changed sets as altered. Mark `presumedOwnSets` too,
+      // because the commit that we took for ours may really have been the other program's.
+      entry.table.markAltered([...sets, ...entry.presumedOwnSets])
+      this.#deps.onRepairNeeded()
+    }
+    this.#checkMissed()
+    return rest
+  }
+
+  handleMissedCommits(transactions: number): void {
+    this.#unexplainedCommits += transactions
+    this.#checkMissed()
+  }
+
+  /** Cancels the table repairs that the rate limit has delayed. */
+  stop(): void {
+    for (const end of this.#delayCancellers) end()
+  }
+
+  #ensureEntry(names: readonly string[]): Entry {
+    const entry: Entry = this.#entries.get(names[0]) ?? {
+      names,
+      table: new ManagedNftTable(names, (...words) => this.#write(entry, words)),
+      isAwaitingOwnCommit: false,
+      presumedOwnSets: [],
+      repairs: { count: 0, endedAt: 0, tookMs: 0 },
+    }
+    this.#entries.set(names[0], entry)
+    return entry
+  }
+
+  async #write(entry: Entry, words: Parameters<FirewallCommandRunner>): Promise<void> {
+    const { write, catchUp } = this.#deps
+    entry.isAwaitingOwnCommit = true
+    const [outcome] = await Promise.allSettled([write(...words)])
+    await catchUp()
+    // Our write succeeded, but no notification of its commit arrived. So one of the lost notifications that
+    // `#unexplainedCommits` counts must have been for our own commit.
+    if (outcome.status === 'fulfilled' && entry.isAwaitingOwnCommit && this.#unexplainedCommits > 0)
+      this.#unexplainedCommits -= 1
+    // Our write failed, so the commit notification that cleared `isAwaitingOwnCommit` may have been for another
+    // program's change to the table.
+    if (outcome.status === 'rejected' && !entry.isAwaitingOwnCommit) entry.table.markInDoubt()
+    entry.isAwaitingOwnCommit = false
+    entry.presumedOwnSets = []
+    this.#checkMissed()
+    if (outcome.status === 'rejected') throw outcome.reason
+  }
+
+  #checkMissed(): void {
+    const entries = [...this.#entries.values()]
+    if (
+      this.#unexplainedCommits <=
+      entries.filter(({ isAwaitingOwnCommit }) => isAwaitingOwnCommit).length
+    )
+      return
+    this.#unexplainedCommits = 0
+    for (const { table } of entries) table.markInDoubt()
+    this.#deps.onMissedTransaction()
+  }
+
+  #sleepUntil(at: number): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const cancel = this.#deps.clock.schedule(at, resolve)
+    const end = (): void => {
+      cancel()
+      reject(new ProgramError('the agent is stopping'))
+    }
+    this.#delayCancellers.add(end)
+    return promise.finally(() => this.#delayCancellers.delete(end))
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * Rate-limits the work that each peer can cause. Each known node has its own rate limiter, called an account. Unknown
+ * nodes share one account per IP address.
+ */
+
+import QuickLRU from 'quick-lru'
+import type { NodeId, RecordOrTombstone } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import { TokenBucket, type TokenBucketRate } from '../../core/step/token-bucket.ts'
+import type { ProblemReport } from '../../core/vocabulary/event.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { RateLimitOnSignatureChecks } from '../../wire/verified-entry-cache.ts'
+
+export interface PeerRateLimits {
+  /** The limit on signature checks, for node records, tombstones and credentials. Each check takes 75 us. */
+  readonly signatureChecks: TokenBucketRate
+  readonly newNodes: TokenBucketRate
+  /** The limit on records and tombstones with an invalid signature. A correct agent never forwards those. */
+  readonly forgeries: TokenBucketRate
+  /** How long a peer is banned after exceeding the `forgeries` limit. */
+  readonly banMs: Millis
+}
+
+export const peerRateLimits: PeerRateLimits = {
+  signatureChecks: { burst: 8_192, perMinute: 8_192 },
+  newNodes: { burst: 1_024, perMinute: 1_024 },
+  forgeries: { burst: 3, perMinute: 3 },
+  banMs: 60_000,
+}
+
+/**
+ * Returns the higher rate limits that apply while this node joins the cluster.
+ *
+ * A joining node needs the whole cluster state at once, or it could claim a subnet that is taken. So the limits allow
+ * one peer to send `nodesMax` records, plus the tombstones. Each tombstone costs two signature checks.
+ */
+export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
+  ...peerRateLimits,
+  signatureChecks: {
+    ...peerRateLimits.signatureChecks,
+    burst: 9 * nodesMax + peerRateLimits.signatureChecks.burst,
+  },
+  newNodes: {
+    ...peerRateLimits.newNodes,
+    burst: 5 * nodesMax + peerRateLimits.newNodes.burst,
+  },
+})
+
+/** The maximum number of per-peer rate limiters. Beyond it, the least recently used limiter is discarded. */
+const limitersMax = 4_096
+
+/** The human-readable name of the limit that a peer exceeded. */
+type ExceededLimit = 'forged signatures' | 'new nodes' | 'signatures to check'
+
+export class PeerRateLimiter implements RateLimitOnSignatureChecks {
+  readonly #deps: PeerRateLimitingDeps
+  readonly #onLimitExceeded: (excess: ExceededLimit) => void
+  readonly #limits: PeerRateLimits
+  readonly #signatureChecks: TokenBucket
+  readonly #newNodes: TokenBucket
+  readonly #forgeries: TokenBucket
+  #bannedUntil: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(
+    deps: PeerRateLimitingDeps,
+    limits: PeerRateLimits,
+    onLimitExceeded: (excess: ExceededLimit) => void,
+  ) {
+    this.#deps = deps
+    this.#onLimitExceeded = onLimitExceeded
+    this.#limits = limits
+    this.#signatureChecks = new TokenBucket(limits.signatureChecks)
+    this.#newNodes = new TokenBucket(limits.newNodes)
+    this.#forgeries = new TokenBucket(limits.forgeries)
+  }
+
+  get isBanned(): boolean {
+    return this.#deps.clock.now() < this.#bannedUntil
+  }
+
+  mayVerify({ origin }: RecordOrTombstone, signatures: number): boolean {
+    const now = this.#deps.clock.now()
+    if (now < this.#bannedUntil) return false
+    if (!this.#deps.isKnownNode(origin) && !this.#newNodes.tryTake(1, now)) {
+      this.#onLimitExceeded('new nodes')
+      return false
+    }
+    return this.#trySpendChecks(signatures, now)
+  }
+
+  /**
+   * Charges the peer for verifying `count` operator-signed credentials. Returns false if the peer is over its limit.
+   */
+  mayCheckCredentials(count: number): boolean {
+    return !this.isBanned && this.#trySpendChecks(count, this.#deps.clock.now())
+  }
+
+  recordForgery(): void {
+    const now = this.#deps.clock.now()
+    if (this.#forgeries.tryTake(1, now)) return
+    this.#bannedUntil = now + this.#limits.banMs
+    this.#onLimitExceeded('forged signatures')
+  }
+
+  #trySpendChecks(signatures: number, now: Millis): boolean {
+    const may = this.#signatureChecks.tryTake(signatures, now)
+    if (!may) this.#onLimitExceeded('signatures to check')
+    return may
+  }
+}
+
+export interface PeerRateLimitingDeps {
+  readonly clock: Clock
+  readonly isKnownNode: (node: NodeId) => boolean
+  readonly isJoining: () => boolean
+  readonly nodesMax: number
+  readonly report: (report: ProblemReport) => void
+}
+
+/** Limit on the number of flooding peers reported at once, because an attacker may use many addresses. */
+const reportedPeersMax = 16
+/** A flood is considered over once the peer has stayed within its limits for this long. */
+const floodQuietPeriodMs = 60_000
+
+export class RateLimitersByPeer {
+  readonly #deps: PeerRateLimitingDeps
+  readonly #limiters = new QuickLRU<string, PeerRateLimiter>({ maxSize: limitersMax })
+  /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
+  readonly #lastExceededAt = new Map<string, Millis>()
+  /**
+   * For each peer that is reported as flooding, a timer clears the report once the flood is over. This map holds the
+   * functions that cancel those timers.
+   */
+  readonly #timerCancellers = new Map<string, () => void>()
+
+  constructor(deps: PeerRateLimitingDeps) {
+    this.#deps = deps
+  }
+
+  stop(): void {
+    for (const cancel of this.#timerCancellers.values()) cancel()
+  }
+
+  limiterFor(peer: NodeId, address: string): PeerRateLimiter {
+    const key = this.#deps.isKnownNode(peer) ? peer : address
+    const known = this.#limiters.get(key)
+    if (known) return known
+    const subject = key === address ? address : `${peer} at ${address}`
+    const { isJoining, nodesMax } = this.#deps
+    const limits = isJoining() ? rateLimitsWhileJoining(nodesMax) : peerRateLimits
+    const rateLimiter = new PeerRateLimiter(this.#deps, limits, (excess) =>
+      this.#handleLimitExceeded(subject, excess),
+    )
+    this.#limiters.set(key, rateLimiter)
+    return rateLimiter
+  }
+
+  #handleLimitExceeded(subject: string, excess: ExceededLimit): void {
+    const { clock, report } = this.#deps
+    const isReported = this.#lastExceededAt.has(subject)
+    if (!isReported && this.#lastExceededAt.size >= reportedPeersMax) return
+    this.#lastExceededAt.set(subject, clock.now())
+    if (isReported) return
+    report({ code: 'peer-flooding', subject, reason: excess, active: true })
+    this.#scheduleFloodEnd(subject)
+  }
+
+  #scheduleFloodEnd(subject: string): void {
+    const { clock, report } = this.#deps
+    const at = (this.#lastExceededAt.get(subject) ?? 0) + floodQuietPeriodMs
+    const cancel = clock.schedule(at, () => {
+      this.#timerCancellers.delete(subject)
+      if ((this.#lastExceededAt.get(subject) ?? 0) + floodQuietPeriodMs > at)
+        return this.#scheduleFloodEnd(subject)
+      this.#lastExceededAt.delete(subject)
+      report({ code: 'peer-flooding', subject, reason: '', active: false })
+    })
+    this.#timerCancellers.set(subject, cancel)
+  }
+}

@@ -1,0 +1,106 @@
+/** Takes this host out of its cluster, which only its agent can do. */
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readIdentity } from '../../adapters/store/identity.ts'
+import { readStoredState } from '../../adapters/store/store.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
+import type { Config } from '../../config/derived.ts'
+import { pollUntil } from '../../ports/clock.ts'
+import { systemClock } from '../../ports/system-clock.ts'
+import { CommandError, fetchStatus, mutatingCallTimeoutMs, queryTimeoutMs } from '../session.ts'
+import type { StepReporter } from '../step-reporter.ts'
+import type { Installation } from './installation.ts'
+import { usesStarlingBridge } from './kernel.ts'
+
+/** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
+const agentPollingOptions = { everyMs: 100, withinMs: 20_000 }
+
+/**
+ * Runs the callback `task`. If the host is a cluster member but no agent is running, a temporary agent runs until the
+ * callback finishes.
+ */
+export async function withAgentRunning(
+  { config, args, env, service, status }: Installation,
+  steps: StepReporter,
+  task: () => Promise<void>,
+): Promise<void> {
+  if (status || steps.isDryRun || !(await isClusterMember(config))) return task()
+  // Stop the service first. It may be about to restart, and would then clash with the temporary agent.
+  await service?.stop()
+  const words = [process.argv[1] ?? '', 'agent', ...args]
+  const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
+  const ended = once(agent, 'exit')
+  try {
+    await pollUntil(
+      systemClock,
+      async () => agent.exitCode !== null || (await isAgentResponding(config)),
+      agentPollingOptions,
+    )
+    await task()
+  } finally {
+    agent.kill()
+    await ended
+  }
+}
+
+export async function leaveCluster({ config }: Installation, steps: StepReporter): Promise<void> {
+  const warnUnconfirmed = (node: string) =>
+    steps.print('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
+  const status = await withApiClient(config.socket, fetchStatus)
+  if (status instanceof ApiError) {
+    if (!(await isClusterMember(config))) return
+    if (steps.isDryRun)
+      return steps.print('cluster', 'would start the agent, and leave the cluster')
+    return warnUnconfirmed(await readNodeIdOrName(config))
+  }
+  let isUnconfirmed = false
+  await steps.perform('cluster', ['leave', 'the cluster'], async () => {
+    const outcome = await withApiClient(config.socket, async (agent) => {
+      const hasPeer = async () => {
+        const { nodes, peersConnected, phase } = await fetchStatus(agent)
+        isUnconfirmed = nodes !== 1 && (peersConnected === 0 || phase === 'joining')
+        return !isUnconfirmed
+      }
+      await pollUntil(systemClock, hasPeer, agentPollingOptions)
+      // With `force`, the node leaves even if addresses are still leased. That is safe if the bridge is starling's
+      // own: an earlier check found no containers on it, so any remaining leases are stale.
+      const leaveResponse = await agent.call(
+        'Leave',
+        { force: usesStarlingBridge(config) },
+        mutatingCallTimeoutMs + queryTimeoutMs,
+      )
+      // `unconfirmed` means that no peer acknowledged the departure. Use `||=`, because older agents always leave it
+      // false.
+      isUnconfirmed ||= leaveResponse.unconfirmed
+    })
+    if (outcome instanceof ApiError && outcome.code !== 'left')
+      throw new CommandError(outcome.code, outcome.message)
+    await pollUntil(
+      systemClock,
+      async () => !(await isAgentResponding(config)),
+      agentPollingOptions,
+    )
+  })
+  if (isUnconfirmed) warnUnconfirmed(status.node)
+}
+
+/**
+ * Returns this node's id. If the identity file cannot be read, falls back to the node's name, which may not be unique.
+ */
+const readNodeIdOrName = async ({ stateDir, name }: Config): Promise<string> =>
+  (await readIdentity(stateDir).catch(() => undefined))?.id ?? name
+
+/** Whether the stored state shows that this host is in a cluster. Assumes that it is if the state is unreadable. */
+async function isClusterMember({ stateDir }: Config): Promise<boolean> {
+  try {
+    const identity = await readIdentity(stateDir)
+    const stored = identity && (await readStoredState(stateDir, identity.id))
+    return stored?.own.entry?.body.kind === 'record'
+  } catch {
+    return true
+  }
+}
+
+const isAgentResponding = async ({ socket }: Config): Promise<boolean> =>
+  !((await withApiClient(socket, fetchStatus)) instanceof ApiError)
