@@ -48,7 +48,7 @@ export interface SimulatedClusterOptions {
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
   /** The feature modules to run in each agent, instead of the defaults. */
-  readonly parts?: readonly FeatureStateMachineFactory[]
+  readonly stateMachines?: readonly FeatureStateMachineFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** How often to sample the cluster's state for a report. Undefined disables sampling. */

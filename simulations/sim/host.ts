@@ -267,8 +267,8 @@ export class SimulatedHost {
       rate: 1 + this.#random.between(-clockDriftMax, clockDriftMax),
     })
     const agent = this.#createAgent(snapshot, clock)
-    const parts = { agent, transport, probes: this.#createProbeSender() }
-    this.#process = { ...parts, loop: this.#createEventLoop(parts, clock) }
+    const components = { agent, transport, probes: this.#createProbeSender() }
+    this.#process = { ...components, loop: this.#createEventLoop(components, clock) }
     this.agentSkewMs = this.#clockSkewMs
     this.#diskWrites = 0
     this.#exitCode = undefined

@@ -34,7 +34,7 @@ export interface HostFactoryDeps {
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
-  readonly parts?: readonly FeatureStateMachineFactory[]
+  readonly stateMachines?: readonly FeatureStateMachineFactory[]
   readonly timing: Partial<CoreTiming>
   readonly operator: SimulatedCertificateIssuer | undefined
   readonly hostAt: SimulatedHostOptions['hostAt']
@@ -48,8 +48,10 @@ const port = 7946
 /** By default, simulated agents run with container DNS names and service addresses, and no other optional features. */
 const defaultSettings = { dns: true, isolate: 'off' } as never
 const enabledFeatures = features.filter((feature) => feature.isEnabled?.(defaultSettings))
-const defaultFeatureParts = (
-  await Promise.all(enabledFeatures.flatMap((feature) => feature.part?.(defaultSettings) ?? []))
+const defaultStateMachines = (
+  await Promise.all(
+    enabledFeatures.flatMap((feature) => feature.stateMachine?.(defaultSettings) ?? []),
+  )
 ).map(({ createStateMachine }) => createStateMachine)
 
 /**
@@ -91,7 +93,7 @@ export function createSimulatedHost(
     firewall: { masquerades: true, opensForwarding: true, internalPrefixes: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false },
     wireguardDevice: wireguardDeviceName,
-    parts: deps.parts ?? defaultFeatureParts,
+    stateMachines: deps.stateMachines ?? defaultStateMachines,
     featureTables: features.flatMap(({ tables = [] }) => tables),
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,

@@ -13,7 +13,7 @@ import type { SimulatedHost } from './host.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface PropagationBenchmarkOptions
-  extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {
+  extends Pick<SimulatedClusterOptions, 'nodes' | 'stateMachines'> {
   readonly samples: number
   knowsContainer(view: AgentView, lease: Lease): boolean
 }
@@ -25,7 +25,7 @@ const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
 /** Returns a cluster that has settled, on a network without faults. */
 export function startSettledCluster(
-  options: Pick<SimulatedClusterOptions, 'nodes' | 'parts'>,
+  options: Pick<SimulatedClusterOptions, 'nodes' | 'stateMachines'>,
 ): SimulatedCluster {
   const cluster = new SimulatedCluster({
     ...options,

@@ -21,13 +21,13 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
     FeatureWithFirewallNeeds,
     FeatureWithNftTables {
   /**
-   * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature
+   * Whether the feature is enabled. The `stateMachine` and `agent` hooks below are called only if it is. If absent, the feature
    * is always enabled.
    */
   isEnabled?(config: Config & SettingValuesOf<FeatureFields>): boolean
   readonly checkWhileOff?: ProblemDetector
   /** Loads the feature's decision logic, which runs in the core. */
-  part?(
+  stateMachine?(
     config: SettingValuesOf<FeatureFields>,
   ): Promise<{ readonly createStateMachine: FeatureStateMachineFactory }>
   /** Loads the feature's I/O code. */
@@ -40,7 +40,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 }
 
 export interface LoadedFeatures {
-  readonly parts: readonly FeatureStateMachineFactory[]
+  readonly stateMachines: readonly FeatureStateMachineFactory[]
   readonly offChecks: readonly ProblemDetector[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
@@ -55,9 +55,9 @@ export async function loadFeatures(
 ): Promise<LoadedFeatures> {
   const on = features.filter((feature) => feature.isEnabled?.(config) ?? true)
   const off = features.filter((feature) => !on.includes(feature))
-  const parts = await Promise.all(on.flatMap((feature) => feature.part?.(config) ?? []))
+  const modules = await Promise.all(on.flatMap((feature) => feature.stateMachine?.(config) ?? []))
   return {
-    parts: parts.map(({ createStateMachine }) => createStateMachine),
+    stateMachines: modules.map(({ createStateMachine }) => createStateMachine),
     offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),

@@ -121,7 +121,7 @@ export function buildAgentConfig(deps: CoreDeps): AgentConfig {
         },
       }),
     hasSeeds: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
-    parts: features.parts,
+    stateMachines: features.stateMachines,
     offChecks: features.offChecks,
     featureTables: features.ownTables.filter((table) => !baseNftTables.includes(table)),
     wireguardDevice: wireguardDeviceNameFor(config.protocol),

@@ -17,7 +17,7 @@ import { areOwnershipDecisionsEqual } from '../claims/address-owner-index.ts'
 import type { ClusterState } from '../claims/cluster-state.ts'
 import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
 import type { RecordPublisher } from '../gossip/record-publisher.ts'
-import type { HostKernel } from '../host/host-kernel.ts'
+import type { Dataplane } from '../host/host-kernel.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
 import {
   addressesIn,
@@ -69,7 +69,7 @@ export interface FormerSubnetTrackerDeps {
   readonly cluster: ClusterState
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
-  readonly kernel: HostKernel
+  readonly dataplane: Dataplane
   readonly publisher: Pick<RecordPublisher, 'scheduleNonUrgentPublish'>
 }
 
@@ -131,7 +131,7 @@ export class FormerSubnetTracker {
    * - `#ownershipDecisions`: which node gets each address that other nodes still use in our subnets.
    */
   flush(): void {
-    const { ipam, kernel } = this.#deps
+    const { ipam, dataplane } = this.#deps
     const haveRecordsChanged = this.#haveRecordsChanged
     if (!haveRecordsChanged && this.#lastIpamRevision === ipam.revision) return
     const kept = this.#kept
@@ -141,7 +141,7 @@ export class FormerSubnetTracker {
     this.#updateKeptAddresses(haveRecordsChanged)
     this.#assignContestedAddresses()
     if (haveRecordsChanged || this.#kept !== kept || this.#ownershipDecisions !== awarded) {
-      kernel.resources.keepGatewaysFor(subnetsOf(this.#kept), this.#neighbourProxyConfig())
+      dataplane.resources.keepGatewaysFor(subnetsOf(this.#kept), this.#neighbourProxyConfig())
     }
   }
 
@@ -267,8 +267,8 @@ export class FormerSubnetTracker {
    * 3. the node with the lowest id.
    */
   #chooseOwnersIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
-    const { cluster, ipam, kernel } = this.#deps
-    const { host } = kernel.router
+    const { cluster, ipam, dataplane } = this.#deps
+    const { host } = dataplane.router
     const { records, keptAddressOwners } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()

@@ -48,9 +48,9 @@ export class IpamSubsystem {
       .map(({ prefix }) => prefix)
       .filter((prefix) => this.#mayAllocateFrom(prefix))
     const searched = this.#context.phase === 'left' ? [] : this.unleased.subnetsBeingSearched
-    this.#deps.kernel.resources.setActiveSubnets({ subnets, searched })
+    this.#deps.dataplane.resources.setActiveSubnets({ subnets, searched })
     this.ipam.allocator.setActiveSubnets(
-      this.#deps.kernel.resources.withholdsAddresses ? [] : subnets,
+      this.#deps.dataplane.resources.withholdsAddresses ? [] : subnets,
     )
     this.#context.wake('leases')
   }

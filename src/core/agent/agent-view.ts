@@ -22,7 +22,7 @@ export function createAgentView(
 ): AgentView {
   const { context } = deps
   const { config } = context
-  const { cluster, publisher, joiner, kernel, keptAddresses, admission, ipam } = deps
+  const { cluster, publisher, joiner, dataplane, keptAddresses, admission, ipam } = deps
   const { records } = cluster
   const { own } = publisher
   return {
@@ -61,12 +61,15 @@ export function createAgentView(
       return buildClaimViews(context, cluster)
     },
     get routes() {
-      return [...kernel.router.states.views()]
+      return [...dataplane.router.states.views()]
     },
     get nodes() {
       return [...buildNodeViews(context, deps)]
     },
-    lazily: () => ({ routes: kernel.router.states.views(), nodes: buildNodeViews(context, deps) }),
+    lazily: () => ({
+      routes: dataplane.router.states.views(),
+      nodes: buildNodeViews(context, deps),
+    }),
     get problems() {
       const all = [...flattenProblems(reported), ...collectProblems(context, deps)]
       return [...all, ...convergence.problems(all)]
@@ -137,14 +140,14 @@ function* buildNodeViews(
 }
 
 function collectProblems(context: AgentContext, deps: AgentComponents): Problem[] {
-  const { admission, kernel, leaks } = deps
+  const { admission, dataplane, leaks } = deps
   return [
     ...ownClockProblems(context),
     ...admission.problems(),
     ...deps.rotation.problems(),
     ...deps.staged.problems(),
     ...deps.lists.problems(),
-    ...kernel.router.states.problems,
+    ...dataplane.router.states.problems,
     ...refusedAnnouncements(context, deps),
     ...leaks.problems(),
     ...deps.offChecks.flatMap((check) => check(deps.base)),

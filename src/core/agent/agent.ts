@@ -95,7 +95,8 @@ export class Agent {
 
   #dispatch(event: AgentEvent): void {
     const context = this.#context
-    const { liveness, antiEntropy, joiner, identity, finder, kernel, addresses } = this.#components
+    const { liveness, antiEntropy, joiner, identity, finder, dataplane, addresses } =
+      this.#components
     context.currentSender = undefined
     context.isFromGossip = event.type === 'gossip-received'
     context.isKernelAwaited = false
@@ -165,7 +166,7 @@ export class Agent {
       case 'firewall-changed':
         return this.#handleKernelEvent(event)
       case 'activity-read':
-        return kernel.resources.activity.handleActivityRead(event)
+        return dataplane.resources.activity.handleActivityRead(event)
       case 'probe-echoed':
         return finder.prober.handleProbeReply(event)
       case 'probes-blocked':
@@ -192,14 +193,14 @@ export class Agent {
       default:
         // Pass all other events to the optional features. If the cases above miss a core event, this call fails to
         // compile.
-        for (const part of this.#components.features) part.handle(event)
+        for (const feature of this.#components.features) feature.handle(event)
     }
   }
 
   // The methods below pass each change on to the components that it affects.
 
   #handleRecordChange(change: RecordChange): void {
-    const { cluster, cache, antiEntropy, liveness, features, sponsor, finder, kernel } =
+    const { cluster, cache, antiEntropy, liveness, features, sponsor, finder, dataplane } =
       this.#components
     const { evictions, members, receiver, peers, overlay, rotation } = this.#components
     const { node, before, after } = change
@@ -210,7 +211,7 @@ export class Agent {
     this.#components.lists.handleRecordChange(change)
     rotation.handleRecordChange(change)
     liveness.handleRecordChange(change)
-    for (const part of features) part.handleRecordChange(change)
+    for (const feature of features) feature.handleRecordChange(change)
     sponsor.handleRecordChange(change)
     if (
       listsRangesToAvoid(recordUnlessTombstone(before)) ||
@@ -218,7 +219,7 @@ export class Agent {
     )
       this.#context.wake('claims')
     finder.handleRecordChange(change)
-    kernel.handleRecordChange(change)
+    dataplane.handleRecordChange(change)
     if (node === this.#context.config.self) return this.#context.wake('subnets')
     if (evictions.pending.has(node)) evictions.cancelEviction(node)
     members.handleRecordChange(change)
@@ -234,7 +235,7 @@ export class Agent {
    * Called once this node knows enough about the cluster to claim a subnet, publish its record and remove stale routes.
    */
   #handleInitialSyncDone(): void {
-    const { keptAddresses, liveness, kernel, rotation } = this.#components
+    const { keptAddresses, liveness, dataplane, rotation } = this.#components
     rotation.retireUnneededKeys()
     // Now that the node records are current, check whether previous owners of our subnet still use any of its
     // addresses.
@@ -243,8 +244,8 @@ export class Agent {
     // Apply pending changes to node records before allowing kernel routes to be removed. Otherwise a route that a node
     // has just announced could be removed as stale.
     this.#evaluateChangedPrefixes()
-    if (this.#context.phase === 'in-sync') kernel.allowRemovals()
-    else kernel.removeRoutes()
+    if (this.#context.phase === 'in-sync') dataplane.allowRemovals()
+    else dataplane.removeRoutes()
   }
 
   #handlePeerConnected(event: Extract<AgentEvent, { type: 'peer-connected' }>): void {
@@ -259,7 +260,7 @@ export class Agent {
       antiEntropy,
       finder,
       own,
-      kernel,
+      dataplane,
     } = this.#components
     liveness.handlePeerConnected(peer, address)
     overlay.handleConnect()
@@ -274,7 +275,7 @@ export class Agent {
     antiEntropy.handleConnect(peer)
     this.#components.lists.handlePeerConnected()
     finder.handlePeerConnected(peer)
-    if (own.uplink.nextHops.length === 0) kernel.locateUplink()
+    if (own.uplink.nextHops.length === 0) dataplane.locateUplink()
   }
 
   #handlePeerDisconnected(peer: NodeId): void {
@@ -293,33 +294,33 @@ export class Agent {
   }
 
   #handleUplinkLocated(uplink: Uplink): void {
-    const { publisher, kernel, own, identity, admission } = this.#components
+    const { publisher, dataplane, own, identity, admission } = this.#components
     publisher.updateUplink(uplink)
-    kernel.router.setUplink(uplink.ifindex, own.underlay)
-    kernel.wake()
+    dataplane.router.setUplink(uplink.ifindex, own.underlay)
+    dataplane.wake()
     identity.handleUplinkLocated(uplink)
     admission.checkOpenAdmission()
   }
 
   #handleKernelEvent(event: KernelAdapterEvent): void {
-    this.#components.kernel.handle(event)
-    for (const part of this.#components.features) part.handleKernelChange?.()
+    this.#components.dataplane.handle(event)
+    for (const feature of this.#components.features) feature.handleKernelChange?.()
   }
 
   #handleKernelDump(event: Extract<AgentEvent, { type: 'kernel-dumped' }>): void {
-    const { kernel, unleased } = this.#components
+    const { dataplane, unleased } = this.#components
     const isFirst = !this.#context.isMet('kernel')
     this.#handleKernelEvent(event)
-    if (isFirst) unleased.start(kernel.router.locals.subnetsWithContainers)
+    if (isFirst) unleased.start(dataplane.router.locals.subnetsWithContainers)
   }
 
   #handleOwnStatePersisted(error: string | undefined): void {
-    const { store, publisher, kernel, staged } = this.#components
+    const { store, publisher, dataplane, staged } = this.#components
     store.handleWriteFinished(error)
     staged.applySavedSettings()
     if (error === undefined) publisher.handleStateStored()
     this.#context.wake('claims', 'subnets')
-    if (this.#context.phase === 'left') kernel.wake()
+    if (this.#context.phase === 'left') dataplane.wake()
   }
 
   // The methods below run the agent's components.
@@ -329,18 +330,18 @@ export class Agent {
    * times. While running, it may wake components that come later in the run order.
    */
   #runWokenComponents(): void {
-    let part = this.#context.takeScheduledPart()
-    for (let flushes = 0; part; flushes += 1) {
-      invariant(flushes < flushesPerEventMax, 'the parts come to rest')
-      this.#runComponent(part)
-      part = this.#context.takeScheduledPart()
+    let component = this.#context.takeScheduledComponent()
+    for (let flushes = 0; component; flushes += 1) {
+      invariant(flushes < flushesPerEventMax, 'the components come to rest')
+      this.#runComponent(component)
+      component = this.#context.takeScheduledComponent()
     }
   }
 
-  #runComponent(part: AgentComponentName): void {
+  #runComponent(component: AgentComponentName): void {
     const { publisher, claimant, liveness, antiEntropy, finder, addresses } = this.#components
     const { isReady } = this.#context
-    switch (part) {
+    switch (component) {
       case 'record':
         return isReady ? publisher.schedulePublish() : undefined
       case 'cluster':
@@ -367,10 +368,10 @@ export class Agent {
       case 'features':
         for (const feature of this.#components.features) feature.handleConditionsChange?.()
         return
-      case 'kernel':
-        return this.#components.kernel.flush()
+      case 'routing':
+        return this.#components.dataplane.flush()
       case 'host':
-        this.#components.kernel.flushResources()
+        this.#components.dataplane.flushResources()
         return this.#components.commands.flush()
       case 'paths':
         finder.relays.scheduleSelection()
@@ -379,17 +380,17 @@ export class Agent {
       case 'own-state':
         return this.#components.store.flush()
       default:
-        return unreachable(part)
+        return unreachable(component)
     }
   }
 
   #evaluateChangedPrefixes(): void {
-    const { cluster, publisher, kernel, features, claimant, keptAddresses } = this.#components
+    const { cluster, publisher, dataplane, features, claimant, keptAddresses } = this.#components
     const { prefixes, haveVotesChanged } = cluster.flush()
     if (haveVotesChanged) publisher.scheduleVotePublish()
     if (prefixes.length === 0) return
-    kernel.reselect(prefixes)
-    for (const part of features) part.handleTopologyChange()
+    dataplane.reselect(prefixes)
+    for (const feature of features) feature.handleTopologyChange()
     const { pools } = this.#context.config
     if (!prefixes.some((prefix) => pools.some((pool) => overlaps(pool.prefix, prefix)))) return
     const isConcerned = claimant.isAffectedBy(prefixes)
@@ -423,10 +424,10 @@ export class Agent {
   }
 
   #start(): void {
-    const { store, admission, kernel, ipam, overlay, antiEntropy, identity } = this.#components
+    const { store, admission, dataplane, ipam, overlay, antiEntropy, identity } = this.#components
     store.markChanged()
     admission.start()
-    kernel.start()
+    dataplane.start()
     ipam.start()
     this.#components.lists.start()
     overlay.recomputeIn(0)

@@ -18,7 +18,7 @@ import type { ClusterHealthCollector } from '../gossip/cluster-health-collector.
 import type { ClusterJoiner } from '../gossip/cluster-joiner.ts'
 import type { LeaveAnnouncer } from '../gossip/leave-announcer.ts'
 import type { RecordPublisher } from '../gossip/record-publisher.ts'
-import type { HostKernel } from '../host/host-kernel.ts'
+import type { Dataplane } from '../host/host-kernel.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { EvictionTracker } from '../liveness/eviction-tracker.ts'
 import { isAgentOrHostDown } from '../liveness/failure-report-store.ts'
@@ -51,7 +51,7 @@ export interface CommandHandlerDeps {
   readonly store: OwnStateStore
   readonly joiner: ClusterJoiner
   readonly claimant: SubnetClaimant
-  readonly kernel: HostKernel
+  readonly dataplane: Dataplane
   readonly ipam: Ipam
   readonly unleased: UnleasedAddressScanner
 }
@@ -88,12 +88,12 @@ export class CommandHandler {
    * cleanup is complete.
    */
   flush(): void {
-    const { kernel, leaveAnnouncer, store } = this.#deps
+    const { dataplane, leaveAnnouncer, store } = this.#deps
     const isLeaving = this.#context.phase === 'left'
     const isAwaited = this.#pending.length > 0 || isLeaving
-    if (!isAwaited || !kernel.isSettled || leaveAnnouncer.isAwaitingAck) return
+    if (!isAwaited || !dataplane.isSettled || leaveAnnouncer.isAwaitingAck) return
     this.replyToPending('settled')
-    if (isLeaving && kernel.resources.isBridgeSettled && store.isStored) this.#stopAgent()
+    if (isLeaving && dataplane.resources.isBridgeSettled && store.isStored) this.#stopAgent()
   }
 
   /**
@@ -112,7 +112,7 @@ export class CommandHandler {
   }
 
   execute(id: number, command: AgentCommand): void {
-    const { joiner, ipam, kernel, antiEntropy, claimant, unleased } = this.#deps
+    const { joiner, ipam, dataplane, antiEntropy, claimant, unleased } = this.#deps
     if (this.#context.phase === 'left') return this.#reply(id, refusalAfterLeaving)
     switch (command.type) {
       case 'announce':
@@ -134,8 +134,11 @@ export class CommandHandler {
         return this.#leave(id, command.force === true)
       case 'purge':
         this.#context.isPurged = true
-        this.#context.reportProblems('purged', { code: 'purged', routes: kernel.router.ownedCount })
-        kernel.removeRoutes()
+        this.#context.reportProblems('purged', {
+          code: 'purged',
+          routes: dataplane.router.ownedCount,
+        })
+        dataplane.removeRoutes()
         return this.#replyOnceKernelSettled(id, () =>
           successResult("removed all of starling's routes; none is written until starling resync"),
         )
@@ -190,7 +193,7 @@ export class CommandHandler {
   #replyOnceKernelSettled(id: number, buildResult: PendingCommand['buildResult']): void {
     this.#context.isKernelAwaited = true
     this.#context.wake('leases')
-    this.#deps.kernel.wake()
+    this.#deps.dataplane.wake()
     this.#pending = [...this.#pending, { id, until: 'settled', buildResult }]
   }
 
@@ -316,7 +319,7 @@ export class CommandHandler {
   }
 
   #leave(id: number, isForced: boolean): void {
-    const { publisher, leaveAnnouncer, claimant, ipam, kernel } = this.#deps
+    const { publisher, leaveAnnouncer, claimant, ipam, dataplane } = this.#deps
     const leaseCount = ipam.size
     if (leaseCount > 0 && !isForced) {
       return this.#reply(
@@ -332,7 +335,7 @@ export class CommandHandler {
     claimant.clearClaims()
     ipam.releaseAll()
     this.#context.markUnmet('membership')
-    kernel.leave(leaseCount)
+    dataplane.leave(leaseCount)
     this.#context.wake('leases', 'subnets', 'keeping')
     // Fail the commands that are waiting for this node's record to be published. A node that has left publishes no
     // more records.
@@ -346,11 +349,11 @@ export class CommandHandler {
    * Builds the reply to `leave`. The reply warns if no peer has acknowledged the departure, or if routes may remain.
    */
   #buildLeaveReply({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
-    const { cluster, leaveAnnouncer, kernel } = this.#deps
+    const { cluster, leaveAnnouncer, dataplane } = this.#deps
     const { self } = this.#context.config
     const isUnconfirmed =
       !leaveAnnouncer.isAcknowledged && cluster.records.members.some((node) => node !== self)
-    const routes = kernel.isSettled
+    const routes = dataplane.isSettled
       ? 'routes removed'
       : 'routes may remain (starling down removes them)'
     const outcome = leaveAnnouncer.isAcknowledged
@@ -369,16 +372,16 @@ export class CommandHandler {
   }
 
   #resync(): void {
-    const { kernel } = this.#deps
+    const { dataplane } = this.#deps
     if (this.#context.phase === 'purged') {
       this.#context.isPurged = false
       this.#context.reportProblems('purged')
-      if (this.#context.isInSync) kernel.allowRemovals()
-      else kernel.suspendRemovals()
+      if (this.#context.isInSync) dataplane.allowRemovals()
+      else dataplane.suspendRemovals()
     }
     this.#context.note({ code: 'kernel-resync', reason: 'asked for' })
-    kernel.resync()
-    kernel.resyncFirewall()
+    dataplane.resync()
+    dataplane.resyncFirewall()
   }
 }
 

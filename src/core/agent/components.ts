@@ -22,7 +22,7 @@ import { JoinSponsor } from '../gossip/join-sponsor.ts'
 import { LeaveAnnouncer } from '../gossip/leave-announcer.ts'
 import { PeerOverlay } from '../gossip/peer-overlay.ts'
 import { RecordPublisher } from '../gossip/record-publisher.ts'
-import { HostKernel } from '../host/host-kernel.ts'
+import { Dataplane } from '../host/host-kernel.ts'
 import { KernelAccessForFeatures } from '../host/kernel-access-for-features.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -49,8 +49,8 @@ import { CommandHandler } from './command-handler.ts'
 import type { Base, FeatureStateMachineFactory, ProblemDetector } from './feature-state-machine.ts'
 
 export interface AgentConfig extends CoreConfig {
-  /** Factories for the components of the enabled features. */
-  readonly parts?: readonly FeatureStateMachineFactory[]
+  /** Factories for the state machines of the enabled features. */
+  readonly stateMachines?: readonly FeatureStateMachineFactory[]
   /** Checks that run only while a feature is disabled, to detect problems caused by its absence. */
   readonly offChecks?: readonly ProblemDetector[]
 }
@@ -86,7 +86,7 @@ export function createAgentComponents(
     const { fallbackRelays } = finder.paths
     return {
       ...own.stateToStore,
-      gateways: kernel.resources.bridge.addedGateways,
+      gateways: dataplane.resources.bridge.addedGateways,
       ...(fallbackRelays.length > 0 && { detours: fallbackRelays }),
       ...rotation.progressToStore,
       ...staged.stateToStore,
@@ -102,7 +102,7 @@ export function createAgentComponents(
     records,
     peers,
     hasPendingRoutes: (): boolean =>
-      !(kernel.router.isSettled && kernel.router.states.areAllRoutesInUse),
+      !(dataplane.router.isSettled && dataplane.router.states.areAllRoutesInUse),
     isAlive: (node): boolean => liveness.stateOf(node) === 'alive',
   })
   const known = { records, cache, lists, peers, trust, own, store }
@@ -141,7 +141,7 @@ export function createAgentComponents(
     evictions.pending.has(node),
   )
   const members = new MembershipReporter(context, records, peers)
-  const localNetworks = (pool: Prefix) => kernel.router.locals.prefixesUsedByHost(pool)
+  const localNetworks = (pool: Prefix) => dataplane.router.locals.prefixesUsedByHost(pool)
   const membership = {
     ...known,
     admission,
@@ -206,9 +206,9 @@ export function createAgentComponents(
   const finder: PathFinder = new PathFinder(context, {
     ...membership,
     host,
-    routes: () => kernel.router,
-    readinessToProbe: (path, candidate) => kernel.resources.readinessToProbe(path, candidate),
-    isBusy: () => kernel.isBusy,
+    routes: () => dataplane.router,
+    readinessToProbe: (path, candidate) => dataplane.resources.readinessToProbe(path, candidate),
+    isBusy: () => dataplane.isBusy,
   })
   requireEncryptionOnceAllAreReady({
     staged,
@@ -216,23 +216,23 @@ export function createAgentComponents(
     liveness,
     finder,
     killSwitchAtStart: restored.tables?.get(killSwitchTable.name),
-    hasDevice: () => kernel.resources.hasWireguardDevice,
+    hasDevice: () => dataplane.resources.hasWireguardDevice,
   })
-  const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
+  const dataplane: Dataplane = new Dataplane(context, { ...gossip, host, finder })
   const addresses: IpamSubsystem = new IpamSubsystem(
     context,
-    { ...gossip, kernel },
+    { ...gossip, dataplane },
     restored.leases,
   )
   const featureViews: Base['featureViews'] = {}
-  const parts = {
+  const components = {
     ...gossip,
     ...addresses,
     antiEntropy,
     survey,
     staged,
     finder,
-    kernel,
+    dataplane,
     offered: featureViews,
   }
   const base: Base = {
@@ -246,15 +246,15 @@ export function createAgentComponents(
     featureViews,
     ipam: addresses.ipam,
     paths: finder.paths,
-    kernel: new KernelAccessForFeatures(context, kernel),
+    kernel: new KernelAccessForFeatures(context, dataplane),
   }
 
-  const features = (config.parts ?? []).map((create) => create(context, base))
+  const features = (config.stateMachines ?? []).map((create) => create(context, base))
   Object.assign(featureViews, ...features.map(({ view }) => view))
-  const commands: CommandHandler = new CommandHandler(context, parts)
+  const commands: CommandHandler = new CommandHandler(context, components)
   const { offChecks = [] } = config
   return {
-    ...parts,
+    ...components,
     base,
     context,
     reports,

@@ -24,12 +24,12 @@ export class ConvergenceWatch {
   }
 
   get status(): ConvergenceStatus {
-    const { context, claimant, kernel, finder, features, lists } = this.#components
+    const { context, claimant, dataplane, finder, features, lists } = this.#components
     const { isReady } = context
     const claimed = isReady && claimant.hasSubnetInEveryPool
     const digestsEqual = isReady && !lists.isPending && this.#differingPeers.length === 0
     const kernelEqual =
-      isReady && kernel.matchesDesiredState && !features.some(({ isPending }) => isPending)
+      isReady && dataplane.matchesDesiredState && !features.some(({ isPending }) => isPending)
     const pathsTested = finder.isSettled
     const converged = claimed && digestsEqual && kernelEqual && pathsTested
     return { claimed, digestsEqual, kernelEqual, pathsTested, converged }

@@ -30,10 +30,10 @@ export type FeatureStateMachineFactory = (context: AgentContext, base: Base) => 
 export type ProblemDetector = (base: Base) => Problem[]
 
 /** A read-only view of selected members of a class. */
-type ReadonlyPick<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
+type ReadonlyPick<Component, Members extends keyof Component> = Readonly<Pick<Component, Members>>
 
 /**
- * The parts of the routing agent that an optional feature may use. State is read-only, and changes go through named
+ * The components of the routing agent that an optional feature may use. State is read-only, and changes go through named
  * methods.
  */
 export interface Base {

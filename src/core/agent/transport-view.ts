@@ -33,8 +33,8 @@ export interface AgentViewForTransport {
   refusalReason(peer: NodeId, certificate: Uint8Array): string | undefined
 }
 
-export function agentViewForTransport(parts: AgentComponents): AgentViewForTransport {
-  const { context, records, liveness, inventory, admission, rotation } = parts
+export function agentViewForTransport(components: AgentComponents): AgentViewForTransport {
+  const { context, records, liveness, inventory, admission, rotation } = components
   const addressesOf = (node: NodeId) => records.record(node)?.addresses ?? []
   const isDialableMember = (node: NodeId) =>
     addressesOf(node).length > 0 &&

@@ -30,7 +30,7 @@ import { Reconciler } from './reconciler.ts'
 import { createTunnelResource } from './tunnel-device.ts'
 import { createWireguardResource } from './wireguard-device.ts'
 
-export interface HostKernelResourcesDeps extends RouterDeps {
+export interface HostResourcesDeps extends RouterDeps {
   readonly own: OwnRecord
   readonly store: OwnStateStore
   readonly claimant: SubnetClaimant
@@ -41,13 +41,13 @@ export interface HostKernelResourcesDeps extends RouterDeps {
   requestDump(): void
 }
 
-export class HostKernelResources {
+export class HostResources {
   readonly survey: FirewallSurvey
   readonly activity: PathActivityMonitor
   readonly bridge: BridgeResource
   readonly reconciler: Reconciler
   readonly #context: AgentContext
-  readonly #deps: HostKernelResourcesDeps
+  readonly #deps: HostResourcesDeps
   readonly #forwarding: IpForwardingResource
   #activeSubnets: readonly Prefix[] = []
   /** Subnets that this node no longer holds, but in which its containers still have addresses. */
@@ -55,7 +55,7 @@ export class HostKernelResources {
   /** True until this node has left the cluster and has no containers left. */
   #mayHaveContainers = true
 
-  constructor(context: AgentContext, deps: HostKernelResourcesDeps) {
+  constructor(context: AgentContext, deps: HostResourcesDeps) {
     const { router } = deps
     const recheck = context.createTimer('resources', deps.wake)
     this.#context = context

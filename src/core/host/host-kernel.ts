@@ -13,7 +13,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
 import type { AgentEvent } from '../vocabulary/event.ts'
-import { HostKernelResources, type HostKernelResourcesDeps } from './host-kernel-resources.ts'
+import { HostResources, type HostResourcesDeps } from './host-kernel-resources.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /**
@@ -22,17 +22,14 @@ const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
  */
 const assumedLostChanges = 1_000
 
-type HostKernelDeps = Omit<
-  HostKernelResourcesDeps,
-  'router' | 'cacheInvalidator' | 'wake' | 'requestDump'
->
+type DataplaneDeps = Omit<HostResourcesDeps, 'router' | 'cacheInvalidator' | 'wake' | 'requestDump'>
 
-export class HostKernel {
+export class Dataplane {
   readonly router: Router
-  readonly resources: HostKernelResources
+  readonly resources: HostResources
   readonly exclusions: ExcludedSubnetsUpdater
   readonly #context: AgentContext
-  readonly #deps: HostKernelDeps
+  readonly #deps: DataplaneDeps
   readonly #cacheInvalidator: KernelCacheInvalidator
   readonly #eventHandler: KernelEventHandler
   readonly #resyncTimer: Timer
@@ -40,7 +37,7 @@ export class HostKernel {
   #reachableRevision = 0
   #failedWrites = 0
 
-  constructor(context: AgentContext, deps: HostKernelDeps) {
+  constructor(context: AgentContext, deps: DataplaneDeps) {
     this.#context = context
     this.#deps = deps
     this.#cacheInvalidator = new KernelCacheInvalidator(context)
@@ -52,7 +49,7 @@ export class HostKernel {
     this.#eventHandler = new KernelEventHandler(context, router, this.#cacheInvalidator)
     this.#resyncTimer = context.createTimer('kernel', () => this.resync())
     this.exclusions = new ExcludedSubnetsUpdater(context, router, deps.claimant)
-    this.resources = new HostKernelResources(context, {
+    this.resources = new HostResources(context, {
       ...deps,
       router,
       cacheInvalidator: this.#cacheInvalidator,
@@ -149,7 +146,7 @@ export class HostKernel {
 
   reselect(prefixes: Iterable<Prefix>): void {
     this.router.reselect(prefixes)
-    this.#context.wake('kernel')
+    this.#context.wake('routing')
   }
 
   /** Handles a changed record. The node's host addresses or announced prefixes may have changed. */
@@ -170,7 +167,7 @@ export class HostKernel {
     }
     if (comparisonKeyOf(hops.before) === comparisonKeyOf(hops.after)) return
     this.router.handleNextHopsChange(hops)
-    this.#context.wake('kernel')
+    this.#context.wake('routing')
   }
 
   locateUplink(): void {
@@ -239,7 +236,7 @@ export class HostKernel {
 
   /** Schedules an update of every component that depends on kernel state. */
   wake(): void {
-    this.#context.wake('kernel', 'host', 'paths')
+    this.#context.wake('routing', 'host', 'paths')
   }
 
   #handleKernelDump(dump: KernelDump): void {
@@ -277,7 +274,7 @@ export class HostKernel {
 
   #refreshStaleCaches(): void {
     const stale = this.#cacheInvalidator.takeDueCaches()
-    if (stale.length > 0) this.#context.wake('kernel')
+    if (stale.length > 0) this.#context.wake('routing')
     for (const cache of stale) {
       if (cache === 'uplink') this.locateUplink()
       else if (cache === 'forwarding') this.resources.checkForwarding()

@@ -7,7 +7,7 @@ import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
-import type { HostKernel } from './host-kernel.ts'
+import type { Dataplane } from './host-kernel.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */
@@ -21,59 +21,59 @@ export type InterfacesView = Readonly<
 export class KernelAccessForFeatures {
   readonly interfaces: InterfacesView
   readonly #context: AgentContext
-  readonly #kernel: HostKernel
+  readonly #dataplane: Dataplane
 
-  constructor(context: AgentContext, kernel: HostKernel) {
-    this.interfaces = kernel.router.host
+  constructor(context: AgentContext, dataplane: Dataplane) {
+    this.interfaces = dataplane.router.host
     this.#context = context
-    this.#kernel = kernel
+    this.#dataplane = dataplane
   }
 
   /** True after `starling purge` or `starling leave`. Features must then remove their nftables tables. */
   get isPurged(): boolean {
-    return this.#kernel.router.mode === 'purged'
+    return this.#dataplane.router.mode === 'purged'
   }
 
   /** The subnets in which this host's containers have addresses. */
   get subnets(): readonly Prefix[] {
-    return this.#kernel.resources.subnets
+    return this.#dataplane.resources.subnets
   }
 
   /** The prefixes of other nodes to which this host may route. */
   get reachablePrefixes(): readonly Prefix[] {
-    return this.#kernel.router.reachablePrefixes
+    return this.#dataplane.router.reachablePrefixes
   }
 
   /** Increases whenever `reachablePrefixes` changes. */
   get reachableRevision(): number {
-    return this.#kernel.router.reachableRevision
+    return this.#dataplane.router.reachableRevision
   }
 
   /** The parts of the address pools that are set aside for service addresses, as last passed to `reserve`. */
   get reservedPrefixes(): readonly Prefix[] {
-    return this.#kernel.router.wanted.reservedPrefixes
+    return this.#dataplane.router.wanted.reservedPrefixes
   }
 
   /** The prefixes that nodes announce in addition to their claimed subnets. */
   get additionalRoutes(): readonly Prefix[] {
-    return this.#kernel.router.announced
+    return this.#dataplane.router.announced
       .all()
       .flatMap(({ kind, prefix }) => (kind === 'claim' ? [] : prefix))
   }
 
   /** The names of the interfaces that routed traffic passes through, including the container bridge. */
   get forwardingInterfaces(): readonly string[] {
-    return this.#kernel.router.forwardingInterfaces
+    return this.#dataplane.router.forwardingInterfaces
   }
 
   /** Returns this host's own addresses, and the routes of other programs that overlap the pool. */
   localNetworks(pool: Prefix): readonly Prefix[] {
-    return this.#kernel.router.locals.prefixesUsedByHost(pool)
+    return this.#dataplane.router.locals.prefixesUsedByHost(pool)
   }
 
   /** Keeps an nftables table in the state that `resource` describes. The feature must have declared the table. */
   maintainTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
-    this.#kernel.resources.reconciler.replace(resource.table.name, resource)
+    this.#dataplane.resources.reconciler.replace(resource.table.name, resource)
   }
 
   /**
@@ -81,19 +81,19 @@ export class KernelAccessForFeatures {
    * table is removed.
    */
   enableBridgeFiltering(): void {
-    this.#kernel.resources.bridge.setFirewallFiltering('on')
+    this.#dataplane.resources.bridge.setFirewallFiltering('on')
     this.surveyBridgeTraffic()
-    this.#kernel.wake()
+    this.#dataplane.wake()
   }
 
   /** Starts checking whether the host's firewall drops packets between this host's own containers. */
   surveyBridgeTraffic(): void {
-    this.#kernel.resources.survey.isBridgeFiltered = true
+    this.#dataplane.resources.survey.isBridgeFiltered = true
   }
 
   /** Starts checking whether the host's firewall lets containers reach a server that the feature runs on this host. */
   surveyInboundTraffic(survey: InboundFirewallCheck): void {
-    this.#kernel.resources.survey.inboundCheck = survey
+    this.#dataplane.resources.survey.inboundCheck = survey
   }
 
   /**
@@ -101,7 +101,7 @@ export class KernelAccessForFeatures {
    * as often as paths with one-way traffic.
    */
   reportUnseenTraffic(addresses: readonly Address[]): void {
-    this.#kernel.resources.activity.handleTraffic({ sent: addresses, heard: [] })
+    this.#dataplane.resources.activity.handleTraffic({ sent: addresses, heard: [] })
   }
 
   /**
@@ -109,7 +109,7 @@ export class KernelAccessForFeatures {
    * ranges. The routes stay until the feature supplies its current ranges by calling `reserve`.
    */
   retainReservedRoutes(): void {
-    this.#kernel.router.wanted.isAwaitingReserved = true
+    this.#dataplane.router.wanted.isAwaitingReserved = true
   }
 
   /**
@@ -117,7 +117,7 @@ export class KernelAccessForFeatures {
    * and other nodes avoid claiming subnets in them.
    */
   reserve(prefixes: readonly Prefix[]): void {
-    const { router, exclusions } = this.#kernel
+    const { router, exclusions } = this.#dataplane
     const { wanted } = router
     if (!wanted.isAwaitingReserved && isDeepEqual(prefixes, wanted.reservedPrefixes)) return
     wanted.isAwaitingReserved = false
@@ -125,7 +125,7 @@ export class KernelAccessForFeatures {
     router.writer.markOwnedDirty()
     router.markUnannouncedDirty()
     if (this.#context.isMet('kernel')) exclusions.update()
-    this.#kernel.wake()
+    this.#dataplane.wake()
   }
 
   /**
@@ -133,6 +133,6 @@ export class KernelAccessForFeatures {
    * desired state may have changed.
    */
   wake(): void {
-    this.#kernel.wake()
+    this.#dataplane.wake()
   }
 }

@@ -135,11 +135,11 @@ export class PathFinder {
     const { own, routes } = this.#deps
     this.relays.updateSelection()
     if (this.paths.ownUnderlay) routes().setUplink(own.uplink.ifindex, own.underlay)
-    this.#context.wake('record', 'kernel', 'host', 'paths')
+    this.#context.wake('record', 'routing', 'host', 'paths')
   }
 
   #reselect(prefixes: Iterable<Prefix>): void {
     this.#deps.routes().reselect(prefixes)
-    this.#context.wake('kernel')
+    this.#context.wake('routing')
   }
 }

@@ -110,7 +110,7 @@ export class KernelCacheInvalidator {
 
   constructor(context: AgentContext) {
     this.#context = context
-    this.#timer = context.createTimer('staleness', () => context.wake('kernel', 'host', 'paths'))
+    this.#timer = context.createTimer('staleness', () => context.wake('routing', 'host', 'paths'))
   }
 
   /**

@@ -62,7 +62,7 @@ export class Router {
       (run) => context.createTimer('routes', run),
       (prefixes) => {
         this.reselect(prefixes)
-        context.wake('kernel', 'host')
+        context.wake('routing', 'host')
       },
     )
     this.host = host
@@ -172,7 +172,7 @@ export class Router {
 
   handlePathChange(prefix: Prefix): void {
     this.writer.markDirty(this.wanted.keyOf(prefix))
-    this.#context.wake('kernel')
+    this.#context.wake('routing')
   }
 
   reselect(prefixes: Iterable<Prefix>): void {

@@ -25,7 +25,7 @@ export const componentsInRunOrder = [
   'lists',
   'leases',
   'features',
-  'kernel',
+  'routing',
   'host',
   'paths',
   'own-state',
@@ -68,7 +68,7 @@ export class AgentContext {
   isPurged = false
   readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #scheduledParts = new Set<AgentComponentName>()
+  readonly #scheduledComponents = new Set<AgentComponentName>()
   readonly #unmetPreconditions = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #deferredEffects: Effect[] = []
@@ -127,14 +127,14 @@ export class AgentContext {
   // Schedules the given components to run after the current event.
 
   wake(...woken: readonly AgentComponentName[]): void {
-    for (const part of woken) this.#scheduledParts.add(part)
+    for (const component of woken) this.#scheduledComponents.add(component)
   }
 
   /** Dequeues the next component that is scheduled to run. */
-  takeScheduledPart(): AgentComponentName | undefined {
-    if (this.#scheduledParts.size === 0) return undefined
-    const next = componentsInRunOrder.find((part) => this.#scheduledParts.has(part))
-    if (next) this.#scheduledParts.delete(next)
+  takeScheduledComponent(): AgentComponentName | undefined {
+    if (this.#scheduledComponents.size === 0) return undefined
+    const next = componentsInRunOrder.find((component) => this.#scheduledComponents.has(component))
+    if (next) this.#scheduledComponents.delete(next)
     return next
   }
 

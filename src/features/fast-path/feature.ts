@@ -25,7 +25,7 @@ export const fastPathFeature = defineFeature<typeof settings>({
   codes: fastPathMessages,
   tables: [fastPathTable],
   isEnabled: ({ fastPath }) => fastPath,
-  part: () => import('./core/fast-path.ts'),
+  stateMachine: () => import('./core/fast-path.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),

@@ -59,7 +59,7 @@ export const namesFeature = defineFeature({
         ]
       : [],
   isEnabled: ({ dns }) => dns,
-  part: () => import('./core/names.ts'),
+  stateMachine: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),

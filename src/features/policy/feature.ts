@@ -61,7 +61,7 @@ export const policyFeature = defineFeature({
   tables: [policyTable],
   isEnabled: ({ isolate }) => isolate !== 'off',
   checkWhileOff,
-  part: ({ isolate }) =>
+  stateMachine: ({ isolate }) =>
     isolate === 'policies'
       ? import('./core/identities/pods/pod-policy-source.ts')
       : import('./core/identities/projects/project-policy-source.ts'),

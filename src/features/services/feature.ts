@@ -11,7 +11,7 @@ export const servicesFeature = defineFeature({
   firewallNeeds: (setting) =>
     setting('kubernetes') === 'true' ? [] : [{ kind: 'dnat', table: servicesTable }],
   isEnabled: ({ kubernetes }) => !kubernetes,
-  part: () => import('./core/lazy-services-loader.ts'),
+  stateMachine: () => import('./core/lazy-services-loader.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),

@@ -21,7 +21,7 @@ function startObserving<Value>(read: (base: Base) => Value) {
     handleConditionsChange: () => void seen.push(read(base)),
   })
   const cluster = new TestCluster()
-  const host = cluster.startHost(testNode(1), { parts: [observer], hasSeeds: true })
+  const host = cluster.startHost(testNode(1), { stateMachines: [observer], hasSeeds: true })
   const peer = cluster.startHost(testNode(2))
   cluster.connectAll()
   cluster.advance(5_000)

@@ -54,7 +54,7 @@ function chain(
   const hosts: TestHost[] = []
   for (const [at, node] of nodesInIdOrder(options.length).entries()) {
     const host = cluster.startHost(node, {
-      parts: [createStateMachine],
+      stateMachines: [createStateMachine],
       hasSeeds: at > 0,
       ...options[at],
     })
@@ -111,7 +111,7 @@ describe('a list', () => {
   })
 
   it('passes through a node that has no such feature, however long it is', () => {
-    const [cluster, a, , c] = chain({}, { parts: [] }, {})
+    const [cluster, a, , c] = chain({}, { stateMachines: [] }, {})
     set(cluster, a, linesFrom(0, 4_093), 500)
     assert.deepEqual(known(c, a), linesFrom(0, 4_093).sort())
     assert.deepEqual(featureOf(c).sizes, [4_093], 'it is never shown in part')
@@ -287,7 +287,10 @@ describe('a joining node', () => {
   it('has its routes before it asks for pages, and is in sync only once it has them', () => {
     const [cluster, a] = chain({})
     set(cluster, a, linesFrom(0, 1_000))
-    const b = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
+    const b = cluster.startHost(testNode(50), {
+      stateMachines: [createStateMachine],
+      hasSeeds: true,
+    })
     b.shouldDropEvent = isPages
     cluster.connect(a, b)
     cluster.advance(500)
@@ -305,7 +308,10 @@ describe('a joining node', () => {
     const dead = testNode(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
     a.receive(dead.signer(makeRecord(dead, { lists })))
-    const b = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
+    const b = cluster.startHost(testNode(50), {
+      stateMachines: [createStateMachine],
+      hasSeeds: true,
+    })
     cluster.connect(a, b)
     cluster.advance(4_000)
     assert.ok(!featureOf(b).lists.isInSync)
@@ -334,7 +340,10 @@ describe('beside an agent that knows no pages', () => {
   it('a text that is the whole list needs no request', () => {
     const [cluster, , b] = chain({ isLegacyAgent: true }, {})
     for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
-    const c = cluster.startHost(testNode(50), { parts: [createStateMachine], hasSeeds: true })
+    const c = cluster.startHost(testNode(50), {
+      stateMachines: [createStateMachine],
+      hasSeeds: true,
+    })
     cluster.connect(b, c)
     cluster.advance(10_000)
     assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])

@@ -14,7 +14,7 @@ import {
 } from './parts.ts'
 
 const options = {
-  parts: factoriesOfFeaturesUnderTest,
+  stateMachines: factoriesOfFeaturesUnderTest,
   featureTables: nftTablesOfFeatures,
   pools: [makePool('172.16.0.0/12', 20), makePool('fd00:10::/40', 64)],
 }

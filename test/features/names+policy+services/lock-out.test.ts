@@ -54,7 +54,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts: factoriesOfFeaturesUnderTest,
+    stateMachines: factoriesOfFeaturesUnderTest,
   })
   distributeClusterKey(cluster)
   arrange(cluster)

@@ -15,9 +15,9 @@ import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
 
 /** Creates the policy feature, and gives it fake bridge ports. Simulated hosts have no adapter to read real ones. */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
-  const part = createProjects(context, base)
-  context.createTimer('links', () => part.handle(fakeBridgeAndPortsEvent())).dueIn(1)
-  return part
+  const stateMachine = createProjects(context, base)
+  context.createTimer('links', () => stateMachine.handle(fakeBridgeAndPortsEvent())).dueIn(1)
+  return stateMachine
 }
 
 export const factoriesOfFeaturesUnderTest = [

@@ -149,7 +149,7 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1)
       timing: scenario.timing ?? {},
       isSigned: scenario.requiresCertificates ?? false,
       faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-      parts: factoriesOfFeaturesUnderTest,
+      stateMachines: factoriesOfFeaturesUnderTest,
     }
     const swarm = new ListSwarm(options, seed)
     swarm.network.pageLossRate = 0.3

@@ -44,7 +44,7 @@ test('while containers come and go, the changed parts give all changes, and most
   const cluster = new TestCluster()
   const random = new Random(1)
   const host = cluster.startHost(testNode(1), {
-    parts: factoriesOfFeaturesUnderTest,
+    stateMachines: factoriesOfFeaturesUnderTest,
     featureTables: nftTablesOfFeatures,
   })
   cluster.advance(5_000)

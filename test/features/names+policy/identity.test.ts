@@ -32,7 +32,7 @@ const allowing = (value: string): WorkloadWithDnsNames =>
   withContainerDnsNames({ name: 'db', labels: [['starling.allow', value]] })
 
 const withDns = {
-  parts: [...hostOptionsWithPolicyFeature.parts, createNames],
+  stateMachines: [...hostOptionsWithPolicyFeature.stateMachines, createNames],
   featureTables: [...hostOptionsWithPolicyFeature.featureTables, dnsRedirectTable],
 }
 

@@ -20,8 +20,11 @@ const stepMs = 5
 const timeoutMs = 60_000
 
 test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
-  const parts = [servicesFeatureFactory({ mac: '', absent: [], isolates: false }), createNames]
-  const cluster = startSettledCluster({ nodes: hosts, parts })
+  const stateMachines = [
+    servicesFeatureFactory({ mac: '', absent: [], isolates: false }),
+    createNames,
+  ]
+  const cluster = startSettledCluster({ nodes: hosts, stateMachines })
   const { world } = cluster
   const host = cluster.host(hosts - 1)
   const callers = (service: number, { address }: Lease): SimulatedHost[] =>

@@ -138,7 +138,7 @@ test('under storms, no two services keep one address, and only a conflict change
         timing: scenario.timing ?? {},
         isSigned: scenario.requiresCertificates ?? false,
         faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-        parts: [createStateMachine, createNames],
+        stateMachines: [createStateMachine, createNames],
       }
       const swarm = new ServedSwarm(options, seed)
       scenario.run(swarm, 1)

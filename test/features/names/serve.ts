@@ -31,12 +31,12 @@ export const emptyDockerContainersView: DockerContainersView = {
 export function createDnsResponderFixture(
   nameList: string,
   docker = emptyDockerContainersView,
-  extraParts: readonly FeatureStateMachineFactory[] = [],
+  extraStateMachines: readonly FeatureStateMachineFactory[] = [],
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, makePool('fd00:10::/40', 64)]
   const host = cluster.startHost(testNode(1), {
-    parts: [createStateMachine, ...extraParts],
+    stateMachines: [createStateMachine, ...extraStateMachines],
     featureTables,
     pools,
   })

@@ -16,13 +16,13 @@ const nodes = Number(process.argv[2] ?? 64)
  * ports to read.
  */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
-  const part = createStateMachine(context, base)
-  part.handle(fakeBridgeAndPortsEvent())
-  return part
+  const stateMachine = createStateMachine(context, base)
+  stateMachine.handle(fakeBridgeAndPortsEvent())
+  return stateMachine
 }
 const delaysMs = measurePropagation({
   nodes,
-  parts: [createPolicyWithFakeLinks],
+  stateMachines: [createPolicyWithFakeLinks],
   samples: 100,
   knowsContainer({ policy }, { address }) {
     const peer = policy?.containers[0]?.ingress.rules?.[0]?.peers[0]

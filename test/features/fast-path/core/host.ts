@@ -26,10 +26,10 @@ export class FastPathHost {
   outcome: 'written' | { readonly error: string | undefined } = 'written'
   #effectsSeen = 0
 
-  constructor({ parts = [], featureTables = [], ...options }: TestHostOptions = {}) {
+  constructor({ stateMachines = [], featureTables = [], ...options }: TestHostOptions = {}) {
     this.host = this.cluster.startHost(testNode(1), {
       ...options,
-      parts: [...parts, createStateMachine],
+      stateMachines: [...stateMachines, createStateMachine],
       featureTables: [...featureTables, fastPathTable],
     })
   }

@@ -32,7 +32,7 @@ import {
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
-const dns = { parts: [createStateMachine], featureTables: [dnsRedirectTable] }
+const dns = { stateMachines: [createStateMachine], featureTables: [dnsRedirectTable] }
 
 function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
   const cluster = new TestCluster()

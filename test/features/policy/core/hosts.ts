@@ -24,7 +24,7 @@ import { fakeBridgeAndPortsEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const hostOptionsWithPolicyFeature = {
-  parts: [createStateMachine],
+  stateMachines: [createStateMachine],
   featureTables: [policyTable],
 }
 

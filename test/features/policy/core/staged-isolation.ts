@@ -7,17 +7,17 @@ import { fakeBridgeAndPortsEvent } from '../links.ts'
 
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeatureStateMachineFactory = (context, base) => {
-  const part = createStateMachine(context, base)
-  context.createTimer('links', () => part.handle(fakeBridgeAndPortsEvent())).dueIn(1)
-  return part
+  const stateMachine = createStateMachine(context, base)
+  context.createTimer('links', () => stateMachine.handle(fakeBridgeAndPortsEvent())).dueIn(1)
+  return stateMachine
 }
 
 export const stagedIsolation = {
   name: 'isolate',
-  isSet: ({ configOverrides }) => configOverrides.parts !== undefined,
+  isSet: ({ configOverrides }) => configOverrides.stateMachines !== undefined,
   set(host) {
-    const parts = [...(host.config.parts ?? []), withLinks]
-    host.configOverrides = { ...host.configOverrides, parts }
+    const stateMachines = [...(host.config.stateMachines ?? []), withLinks]
+    host.configOverrides = { ...host.configOverrides, stateMachines }
   },
   isInKernel: ({ kernel }) => new Map(Object.entries(kernel.firewall)).get('policy') !== undefined,
 } satisfies StageableSetting

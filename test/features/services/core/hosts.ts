@@ -21,7 +21,7 @@ export const createStateMachine = servicesFeatureFactory({
   isolates: false,
 })
 export const hostOptionsWithServicesFeature = {
-  parts: [createStateMachine],
+  stateMachines: [createStateMachine],
   featureTables: [servicesTable, lanAddressTable],
 }
 

@@ -371,7 +371,7 @@ describe('the containers of a service', () => {
 describe('an agent', () => {
   it('names those that cannot call services, once they have had time to answer', () => {
     const [cluster, a, b] = startCluster(2)
-    b.restart({ parts: [] })
+    b.restart({ stateMachines: [] })
     runContainer(cluster, a, 'api.shop')
     cluster.connectAll()
     cluster.advance(5_000)
@@ -442,7 +442,7 @@ describe('an agent', () => {
   })
 
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {
-    const [cluster, a] = startCluster(1, { parts: [createDormant] })
+    const [cluster, a] = startCluster(1, { stateMachines: [createDormant] })
     receive(cluster, a, '')
     assert.deepEqual([a.notes('services-found'), a.desiredStates(servicesTable)], [[], [undefined]])
     const own = runContainer(cluster, a, 'api.shop')

@@ -20,7 +20,7 @@ const nameOf = (host: TestHost): string => host.agent.view().own.name
 
 /** The Pod `db` on `near` admits Pods with the label `web`. */
 function cluster() {
-  const [testCluster, near, far] = startHostPair({ parts: [createStateMachine] })
+  const [testCluster, near, far] = startHostPair({ stateMachines: [createStateMachine] })
   const deliver = (changeOf: (host: TestHost) => KubernetesObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })
