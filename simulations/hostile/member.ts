@@ -4,16 +4,13 @@ import { randomBytes } from 'node:crypto'
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
-import {
-  decodeHeartbeat,
-  encodeHeartbeat,
-  readFrames,
-} from '../../src/adapters/libp2p/frame-send-queue.ts'
+import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/heartbeat-frame.ts'
 import {
   createLibp2pNode,
   type Libp2pNode,
   startLibp2pNode,
 } from '../../src/adapters/libp2p/node.ts'
+import { readFrames } from '../../src/adapters/libp2p/read-frames.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
 import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'

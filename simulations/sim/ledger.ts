@@ -3,7 +3,7 @@
  * it.
  */
 
-import { OwnershipVotes } from '../../src/core/claims/ownership-tracker.ts'
+import { OwnershipVotes } from '../../src/core/claims/ownership-votes.ts'
 import {
   type ClaimWithOwner,
   type ResolvedClaim,

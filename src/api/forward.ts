@@ -17,7 +17,7 @@ import { explainAddress, type RemoteLeaseLookup } from './explain.ts'
 import { type FlowInspector, sanitizeTraceSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 import { parseAddressFromRequest } from './leases.ts'
-import { createRateLimiter } from './long-running-call-registry.ts'
+import { createRateLimiter } from './rate-limiter.ts'
 import {
   buildOperatorGrpcService,
   type FeatureGrpcService,

@@ -27,7 +27,8 @@ import {
 } from './grpc-handlers.ts'
 import { leaseHandlers, parseAddressFromRequest } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
-import { createRateLimiter, type LongRunningCallRegistry } from './long-running-call-registry.ts'
+import type { LongRunningCallRegistry } from './long-running-call-registry.ts'
+import { createRateLimiter } from './rate-limiter.ts'
 import {
   type LinkNamesByIndex,
   snapshotForStatus,

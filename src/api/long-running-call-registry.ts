@@ -1,7 +1,6 @@
-/** Limits the number and rate of expensive or long calls, and ends them when the server stops. */
+/** Limits the number of long calls, and ends them when the server stops. */
 
 import type { EventEmitter } from 'node:events'
-import { type Clock, sleep } from '../ports/clock.ts'
 import { CallRefusedError, toGrpcError } from './grpc-handlers.ts'
 
 /** How many long-running calls, such as `status --wait` and `watch`, may be open at once. Further calls are refused. */
@@ -44,33 +43,3 @@ export class LongRunningCallRegistry {
     for (const controller of this.#controllers) controller.abort()
   }
 }
-
-export interface CallRateLimit {
-  readonly burst: number
-  readonly perSecond: number
-  readonly waiting: number
-}
-
-/**
- * Creates a token-bucket rate limiter. The returned function resolves when the caller may proceed, and rejects if too
- * many callers are already waiting.
- */
-export function createRateLimiter(
-  { burst, perSecond, waiting }: CallRateLimit,
-  clock: Clock,
-): () => Promise<void> {
-  let tokens = burst
-  let lastRefillAt = clock.now()
-  return () => {
-    const now = clock.now()
-    tokens = Math.min(burst, tokens + ((now - lastRefillAt) / 1_000) * perSecond)
-    lastRefillAt = now
-    if (tokens - 1 < -waiting)
-      return Promise.reject(new CallRefusedError('too-many-callers', rateLimitedMessage))
-    tokens -= 1
-    if (tokens >= 0) return Promise.resolve()
-    return sleep(clock, (-tokens / perSecond) * 1_000)
-  }
-}
-
-const rateLimitedMessage = 'too many questions at once: ask again in a few seconds'

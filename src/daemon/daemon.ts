@@ -24,11 +24,13 @@ import { openStore } from '../adapters/store/store.ts'
 import { loadOrCreateWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { createLogger, type Log } from '../adapters/telemetry/log.ts'
 import {
-  createBufferOfRecentLogNotes,
   createLogNoteBroadcaster,
   type LogNoteBroadcaster,
-  type RecentLogNotes,
 } from '../adapters/telemetry/log-note-broadcaster.ts'
+import {
+  createBufferOfRecentLogNotes,
+  type RecentLogNotes,
+} from '../adapters/telemetry/recent-log-notes.ts'
 import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
 import { stringifySetting } from '../config/config.ts'

@@ -27,10 +27,10 @@ import {
   type Tombstone,
   versionNumberLimits,
 } from '../core/records/record.ts'
+import type { AddressParseCache } from './address-parse-cache.ts'
 import { pack, unpack } from './packing.ts'
 import { decodeReachabilityFields, packReachabilityFields } from './reachability-fields.ts'
 import {
-  type AddressParseCache,
   expectBoolean,
   expectBytes,
   expectIntegerAtMost,

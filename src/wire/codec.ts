@@ -26,7 +26,8 @@ import {
   expectTuple,
   throwMalformed,
 } from './shape.ts'
-import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
+import { hashEnvelope } from './signature.ts'
+import { type SignerIdentity, verifySignature } from './signer-identity.ts'
 import { type RateLimitOnSignatureChecks, VerifiedEntryCache } from './verified-entry-cache.ts'
 
 export type DecodeResult<T> =

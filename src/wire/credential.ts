@@ -25,14 +25,8 @@ import {
   expectTuple,
   throwMalformed,
 } from './shape.ts'
-import {
-  hashEnvelope,
-  type KeyPair,
-  keyPairFromSeed,
-  nodeIdOf,
-  SignerIdentity,
-  verifySignature,
-} from './signature.ts'
+import { hashEnvelope, type KeyPair, keyPairFromSeed, nodeIdOf } from './signature.ts'
+import { SignerIdentity, verifySignature } from './signer-identity.ts'
 
 export interface JoinTokenGrant {
   readonly cluster: string

@@ -19,7 +19,8 @@ import {
   expectTuple,
   throwMalformed,
 } from './shape.ts'
-import { type KeyPair, SignerIdentity, verifySignature } from './signature.ts'
+import type { KeyPair } from './signature.ts'
+import { SignerIdentity, verifySignature } from './signer-identity.ts'
 
 export const createHealthReportCodec = (
   keys: KeyPair,

@@ -9,8 +9,8 @@ import {
   type NodeRecord,
   recordLimits,
 } from '../core/records/record.ts'
+import type { AddressParseCache } from './address-parse-cache.ts'
 import {
-  type AddressParseCache,
   expectBoolean,
   expectBytes,
   expectIntegerAtMost,

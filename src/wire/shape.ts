@@ -1,6 +1,5 @@
 /** Checks decoded msgpack values. Each function returns the value with its type, or throws MalformedError. */
 
-import QuickLRU from 'quick-lru'
 import { type Address, parseAddress } from '../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 
@@ -94,40 +93,6 @@ export function expectCanonicalAddress(value: unknown, what: string): Address {
   return parsed && parsed.text === value
     ? parsed
     : throwMalformed(`${what} is not a canonical address`)
-}
-
-/**
- * The capacity of each cache in `AddressParseCache`. A node's record adds only a few prefixes and addresses, of about
- * 200 bytes each.
- */
-const cacheSizeMax = 2_048
-
-/** Caches parsed prefixes and addresses, because most stay the same between versions of a node's record. */
-export class AddressParseCache {
-  readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: cacheSizeMax })
-  readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: cacheSizeMax })
-
-  /** Parses a prefix in canonical notation. Throws MalformedError for anything else. */
-  prefix(value: unknown, what: string): Prefix {
-    return (
-      this.#prefixes.get(value) ?? addToCache(this.#prefixes, expectCanonicalPrefix(value, what))
-    )
-  }
-
-  /** Parses an address in canonical notation. Throws MalformedError for anything else. */
-  address(value: unknown, what: string): Address {
-    return (
-      this.#addresses.get(value) ?? addToCache(this.#addresses, expectCanonicalAddress(value, what))
-    )
-  }
-}
-
-function addToCache<T extends { readonly text: string }>(
-  cache: QuickLRU<unknown, T>,
-  parsed: T,
-): T {
-  cache.set(parsed.text, parsed)
-  return parsed
 }
 
 export const expectIntegerAtMost = (value: unknown, max: number, what: string): number => {

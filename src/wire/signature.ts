@@ -3,7 +3,7 @@
  * tombstones that it publishes.
  */
 
-import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
+import { createPrivateKey, createPublicKey, hash, type KeyObject, sign } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
 import type { EntrySigner, NodeId, RecordOrTombstone, SignedEntry } from '../core/records/record.ts'
 import { encodeEntryBody, encodeEnvelope } from './body.ts'
@@ -19,7 +19,7 @@ export interface KeyPair {
 
 // The fixed DER prefix of a raw 32-byte Ed25519 key (RFC 8410).
 const pkcs8Header = Buffer.from('302e020100300506032b657004220420', 'hex')
-const spkiHeader = Buffer.from('302a300506032b6570032100', 'hex')
+export const spkiHeader = Buffer.from('302a300506032b6570032100', 'hex')
 // The prefix of a libp2p peer id: identity multihash of the protobuf {Type: Ed25519, Data: 32 bytes}.
 const peerIdHeader = Buffer.from('002408011220', 'hex')
 
@@ -53,35 +53,5 @@ export function createEntrySigner(keys: KeyPair): EntrySigner {
     return { body, envelope, hash: hashEnvelope(envelope) }
   }
 }
-
-export class SignerIdentity {
-  readonly id: NodeId
-  readonly publicKey: Uint8Array
-  #key: KeyObject | undefined
-
-  constructor(publicKey: Uint8Array) {
-    this.id = nodeIdOf(publicKey)
-    this.publicKey = publicKey
-  }
-
-  /**
-   * The public key as a KeyObject. It is created on first use, because creating one takes longer than decoding a whole
-   * record, and uses off-heap memory.
-   */
-  get key(): KeyObject {
-    this.#key ??= createPublicKey({
-      key: Buffer.concat([spkiHeader, this.publicKey]),
-      format: 'der',
-      type: 'spki',
-    })
-    return this.#key
-  }
-}
-
-export const verifySignature = (
-  payload: Uint8Array,
-  author: SignerIdentity,
-  signature: Uint8Array,
-): boolean => verify(null, payload, author.key, signature)
 
 export const hashEnvelope = (envelope: Uint8Array): string => hash('sha256', envelope, 'hex')

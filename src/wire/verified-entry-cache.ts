@@ -5,8 +5,8 @@
 
 import QuickLRU from 'quick-lru'
 import type { RecordOrTombstone, SignedEntry } from '../core/records/record.ts'
-import { AddressParseCache } from './shape.ts'
-import { SignerIdentity } from './signature.ts'
+import { AddressParseCache } from './address-parse-cache.ts'
+import { SignerIdentity } from './signer-identity.ts'
 
 /** The sizes of the caches of verified entries and of their authors. Each cached item takes about 1 KiB. */
 const entriesMax = 512

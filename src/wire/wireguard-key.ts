@@ -5,7 +5,8 @@
 
 import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
 import type { NodeId, PublicKeyWithProof } from '../core/records/record.ts'
-import { keyPairFromSeed, SignerIdentity, verifySignature } from './signature.ts'
+import { keyPairFromSeed } from './signature.ts'
+import { SignerIdentity, verifySignature } from './signer-identity.ts'
 
 export interface WireguardKey {
   readonly privateKey: Uint8Array

@@ -1,7 +1,7 @@
 /** Fuzzes the base's decoders: none throws unexpectedly, and accepted values survive another round trip. */
 
 import assert from 'node:assert/strict'
-import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/frame-send-queue.ts'
+import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/heartbeat-frame.ts'
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import {
   decodeCachedNodeEntries,
@@ -12,6 +12,7 @@ import {
   packOwnState,
 } from '../../src/adapters/store/state-file-codec.ts'
 import { isRecord, type RecordOrTombstone } from '../../src/core/records/record.ts'
+import { AddressParseCache } from '../../src/wire/address-parse-cache.ts'
 import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
 import { decodeAndVerifyEntry, decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import {
@@ -21,7 +22,7 @@ import {
   parseJoinToken,
 } from '../../src/wire/credential.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
-import { AddressParseCache, MalformedError } from '../../src/wire/shape.ts'
+import { MalformedError } from '../../src/wire/shape.ts'
 import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import {
   certificateFor,

@@ -4,13 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { encodeEntryBody } from '../../src/wire/body.ts'
-import {
-  createEntrySigner,
-  keyPairFromSeed,
-  nodeIdOf,
-  SignerIdentity,
-  verifySignature,
-} from '../../src/wire/signature.ts'
+import { createEntrySigner, keyPairFromSeed, nodeIdOf } from '../../src/wire/signature.ts'
+import { SignerIdentity, verifySignature } from '../../src/wire/signer-identity.ts'
 import { makeRecord, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 

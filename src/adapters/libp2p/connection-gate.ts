@@ -12,7 +12,7 @@ import { TokenBucket, type TokenBucketRate } from '../../core/step/token-bucket.
 import type { Clock } from '../../ports/clock.ts'
 import { type ConcurrencyLimits, FairConcurrencyLimiter } from './fair-concurrency-limiter.ts'
 import { socketOf } from './internals/connection.ts'
-import type { RateLimitersByPeer } from './peer-rate-limiter.ts'
+import type { RateLimitersByPeer } from './rate-limiters-by-peer.ts'
 
 export interface ConnectionGateLimits {
   /**

@@ -1,55 +1,15 @@
-/** Sends and receives frames in order over one long-lived stream in each direction. All queues are bounded. */
+/** Sends frames in order over one long-lived stream, from a bounded queue. */
 
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/vocabulary/sync-message.ts'
-import { toError } from '../../ports/errors.ts'
+import { encodeHeartbeat, type HeartbeatFrame } from './heartbeat-frame.ts'
 
 /**
  * The size limit of the send queue, enough for a thousand ordinary node records. Frames that do not fit are dropped,
  * and anti-entropy requests them again.
  */
 const queueBytesMax = 2 ** 20
-/**
- * The limit on received data that has not been read. It exceeds yamux's 1 MiB flow-control window, so only a broken
- * peer reaches it.
- */
-const unreadBytesMax = 4 * 2 ** 20
-
-/**
- * A heartbeat. `isPing` is true for a ping and false for a pong. `digest` is the digest of the records that the sender
- * knows, as 16 hex digits.
- */
-export interface HeartbeatFrame {
-  readonly isPing: boolean
-  readonly digest: string
-}
-
-/** The values of a heartbeat frame's first byte. No other kind of message starts with 0 or 1. */
-const heartbeatKind = { pong: 0, ping: 1 } as const
-export const heartbeatFrameBytes = 9
-
-export function encodeHeartbeat({ isPing, digest }: HeartbeatFrame): Uint8Array {
-  const frame = Buffer.alloc(heartbeatFrameBytes)
-  frame[0] = isPing ? heartbeatKind.ping : heartbeatKind.pong
-  frame.write(digest, 1, 'hex')
-  return frame
-}
-
-/** Returns undefined if the frame is not a heartbeat. */
-export function decodeHeartbeat(frame: Uint8Array): HeartbeatFrame | undefined {
-  const [kind] = frame
-  if (
-    frame.length !== heartbeatFrameBytes ||
-    (kind !== heartbeatKind.ping && kind !== heartbeatKind.pong)
-  ) {
-    return undefined
-  }
-  return {
-    isPing: kind === heartbeatKind.ping,
-    digest: Buffer.from(frame.subarray(1)).toString('hex'),
-  }
-}
 
 export class FrameSendQueue {
   readonly #onBroken: (reason: string) => void
@@ -132,22 +92,5 @@ export class FrameSendQueue {
     this.#write = undefined
     this.#queue.length = 0
     this.#onBroken(reason)
-  }
-}
-
-/** Calls `onFrame` for every frame until the stream ends. An oversized frame aborts the stream. */
-export async function readFrames(
-  stream: Stream,
-  onFrame: (frame: Uint8Array) => void,
-): Promise<void> {
-  const frames = lpStream(stream, {
-    maxDataLength: syncLimits.messageBytes,
-    maxBufferSize: unreadBytesMax,
-  })
-  try {
-    for (;;) onFrame((await frames.read()).subarray())
-  } catch (thrown) {
-    // A read error is the usual end of a stream: the peer or the connection is gone.
-    stream.abort(toError(thrown))
   }
 }

@@ -14,7 +14,7 @@ import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import { decodeHeartbeat, heartbeatFrameBytes } from './frame-send-queue.ts'
+import { decodeHeartbeat, heartbeatFrameBytes } from './heartbeat-frame.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
 
 export interface HeartbeatDeps {

@@ -1,6 +1,7 @@
 /** Decodes and encodes rtnetlink messages about interface addresses. */
 
-import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { MessageWriter } from './message-writer.ts'
 import {
   addressAttribute,
   addressFamilyNumbers,

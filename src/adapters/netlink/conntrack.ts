@@ -2,7 +2,8 @@
 
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'
-import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { MessageWriter } from './message-writer.ts'
 import type { NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { messageFlag, netlinkHeaderLength } from './rtnetlink.ts'
 

@@ -3,7 +3,7 @@
  * iproute2 commands.
  */
 
-import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/fib-view.ts'
 import type { DesiredWireguardState, ResourceReconcileResult } from '../../core/kernel/resources.ts'
 import type {
   KernelDump,

@@ -1,6 +1,7 @@
 /** Performs a netlink dump, which reads all kernel objects of one kind, such as all routes. */
 
-import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
+import { errnoOf, type NetlinkMessage } from './message.ts'
+import type { NetlinkRequestEncoder } from './message-writer.ts'
 import { errnoToName, NetlinkError, type NetlinkRequestSocket } from './netlink-request-socket.ts'
 import * as rt from './rtnetlink.ts'
 

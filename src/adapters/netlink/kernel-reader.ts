@@ -1,7 +1,7 @@
 /** Reads links, addresses and routes from the kernel, and looks up routes. */
 
 import { type Address, type Family, isLinkLocal } from '../../core/ip/address.ts'
-import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/fib-view.ts'
 import type {
   EffectiveRouteQuery,
   EffectiveRouteResult,

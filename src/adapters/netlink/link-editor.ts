@@ -16,7 +16,7 @@ import {
   type LinkAttributeChanges,
   type LinkToCreate,
 } from './link-message.ts'
-import type { NetlinkRequestEncoder } from './message.ts'
+import type { NetlinkRequestEncoder } from './message-writer.ts'
 import {
   encodeDisableProxyArpDelay,
   encodeProxyArpSetting,

@@ -1,7 +1,8 @@
 /** Decodes and encodes rtnetlink messages about links (network interfaces). */
 
 import type { LinkDetails } from '../../ports/links.ts'
-import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { MessageWriter } from './message-writer.ts'
 import * as rt from './rtnetlink.ts'
 
 const linkHeaderBytes = 16

@@ -3,7 +3,7 @@
  * with them. The log is used to discard a late notification about a route that the agent has since rewritten.
  */
 
-import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/fib-view.ts'
 import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { RouteWriteOutcome } from './route-writer.ts'
 

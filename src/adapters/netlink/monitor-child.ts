@@ -8,7 +8,8 @@
 
 import { writeSync } from 'node:fs'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
-import { MessageWriter, walkMessages } from './message.ts'
+import { walkMessages } from './message.ts'
+import { MessageWriter } from './message-writer.ts'
 import { decodeNetlinkMonitorConfig } from './monitor-config.ts'
 import { headerOnlyMessage, NotificationFilter } from './notification-filter.ts'
 import {

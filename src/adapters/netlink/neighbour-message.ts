@@ -4,7 +4,8 @@
  */
 
 import type { Address } from '../../core/ip/address.ts'
-import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { MessageWriter } from './message-writer.ts'
 import * as rt from './rtnetlink.ts'
 
 /** Size of struct ndmsg. */

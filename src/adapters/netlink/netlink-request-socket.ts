@@ -6,13 +6,8 @@
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
 import { CodedError, toError } from '../../ports/errors.ts'
-import {
-  errnoOf,
-  MessageWriter,
-  type NetlinkMessage,
-  type NetlinkRequestEncoder,
-  walkMessages,
-} from './message.ts'
+import { errnoOf, type NetlinkMessage, walkMessages } from './message.ts'
+import { MessageWriter, type NetlinkRequestEncoder } from './message-writer.ts'
 import { messageType, rtnetlinkSocketProtocol } from './rtnetlink.ts'
 
 /** The receive buffer size to request. The kernel silently caps it at twice net.core.rmem_max. */

@@ -2,7 +2,8 @@
 
 import { type Address, addressBitLength } from '../../core/ip/address.ts'
 import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
-import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import type { MessageWriter } from './message-writer.ts'
 import * as rt from './rtnetlink.ts'
 
 const routeHeaderBytes = 12

@@ -1,7 +1,7 @@
 /** Writes route changes in batches, and returns a result for each change. */
 
 import type { RouteChange, RouteChangeResult } from '../../core/kernel/route.ts'
-import { MessageWriter } from './message.ts'
+import { MessageWriter } from './message-writer.ts'
 import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './netlink-request-socket.ts'
 import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
 

@@ -1,11 +1,8 @@
-/**
- * Passes each note (an event reported to the operator) to the log, the metrics and subscribers. Also keeps a history of
- * recent notes.
- */
+/** Passes each note (an event reported to the operator) to the log, the metrics and subscribers. */
 
 import type { LogNote } from '../../core/vocabulary/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import type { Telemetry, TimestampedLogNote } from '../../ports/telemetry.ts'
+import type { Telemetry } from '../../ports/telemetry.ts'
 
 export type LogNoteBroadcaster = Telemetry & Pick<AgentControl, 'watch'>
 
@@ -39,28 +36,3 @@ export function createLogNoteBroadcaster(
     },
   }
 }
-
-export interface RecentLogNotes extends Telemetry {
-  last(count: number): readonly TimestampedLogNote[]
-}
-
-export function createBufferOfRecentLogNotes(
-  wallMs: () => number,
-  capacity = maxRecentNotes,
-): RecentLogNotes {
-  // A ring buffer. Once it is full, `nextIndex` is the index of the oldest note.
-  const ring: TimestampedLogNote[] = []
-  let nextIndex = 0
-  return {
-    note: (note: LogNote) => {
-      ring[nextIndex] = { note, timeMs: wallMs() }
-      nextIndex = (nextIndex + 1) % capacity
-    },
-    last: (count) => {
-      const all = [...ring.slice(nextIndex), ...ring.slice(0, nextIndex)]
-      return count <= 0 ? [] : all.slice(-count)
-    },
-  }
-}
-
-const maxRecentNotes = 1_000

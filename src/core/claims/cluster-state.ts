@@ -26,12 +26,10 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
 import { AddressOwnerIndex } from './address-owner-index.ts'
-import {
-  type AnnouncedPrefix,
-  AnnouncersByPrefix,
-  type PrefixOwnerLookup,
-} from './announced-prefix.ts'
-import { type ContestedClaim, OwnershipTracker, OwnershipVotes } from './ownership-tracker.ts'
+import type { PrefixOwnerLookup } from './announced-prefix.ts'
+import { type AnnouncedPrefix, AnnouncersByPrefix } from './announcers-by-prefix.ts'
+import { type ContestedClaim, OwnershipTracker } from './ownership-tracker.ts'
+import { OwnershipVotes } from './ownership-votes.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './prefix-ownership.ts'
 
 /** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */

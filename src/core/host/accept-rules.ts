@@ -5,14 +5,10 @@ import type { RulesToAcceptForwardedTraffic } from '../kernel/resources.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isStarlingBridgeName } from '../text/device-names.ts'
-import {
-  createThrottledCache,
-  type FirewallDeps,
-  firewallResource,
-  relayInterfaceNameOf,
-} from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, firewallResource } from './firewall.ts'
 import { sourcePrefixesOfClusterTraffic } from './forward-policy.ts'
 import type { KernelResource } from './reconciler.ts'
+import { relayInterfaceNameOf } from './tunnel-guard.ts'
 
 export function createAcceptRulesResource(
   context: AgentContext,

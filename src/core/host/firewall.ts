@@ -1,11 +1,8 @@
-/** Computes the desired state of starling's own firewall rules, as resources for the reconciler to apply. */
+/** Turns the desired state of a group of starling's own firewall rules into a resource for the reconciler to apply. */
 
 import type { Family } from '../ip/address.ts'
-import { gatewayOf } from '../ip/pool.ts'
-import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
@@ -32,91 +29,6 @@ export interface FirewallDeps {
    */
   activeSubnets(): readonly Prefix[]
   extraPrefixes(): readonly Prefix[]
-}
-
-/**
- * Creates the rules that masquerade traffic leaving the cluster. Traffic to an unclaimed pool address is masqueraded
- * too, because the address may belong to a LAN host that has no route back to containers.
- */
-export function createMasqueradeResource(
-  context: AgentContext,
-  { router, recheck, subnets, extraPrefixes }: FirewallDeps,
-): KernelResource {
-  const { firewall, bridge, port: probePort } = context.config
-  const throttledCache = createThrottledCache<DesiredMasqueradeState>(context, recheck)
-  return nftTableResource(context, masqueradeTable, () => {
-    if (!firewall?.masquerades || router.mode === 'purged') return undefined
-    const { isInSync } = context
-    const sources = subnets()
-    if (!isInSync && sources.length === 0) return 'undecided'
-    const accepted = firewall.accepted.filter(
-      (prefix) => !router.locals.overlapsHostNetwork(prefix),
-    )
-    const own = [...sources, ...extraPrefixes(), ...accepted, ...firewall.internalPrefixes]
-    // Until this node is in sync, it may not know all of the cluster's subnets, so count the routes already in the
-    // kernel (`installedPrefixes`) as inside the cluster too. Waiting for peers instead would delay containers'
-    // outbound access after a restart.
-    const compute = () => ({
-      sources,
-      inside: outermostPrefixes([
-        ...own,
-        ...router.reachablePrefixes,
-        ...(isInSync ? [] : router.installedPrefixes),
-      ]),
-      bridge,
-      probePort,
-    })
-    return throttledCache(
-      { localState: [own, isInSync], revision: router.reachableRevision },
-      compute,
-    )
-  })
-}
-
-/**
- * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
- */
-export const relayInterfaceNameOf = ({ config }: AgentContext): string | undefined =>
-  config.encryption?.advertised.isRelay ? config.wireguardDevice : undefined
-
-export function createTunnelGuardResource(
-  context: AgentContext,
-  { router, recheck, subnets, activeSubnets, extraPrefixes, survey }: FirewallDeps,
-): KernelResource {
-  const { tunnel, bridge, port: probePort } = context.config
-  const { paths } = router
-  const throttledCache = createThrottledCache<TunnelGuardConfig>(context, recheck)
-  return nftTableResource(context, tunnelGuardTable, () => {
-    if (!tunnel || !paths.needsTunnelDevice || router.mode === 'purged') return undefined
-    if (!router.knowsPaths) return 'undecided'
-    const sources = subnets()
-    const announced = extraPrefixes()
-    const untracked = survey.untrackedFamilies(tunnel.port)
-    // Without a bridge, disable the tunnel's source NAT by passing no gateways. The NAT rules need the bridge to
-    // exempt containers' packets. Without the exemption, NAT would give a container's spoofed packet a valid source
-    // address.
-    const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
-    const compute = (): TunnelGuardConfig => {
-      const { allowedTunnelSenders } = paths
-      return {
-        port: tunnel.port,
-        device: tunnel.device,
-        senders: allowedTunnelSenders,
-        gateways,
-        bridge,
-        probePort,
-        hosts: paths.tunnelPeerAddresses,
-        sources: outermostPrefixes(sources),
-        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
-        isTracked: allowedTunnelSenders.some(({ address }) => !untracked.includes(address.family)),
-      }
-    }
-    const revision = paths.tunnelRevision + router.reachableRevision
-    return throttledCache(
-      { localState: [sources, announced, gateways, untracked], revision },
-      compute,
-    )
-  })
 }
 
 /** Creates a resource for an nftables table. `desired` returns undefined if the table must not exist. */

@@ -9,14 +9,10 @@ import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import {
-  createThrottledCache,
-  type FirewallDeps,
-  firewallResource,
-  relayInterfaceNameOf,
-} from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, firewallResource } from './firewall.ts'
 import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
+import { relayInterfaceNameOf } from './tunnel-guard.ts'
 
 export function createForwardPolicyResource(
   context: AgentContext,

@@ -15,19 +15,17 @@ import { isDeepEqual } from '../step/equal.ts'
 import type { AgentEvent } from '../vocabulary/event.ts'
 import { createAcceptRulesResource } from './accept-rules.ts'
 import { BridgeResource } from './bridge-resource.ts'
-import {
-  createMasqueradeResource,
-  createTunnelGuardResource,
-  nftTableResource,
-} from './firewall.ts'
+import { nftTableResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { createForwardPolicyResource } from './forward-policy.ts'
 import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
+import { createMasqueradeResource } from './masquerade.ts'
 import { PathActivityMonitor } from './path-activity-monitor.ts'
 import { checkPathCanBeProbed } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import { createTunnelResource } from './tunnel-device.ts'
+import { createTunnelGuardResource } from './tunnel-guard.ts'
 import { createWireguardResource } from './wireguard-device.ts'
 
 export interface HostResourcesDeps extends RouterDeps {

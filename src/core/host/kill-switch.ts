@@ -10,7 +10,7 @@ import { prefixContainsHostAddress, tunnelEndpointsOf } from '../paths/candidate
 import { areSeparatedByNat } from '../records/nat-sites.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { isRoutePermitted } from '../routing/rib.ts'
+import { isRoutePermitted } from '../routing/route-selection.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'

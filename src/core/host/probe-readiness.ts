@@ -2,7 +2,7 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
-import { isSameRouteTarget } from '../kernel/kernel-routes.ts'
+import { isSameRouteTarget } from '../kernel/reconcile-route.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'

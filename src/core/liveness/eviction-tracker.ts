@@ -22,7 +22,8 @@ import {
   type Tombstone,
 } from '../records/record.ts'
 import type { RecordDiskCache } from '../records/record-disk-cache.ts'
-import { type RecordMap, sortedIndexOf } from '../records/record-map.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { sortedIndexOf } from '../records/sorted-node-ids.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'

@@ -22,6 +22,7 @@ import {
   type SubnetClaim,
   type Tombstone,
 } from './record.ts'
+import { SortedNodeIds } from './sorted-node-ids.ts'
 
 /**
  * A prefix's fencing token, which increases each time the prefix's owner leaves. `proof` is that owner's tombstone,
@@ -402,34 +403,3 @@ const stampOf = ({ body, hash }: SignedEntry): VersionStamp => ({
   version: [body.version.incarnation, body.version.seqno],
   hash: hash.slice(0, 16),
 })
-
-export class SortedNodeIds {
-  readonly #ids: NodeId[] = []
-
-  get all(): readonly NodeId[] {
-    return this.#ids
-  }
-
-  add(id: NodeId): void {
-    const place = sortedIndexOf(id, this.#ids)
-    if (this.#ids[place] !== id) this.#ids.splice(place, 0, id)
-  }
-
-  delete(id: NodeId): void {
-    const place = sortedIndexOf(id, this.#ids)
-    if (this.#ids[place] === id) this.#ids.splice(place, 1)
-  }
-}
-
-/** Returns the position of `id` in the sorted list, or where it would be inserted. */
-export function sortedIndexOf(id: NodeId, ids: readonly NodeId[]): number {
-  let low = 0
-  let high = ids.length
-  while (low < high) {
-    const middle = (low + high) >> 1
-    const other = ids[middle]
-    if (other !== undefined && other < id) low = middle + 1
-    else high = middle
-  }
-  return low
-}

@@ -1,7 +1,7 @@
 /** Finds a node's neighbours on a ring: a list of nodes in the order of their ids. */
 
 import type { NodeId } from './record.ts'
-import { sortedIndexOf } from './record-map.ts'
+import { sortedIndexOf } from './sorted-node-ids.ts'
 
 /** How many live ring neighbours a node monitors, and stays connected to, on each side. */
 const neighboursPerSide = 2

@@ -2,7 +2,7 @@
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
-import { routeKeyString } from '../kernel/kernel-routes.ts'
+import { routeKeyString } from '../kernel/fib-view.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
 import { kernelRequestBatchSize } from '../step/batched-work-queue.ts'
 

@@ -2,8 +2,10 @@
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
-import type { HostInterfaces, LocalNetworks } from '../kernel/host-interfaces.ts'
-import { type KernelRoutes, routeKeyString } from '../kernel/kernel-routes.ts'
+import { routeKeyString } from '../kernel/fib-view.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
+import type { KernelRoutes } from '../kernel/kernel-routes.ts'
+import type { LocalNetworks } from '../kernel/local-networks.ts'
 import type { EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
 import { formatIpRoute } from '../kernel/route-text.ts'
 import type { PathTable } from '../paths/path-table.ts'
@@ -12,7 +14,8 @@ import { kernelRequestBatchSize } from '../step/batched-work-queue.ts'
 import { EffectiveRouteCache, lookupSuggestsRouteIsMissing } from './effective-route-cache.ts'
 import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
 import { LocalRouteChecker } from './local-route-checker.ts'
-import type { Rib, WantedFib } from './rib.ts'
+import type { Rib } from './rib.ts'
+import type { WantedFib } from './wanted-fib.ts'
 
 interface EffectiveRouteCheckerDeps {
   readonly host: HostInterfaces

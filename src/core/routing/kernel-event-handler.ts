@@ -17,12 +17,11 @@ import { isDeepEqual } from '../step/equal.ts'
 import {
   canAddressAffectRouting,
   classifyKernelChange,
-  type KernelCacheInvalidator,
-  type KernelCacheName,
   type KernelEventFilter,
-} from './kernel-cache-invalidator.ts'
-import { needsFrequentRecomputation } from './rib.ts'
+} from './classify-kernel-change.ts'
+import type { KernelCacheInvalidator, KernelCacheName } from './kernel-cache-invalidator.ts'
 import type { RouteDrift } from './route-change-planner.ts'
+import { needsFrequentRecomputation } from './route-selection.ts'
 import type { Router } from './router.ts'
 
 export class KernelEventHandler {

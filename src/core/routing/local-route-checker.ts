@@ -5,7 +5,7 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { LocalNetworks } from '../kernel/host-interfaces.ts'
+import type { LocalNetworks } from '../kernel/local-networks.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Problem } from '../vocabulary/note.ts'

@@ -1,15 +1,11 @@
 /** Compares the wanted routes with the kernel's routes, and computes the writes that are needed. */
 
 import type { Prefix } from '../ip/prefix.ts'
-import {
-  isSameRouteTarget,
-  type KernelRoutes,
-  makeBeforeBreak,
-  reconcileRoute,
-  routeKeyString,
-} from '../kernel/kernel-routes.ts'
+import { routeKeyString } from '../kernel/fib-view.ts'
+import type { KernelRoutes } from '../kernel/kernel-routes.ts'
+import { isSameRouteTarget, makeBeforeBreak, reconcileRoute } from '../kernel/reconcile-route.ts'
 import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
-import type { WantedFib } from './rib.ts'
+import type { WantedFib } from './wanted-fib.ts'
 
 /** One of our routes that another program has removed or changed. */
 export interface RouteDrift {

@@ -2,8 +2,9 @@
 
 import type { ClusterState } from '../claims/cluster-state.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { LocalNetworks } from '../kernel/host-interfaces.ts'
-import { isSameRouteTarget, type KernelRoutes } from '../kernel/kernel-routes.ts'
+import type { KernelRoutes } from '../kernel/kernel-routes.ts'
+import type { LocalNetworks } from '../kernel/local-networks.ts'
+import { isSameRouteTarget } from '../kernel/reconcile-route.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { LivenessTracker } from '../liveness/liveness-tracker.ts'
 import { toPathView } from '../paths/diagnosis.ts'
@@ -15,7 +16,9 @@ import type { Problem } from '../vocabulary/note.ts'
 import type { RouteState, RouteView } from '../vocabulary/view.ts'
 import type { WhyRouteIsUnused } from './effective-route-cache.ts'
 import type { EffectiveRouteChecker } from './effective-route-checker.ts'
-import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
+import { isOverRouteLimit, type Rib } from './rib.ts'
+import type { SelectedRoute } from './route-selection.ts'
+import type { WantedFib } from './wanted-fib.ts'
 
 interface RouteStatesDeps {
   readonly rib: Rib

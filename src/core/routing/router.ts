@@ -2,8 +2,9 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { type HostInterfaces, LocalNetworks } from '../kernel/host-interfaces.ts'
+import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import { KernelRoutes } from '../kernel/kernel-routes.ts'
+import { LocalNetworks } from '../kernel/local-networks.ts'
 import type { RouteTarget } from '../kernel/route.ts'
 import { isHostGone } from '../liveness/failure-report-store.ts'
 import { announcedNextHops, type NextHopCache } from '../paths/next-hop-cache.ts'
@@ -16,9 +17,11 @@ import { isDeepEqual } from '../step/equal.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
 import { EffectiveRouteChecker } from './effective-route-checker.ts'
 import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
-import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
+import { Rib } from './rib.ts'
 import { RouteChangePlanner } from './route-change-planner.ts'
+import { isRoutePermitted } from './route-selection.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-state-tracker.ts'
+import { type RouteWritingMode, WantedFib } from './wanted-fib.ts'
 
 export interface RouterDeps extends NodeLookupDeps {
   readonly host: HostInterfaces

@@ -18,6 +18,7 @@ import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
 import type { ContainerStartGate, DnsSettingsSource } from '../offers.ts'
+import { KeyedMutex } from './keyed-mutex.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import { QueuedCniDelCalls } from './queued-cni-del-calls.ts'
@@ -407,22 +408,3 @@ const failureResponse = (failure: CniFailure, call: RawCniCall): PluginResponse 
 
 const responseFor = (failure: CniFailure | undefined, call: RawCniCall): PluginResponse =>
   failure ? failureResponse(failure, call) : emptySuccessResponse
-
-/** Runs tasks with the same key one after the other, in order. */
-export class KeyedMutex {
-  readonly #lastTaskByKey = new Map<string, Promise<unknown>>()
-
-  /**
-   * Queues `work` behind all earlier tasks with the same `key`. It runs once they have finished, even if they failed.
-   */
-  runExclusive<T>(key: string, work: () => Promise<T>): Promise<T> {
-    const result = (this.#lastTaskByKey.get(key) ?? Promise.resolve()).then(work)
-    const ended = result
-      .catch(() => undefined)
-      .then(() => {
-        if (this.#lastTaskByKey.get(key) === ended) this.#lastTaskByKey.delete(key)
-      })
-    this.#lastTaskByKey.set(key, ended)
-    return result
-  }
-}

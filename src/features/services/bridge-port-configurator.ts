@@ -4,7 +4,7 @@
  */
 
 import { BridgePortReader, formatMac } from '../../adapters/netlink/bridge-port-reader.ts'
-import type { MessageWriter } from '../../adapters/netlink/message.ts'
+import type { MessageWriter } from '../../adapters/netlink/message-writer.ts'
 import type { NetlinkRequestSocket } from '../../adapters/netlink/netlink-request-socket.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { Lease } from '../../core/addresses/lease.ts'

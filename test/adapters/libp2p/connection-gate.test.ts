@@ -10,10 +10,8 @@ import {
   connectionGateLimits,
   rateLimitKeyOf,
 } from '../../../src/adapters/libp2p/connection-gate.ts'
-import {
-  peerRateLimits,
-  RateLimitersByPeer,
-} from '../../../src/adapters/libp2p/peer-rate-limiter.ts'
+import { peerRateLimits } from '../../../src/adapters/libp2p/peer-rate-limiter.ts'
+import { RateLimitersByPeer } from '../../../src/adapters/libp2p/rate-limiters-by-peer.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { ProblemReport } from '../../../src/core/vocabulary/event.ts'
 import { makeRecord, testNode } from '../../core/fixtures.ts'

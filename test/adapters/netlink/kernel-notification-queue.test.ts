@@ -12,7 +12,8 @@ import {
   decodeLinkMessage,
   encodeLinkAttributeChanges,
 } from '../../../src/adapters/netlink/link-message.ts'
-import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
+import { walkMessages } from '../../../src/adapters/netlink/message.ts'
+import { MessageWriter } from '../../../src/adapters/netlink/message-writer.ts'
 import { decodeNotifications } from '../../../src/adapters/netlink/notification.ts'
 import {
   headerOnlyMessage,

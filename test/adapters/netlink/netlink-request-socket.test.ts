@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
-import { MessageWriter } from '../../../src/adapters/netlink/message.ts'
+import { MessageWriter } from '../../../src/adapters/netlink/message-writer.ts'
 import {
   type NetlinkRequestBatch,
   NetlinkRequestSocket,

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { FibView, reconcileRoute } from '../../../src/core/kernel/kernel-routes.ts'
+import { FibView } from '../../../src/core/kernel/fib-view.ts'
+import { reconcileRoute } from '../../../src/core/kernel/reconcile-route.ts'
 import type {
   KernelChange,
   RouteChange,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createBufferOfRecentLogNotes } from '../../../src/adapters/telemetry/log-note-broadcaster.ts'
+import { createBufferOfRecentLogNotes } from '../../../src/adapters/telemetry/recent-log-notes.ts'
 
 const names = (count: number, history: ReturnType<typeof createBufferOfRecentLogNotes>) =>
   history.last(count).map(({ note, timeMs }) => ['name' in note && note.name, timeMs])

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { uplinkIfindex } from '../../../simulations/sim/kernel.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
-import { isSameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
+import { isSameRouteTarget } from '../../../src/core/kernel/reconcile-route.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
 import {

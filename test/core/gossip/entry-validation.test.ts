@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { validateReceivedEntry } from '../../../src/core/gossip/gossip-entry-receiver.ts'
+import { validateReceivedEntry } from '../../../src/core/gossip/entry-validation.ts'
 import {
   type NodeRecord,
   type RecordOrTombstone,

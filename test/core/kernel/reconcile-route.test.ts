@@ -3,14 +3,13 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { prefix } from '../../../src/core/ip/prefix.ts'
+import { FibView, routeKeyString } from '../../../src/core/kernel/fib-view.ts'
 import {
-  FibView,
   isSameRouteTarget,
   type ReconcileOptions,
   reconcileRoute,
-  routeKeyString,
   type WantedRoute,
-} from '../../../src/core/kernel/kernel-routes.ts'
+} from '../../../src/core/kernel/reconcile-route.ts'
 import type {
   KernelRoute,
   RouteChange,

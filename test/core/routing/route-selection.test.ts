@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { NodeRecord } from '../../../src/core/records/record.ts'
-import { type RoutePolicy, selectRoute } from '../../../src/core/routing/rib.ts'
+import { type RoutePolicy, selectRoute } from '../../../src/core/routing/route-selection.ts'
 import {
   defaultPool,
   makeClaim,

@@ -86,7 +86,7 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'kill-agent',
     changes: [
       {
-        file: 'src/core/routing/rib.ts',
+        file: 'src/core/routing/wanted-fib.ts',
         from: '...(refusesUnclaimed ?',
         to: '...(!refusesUnclaimed ?',
       },

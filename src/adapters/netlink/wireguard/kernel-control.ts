@@ -8,12 +8,8 @@ import type {
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peer-planner.ts'
 import { readAddressValue } from '../address-interner.ts'
-import {
-  errnoOf,
-  type MessageWriter,
-  type NetlinkRequestEncoder,
-  walkAttributes,
-} from '../message.ts'
+import { errnoOf, walkAttributes } from '../message.ts'
+import type { MessageWriter, NetlinkRequestEncoder } from '../message-writer.ts'
 import {
   chunksOf,
   errnoToName,

@@ -3,7 +3,7 @@
 import { createSocket } from 'node:dgram'
 import { readAddressValue } from '../../../adapters/netlink/address-interner.ts'
 import { decodeLinkMessage, encodeLinkQuery } from '../../../adapters/netlink/link-message.ts'
-import type { MessageWriter } from '../../../adapters/netlink/message.ts'
+import type { MessageWriter } from '../../../adapters/netlink/message-writer.ts'
 import { encodeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
 import {
   kernelErrorOf,

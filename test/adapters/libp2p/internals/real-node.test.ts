@@ -22,7 +22,7 @@ import {
 } from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { createHandshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
 import { createStubIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
-import { RateLimitersByPeer } from '../../../../src/adapters/libp2p/peer-rate-limiter.ts'
+import { RateLimitersByPeer } from '../../../../src/adapters/libp2p/rate-limiters-by-peer.ts'
 import { FakeClock } from '../fake-clock.ts'
 
 const protocol = '/test/1'

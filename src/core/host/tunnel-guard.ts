@@ -1,0 +1,54 @@
+/** Computes the desired state of the table that guards the tunnel. */
+
+import { gatewayOf } from '../ip/pool.ts'
+import { outermostPrefixes } from '../ip/prefix.ts'
+import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
+import type { AgentContext } from '../step/agent-context.ts'
+import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
+import type { KernelResource } from './reconciler.ts'
+
+/**
+ * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
+ */
+export const relayInterfaceNameOf = ({ config }: AgentContext): string | undefined =>
+  config.encryption?.advertised.isRelay ? config.wireguardDevice : undefined
+
+export function createTunnelGuardResource(
+  context: AgentContext,
+  { router, recheck, subnets, activeSubnets, extraPrefixes, survey }: FirewallDeps,
+): KernelResource {
+  const { tunnel, bridge, port: probePort } = context.config
+  const { paths } = router
+  const throttledCache = createThrottledCache<TunnelGuardConfig>(context, recheck)
+  return nftTableResource(context, tunnelGuardTable, () => {
+    if (!tunnel || !paths.needsTunnelDevice || router.mode === 'purged') return undefined
+    if (!router.knowsPaths) return 'undecided'
+    const sources = subnets()
+    const announced = extraPrefixes()
+    const untracked = survey.untrackedFamilies(tunnel.port)
+    // Without a bridge, disable the tunnel's source NAT by passing no gateways. The NAT rules need the bridge to
+    // exempt containers' packets. Without the exemption, NAT would give a container's spoofed packet a valid source
+    // address.
+    const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
+    const compute = (): TunnelGuardConfig => {
+      const { allowedTunnelSenders } = paths
+      return {
+        port: tunnel.port,
+        device: tunnel.device,
+        senders: allowedTunnelSenders,
+        gateways,
+        bridge,
+        probePort,
+        hosts: paths.tunnelPeerAddresses,
+        sources: outermostPrefixes(sources),
+        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
+        isTracked: allowedTunnelSenders.some(({ address }) => !untracked.includes(address.family)),
+      }
+    }
+    const revision = paths.tunnelRevision + router.reachableRevision
+    return throttledCache(
+      { localState: [sources, announced, gateways, untracked], revision },
+      compute,
+    )
+  })
+}
