@@ -97,8 +97,6 @@ export class Agent {
     const context = this.#context
     const { liveness, antiEntropy, joiner, identity, finder, dataplane, addresses } =
       this.#components
-    context.currentSender = undefined
-    context.isFromGossip = event.type === 'gossip-received'
     context.isKernelAwaited = false
     switch (event.type) {
       case 'started':
@@ -136,12 +134,10 @@ export class Agent {
       case 'seeds-are-self':
         return joiner.handleSeedsAreSelf()
       case 'gossip-received':
-        context.currentSender = event.from
         liveness.recordMessageFrom(event.from)
         return this.#components.receiver.handleGossip(event)
       case 'sync-received': {
         const { peer, message } = event
-        context.currentSender = peer
         liveness.recordMessageFrom(peer)
         if (message.type === 'nat') return finder.nat.handleDialBackReport(peer, message)
         if (message.type === 'path') return finder.prober.responder.handle(peer, message)

@@ -22,7 +22,7 @@ import {
   type SignedEntry,
   type SubnetClaim,
 } from '../records/record.ts'
-import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { EntrySender, RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
 import { AddressOwnerIndex } from './address-owner-index.ts'
@@ -67,6 +67,8 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly #contestTimer: Timer
   /** Prefixes that may belong to a different node than at the last call of `flush`. */
   readonly #prefixesToReview = new Map<string, Prefix>()
+  /** For each of `#prefixesToReview` that a peer's entry has affected, that peer. */
+  readonly #sendersByPrefix = new Map<string, NodeId>()
   /** Prefixes whose route must be re-evaluated in the next `flush`, although no node's claim to them has changed. */
   readonly #prefixesToReroute = new Map<string, Prefix>()
   /** When `recheckContestedPrefixes` last re-evaluated the contested prefixes. */
@@ -112,20 +114,23 @@ export class ClusterState implements PrefixOwnerLookup {
    * Updates the ownership indexes after a node's record has changed. Must be called for every such change, and at no
    * other time.
    */
-  handleRecordChange({ node, before, after, fences }: RecordChange): void {
-    this.reevaluateHolders(fences)
+  handleRecordChange({ node, before, after, fences, sender }: RecordChange): void {
+    this.reevaluateHolders(fences, sender)
     if (before === after) return
     const oldRecord = recordUnlessTombstone(before)
     const newRecord = recordUnlessTombstone(after)
     const { config, now } = this.#context
     if (this.#context.requiresCertificates)
-      this.reevaluateHolders(this.#trust.updatePins(node, certificateIn(after)))
+      this.reevaluateHolders(this.#trust.updatePins(node, certificateIn(after)), sender)
     if (!newRecord) this.holderTracker.forget(node)
     else if (!oldRecord && node !== config.self) this.holderTracker.recordFirstSeen(node, now)
     const published = { before: oldRecord?.witnessed ?? [], after: newRecord?.witnessed ?? [] }
     if (published.before.length + published.after.length > 0) {
       const witnessed = this.#votes.update(node, published)
-      this.reevaluateHolders(witnessed.filter((each) => this.ownership.isClaimed(each)))
+      this.reevaluateHolders(
+        witnessed.filter((each) => this.ownership.isClaimed(each)),
+        sender,
+      )
     }
     // If the node's name, addresses or tunnel settings have changed, re-evaluate all of its prefixes, not just the
     // changed prefixes.
@@ -136,7 +141,7 @@ export class ClusterState implements PrefixOwnerLookup {
       !hasSameUnderlay(oldRecord, newRecord)
     if (hasNameOrUnderlayChanged || !areSameClaims(oldRecord.claims, newRecord.claims)) {
       const claims = { before: oldRecord?.claims ?? [], after: newRecord?.claims ?? [] }
-      this.#queueForReview(this.ownership.update(node, claims))
+      this.#queueForReview(this.ownership.update(node, claims), sender)
     }
     if (hasNameOrUnderlayChanged || !areSamePrefixes(oldRecord.extras, newRecord.extras)) {
       const extras = { before: oldRecord?.extras ?? [], after: newRecord?.extras ?? [] }
@@ -154,8 +159,8 @@ export class ClusterState implements PrefixOwnerLookup {
    * Re-evaluates who holds the prefixes. The holder can change even if no record does: when a deadline passes, or when
    * the operator issues a certificate or revocation.
    */
-  reevaluateHolders(prefixes: Iterable<Prefix>): void {
-    this.#queueForReview(this.ownership.reevaluate(prefixes))
+  reevaluateHolders(prefixes: Iterable<Prefix>, sender?: EntrySender): void {
+    this.#queueForReview(this.ownership.reevaluate(prefixes), sender)
   }
 
   /**
@@ -246,13 +251,17 @@ export class ClusterState implements PrefixOwnerLookup {
     const { haveVotesChanged, newlyContested, noLongerContested } =
       this.holderTracker.updateHoldersAndVotes(evaluated, now)
     for (const contest of newlyContested) this.#reportContested(contest)
+    this.#sendersByPrefix.clear()
     for (const { text } of noLongerContested) this.#context.reportProblems(`contested/${text}`)
     this.#contestTimer.dueAt(this.holderTracker.nextDeadline(now))
     return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged }
   }
 
-  #queueForReview(prefixes: ReadonlyMap<string, Prefix>): void {
-    for (const [text, prefix] of prefixes) this.#prefixesToReview.set(text, prefix)
+  #queueForReview(prefixes: ReadonlyMap<string, Prefix>, sender: EntrySender | undefined): void {
+    for (const [text, prefix] of prefixes) {
+      this.#prefixesToReview.set(text, prefix)
+      if (sender) this.#sendersByPrefix.set(text, sender.peer)
+    }
     if (this.#prefixesToReview.size > 0) this.#context.wake('cluster')
   }
 
@@ -273,7 +282,7 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   #reportContested({ prefix, holder, rival }: ContestedClaim): void {
-    const { currentSender } = this.#context
+    const sender = this.#sendersByPrefix.get(prefix.text)
     this.#context.reportProblems(`contested/${prefix.text}`, {
       code: 'claim-contested',
       prefix: prefix.text,
@@ -281,8 +290,7 @@ export class ClusterState implements PrefixOwnerLookup {
       name: this.records.nameOf(holder),
       rival,
       rivalName: this.records.nameOf(rival),
-      via:
-        this.#peers.addressOf(rival) || (currentSender ? this.#peers.addressOf(currentSender) : ''),
+      via: this.#peers.addressOf(rival) || (sender ? this.#peers.addressOf(sender) : ''),
     })
   }
 }

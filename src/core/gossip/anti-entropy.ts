@@ -313,7 +313,7 @@ export class AntiEntropy {
     if (isSponsored) overlay.handleSponsorMessage(peer)
     let isNews = false
     for (const item of carried) {
-      const received = receiver.receive(item, peer)
+      const received = receiver.receive(item, { peer, channel: 'anti-entropy' })
       isNews = received.hasChangedState || isNews
       if (received.isUrgent && !receiver.exceedsRateLimit()) {
         this.#context.emit({ type: 'publish', entry: item.entry })

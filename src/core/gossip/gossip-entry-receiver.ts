@@ -19,7 +19,12 @@ import {
   recordUnlessTombstone,
   type SignedEntry,
 } from '../records/record.ts'
-import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
+import {
+  type EntrySender,
+  type RecordChange,
+  type RecordMap,
+  supersedes,
+} from '../records/record-map.ts'
 import type { SettingsRollout } from '../records/settings-rollout.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
@@ -105,7 +110,8 @@ export class GossipEntryReceiver {
       after: entry,
     })
     const { tombstoneMs } = this.#context.config.timing
-    const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, from)
+    const sender: EntrySender = { peer: from, channel: 'gossip' }
+    const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, sender)
     const isBurst = () =>
       isListsOnlyChange ? this.#exceedsListsRateLimit(entry) : this.exceedsRateLimit()
     const isPassedOn = verdict === 'accept' && isForwarded && !isBurst()
@@ -113,12 +119,13 @@ export class GossipEntryReceiver {
     this.#context.emitLast({ type: 'verdict', id, verdict: finalVerdict })
   }
 
-  /** Handles a record or tombstone received from the peer `from`, which is not necessarily its author. */
-  receive({ entry, remainMs }: SignedEntryWithTtl, from: NodeId): ReceiveResult {
+  /** Handles a record or tombstone that a peer has sent. */
+  receive({ entry, remainMs }: SignedEntryWithTtl, sender: EntrySender): ReceiveResult {
     const { records, peers, admission, rotation, evictions, liveness, members } = this.#deps
     const { body } = entry
     const node = body.origin
-    if (node === this.#context.config.self) return this.#receiveEntryAboutSelf(entry)
+    const from = sender.peer
+    if (node === this.#context.config.self) return this.#receiveEntryAboutSelf(entry, sender)
     // Drop an entry if a key rotation has locked out its author. Return `ignore`, because `reject` would penalize the
     // peer that forwarded the entry. That peer may simply not have the new cluster key yet.
     if (rotation.gate.refusesReceivedEntry(body, remainMs, from))
@@ -145,13 +152,13 @@ export class GossipEntryReceiver {
     }
     const isRecord = body.kind === 'record'
     if (!isRecord && evictions.mustDelayEviction(entry)) {
-      const isUrgent = evictions.delayEviction({ entry, remainMs }, from)
+      const isUrgent = evictions.delayEviction({ entry, remainMs }, sender)
       return { verdict: isUrgent ? 'accept' : 'ignore', hasChangedState: false, isUrgent }
     }
     const wasDown = isAgentOrHostDown(liveness.stateOf(node))
     const known = records.record(node)
     const merged = records.merge(
-      { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
+      { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs, sender },
       this.#context.now,
     )
     if (isRecord && merged.isFromClone && known) members.handleDuplicate(body, known)
@@ -216,7 +223,7 @@ export class GossipEntryReceiver {
   /**
    * Handles an entry about this node: an eviction, its own tombstone, or a record from an earlier run or from a clone.
    */
-  #receiveEntryAboutSelf(entry: SignedEntry): ReceiveResult {
+  #receiveEntryAboutSelf(entry: SignedEntry, sender: EntrySender): ReceiveResult {
     const { records, admission, identity, leaveAnnouncer } = this.#deps
     const { config, now, phase } = this.#context
     const { body } = entry
@@ -229,7 +236,7 @@ export class GossipEntryReceiver {
     const known = records.get(config.self)
     // Merge the entry even if it is outdated. An old eviction of this node still tells us which of our prefixes the
     // cluster has released.
-    const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0 }, now)
+    const { hasFreedPrefixes } = records.merge({ entry, remainMs: 0, sender }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handleForeignEntry(body)
     if (!isOld && body.kind === 'record') this.#deps.staged.handleLaterOwnRecord(body)

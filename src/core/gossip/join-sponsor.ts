@@ -90,10 +90,10 @@ export class JoinSponsor {
     this.#awaitedPeers.delete(peer)
   }
 
-  handleRecordChange({ node, before, after }: RecordChange): void {
+  handleRecordChange({ node, before, after, sender }: RecordChange): void {
     // Do nothing unless we are helping a peer to join, which is the only time that the timer is set.
     if (!this.#timer.isSet) return
-    const { config, currentSender, now } = this.#context
+    const { config, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offeredSubnets.delete(node)
     // Stop relaying records for a new peer that already has a confirmed subnet. Such a peer is not joining, but comes
@@ -104,11 +104,10 @@ export class JoinSponsor {
     // cluster is small, queue it for all peers. Our own record is left to gossip.
     if (node === config.self) return
     const { records, peers } = this.#deps
-    const isForAll =
-      currentSender && this.#newcomers.has(currentSender) && records.size <= fullMeshNodeLimit
+    const isForAll = sender && this.#newcomers.has(sender.peer) && records.size <= fullMeshNodeLimit
     for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
       const news = this.#queuedUpdates.get(peer) ?? new Set()
-      if (peer !== node && peer !== currentSender && news.size < queuedUpdatesMax)
+      if (peer !== node && peer !== sender?.peer && news.size < queuedUpdatesMax)
         this.#queuedUpdates.set(peer, news.add(node))
     }
   }

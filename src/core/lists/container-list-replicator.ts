@@ -238,8 +238,8 @@ export class ContainerListReplicator {
   }
 
   handleRecordChange(change: RecordChange): void {
-    const { node, before, after } = change
-    const { config, currentSender, now } = this.#context
+    const { node, before, after, sender } = change
+    const { config, now } = this.#context
     this.#publisher.trackOlderAgents(change)
     if (node === config.self) return
     if (after && haveOnlyContainerListsChanged(change))
@@ -247,7 +247,7 @@ export class ContainerListReplicator {
     if (!recordUnlessTombstone(after)) this.#rateLimiter.forget(node)
     // Fetch the node's container lists from the peer that sent us the node's record. While we are joining, however,
     // one peer sends us every record, so pass undefined to spread the fetches over all peers.
-    this.#replicas.syncWithRecord(node, this.#context.isInSync ? currentSender : undefined)
+    this.#replicas.syncWithRecord(node, this.#context.isInSync ? sender?.peer : undefined)
     const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
     this.#context.wake('lists')

@@ -22,7 +22,7 @@ import {
   type Tombstone,
 } from '../records/record.ts'
 import type { RecordDiskCache } from '../records/record-disk-cache.ts'
-import type { RecordMap } from '../records/record-map.ts'
+import type { EntrySender, RecordMap } from '../records/record-map.ts'
 import { sortedIndexOf } from '../records/sorted-node-ids.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -62,7 +62,7 @@ export interface EvictionTrackerDeps {
 /** An eviction that has not taken effect yet. The evicted node can still cancel it by showing that it is alive. */
 interface PendingEviction {
   readonly carried: SignedEntryWithTtl
-  readonly from: NodeId | undefined
+  readonly sender: EntrySender | undefined
   readonly dueAt: Millis
 }
 
@@ -123,7 +123,7 @@ export class EvictionTracker {
    * Delays an eviction, so that the evicted node has time to show that it is alive. Returns true if the eviction is
    * new and must be forwarded to peers.
    */
-  delayEviction(carried: SignedEntryWithTtl, from: NodeId | undefined): boolean {
+  delayEviction(carried: SignedEntryWithTtl, sender: EntrySender | undefined): boolean {
     const { records, peers } = this.#deps
     const { now } = this.#context
     const { body, hash } = carried.entry
@@ -134,10 +134,10 @@ export class EvictionTracker {
     }
     const { origin: node, author } = body
     const inMs = this.timeLeftToRefuteMs(node)
-    this.#setPending(node, { carried, from, dueAt: before?.dueAt ?? now + inMs })
+    this.#setPending(node, { carried, sender, dueAt: before?.dueAt ?? now + inMs })
     this.#context.wake('liveness')
     const name = records.nameOf(node)
-    const via = from ? peers.addressOf(from) : ''
+    const via = sender ? peers.addressOf(sender.peer) : ''
     const authorName = records.nameOf(author)
     const own = author === this.#context.config.self && ({ isOwn: true } as const)
     const problem = {
@@ -167,20 +167,19 @@ export class EvictionTracker {
     const { records, peers, trust } = this.#deps
     const { now, wallMs } = this.#context
     for (const [node, pending] of this.#pending) {
-      const { carried, from: currentSender, dueAt } = pending
+      const { carried, sender, dueAt } = pending
       if (dueAt > now) continue
       const distrust = trust.reasonToRefuseEntry(carried.entry.body, carried.remainMs, wallMs)
-      if (currentSender && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
+      if (sender && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
         // Postpone the eviction, because its target is not reported as down yet. This applies only to evictions
-        // received from another node (`currentSender`), never to those issued on this host.
+        // received from another node (`sender`), never to those issued on this host.
         this.#setPending(node, { ...pending, dueAt: now + postponeEvictionMs })
         continue
       }
       this.#removePending(node)
       if (distrust || peers.isResponsive(node)) continue
-      this.#context.currentSender = currentSender
       this.#sendToCompetingNodes(carried)
-      records.merge(carried, now)
+      records.merge({ ...carried, sender }, now)
     }
     this.#schedule()
   }

@@ -52,13 +52,13 @@ export class PossiblyStaleFailureReports {
     if (this.#reportedIncarnations.delete(node)) this.#reevaluate(node)
   }
 
-  handleRecordChange({ before, after }: RecordChange): void {
+  handleRecordChange({ before, after, sender }: RecordChange): void {
     const old = recordUnlessTombstone(before)
     const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // Distrust the record's `host-down` reports, unless the record is known to be recent: it arrived by gossip, and is
     // exactly one version after our copy.
-    if (!record || (this.#context.isFromGossip && isDeepEqual(record.version, next))) return
+    if (!record || (sender?.channel === 'gossip' && isDeepEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)
       if (state === 'host-down' && isNewest && this.#nodesKnownAtReconnect.has(node))

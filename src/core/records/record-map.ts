@@ -32,6 +32,16 @@ interface FenceProof extends PrefixFencingToken {
   readonly proof: SignedEntry
 }
 
+/** The peer from which a record or tombstone came. That peer is not necessarily its author. */
+export interface EntrySender {
+  readonly peer: NodeId
+  readonly channel: 'gossip' | 'anti-entropy'
+}
+
+export interface EntryToMerge extends SignedEntryWithTtl {
+  readonly sender?: EntrySender | undefined
+}
+
 /**
  * Reports that a node's record or tombstone was added, replaced or removed. Every change is reported, so that state
  * derived from the records stays consistent with them.
@@ -45,6 +55,8 @@ export interface RecordChange {
    */
   readonly after: SignedEntry | undefined
   readonly fences: readonly Prefix[]
+  /** Undefined if this node made the change itself, or read the entry from its disk. */
+  readonly sender: EntrySender | undefined
 }
 
 export interface MergeResult {
@@ -219,7 +231,7 @@ export class RecordMap {
     return this.#entries.values()
   }
 
-  merge({ entry, remainMs }: SignedEntryWithTtl, now: Millis): MergeResult {
+  merge({ entry, remainMs, sender }: EntryToMerge, now: Millis): MergeResult {
     const node = entry.body.origin
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raiseFences(entry, entry.body) : []
@@ -227,7 +239,7 @@ export class RecordMap {
     // Do not store an expired or superseded entry. A tombstone that is not stored can still free prefixes, so report
     // any freed prefixes.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
-      if (hasFreedPrefixes) this.#onChange({ node, before, after: before, fences })
+      if (hasFreedPrefixes) this.#onChange({ node, before, after: before, fences, sender })
       return { isNew: false, hasFreedPrefixes, isFromClone: areFromClones(before, entry) }
     }
     const isFromClone = areFromClones(before, entry)
@@ -235,7 +247,7 @@ export class RecordMap {
     if (entry.body.kind === 'tombstone') {
       this.#tombstoneExpiries.set(node, now + Math.min(remainMs, this.#tombstoneLifetimeMs))
     }
-    this.#onChange({ node, before, after: entry, fences })
+    this.#onChange({ node, before, after: entry, fences, sender })
     if (this.tombstoneCount > this.#limits.tombstones) this.#removeOldestTombstone()
     return { isNew: true, hasFreedPrefixes, isFromClone }
   }
@@ -245,7 +257,7 @@ export class RecordMap {
     const before = this.#entries.get(node)
     if (!before) return undefined
     this.#replace(node, before, undefined)
-    this.#onChange({ node, before, after: undefined, fences: [] })
+    this.#onChange({ node, before, after: undefined, fences: [], sender: undefined })
     return before
   }
 

@@ -56,9 +56,6 @@ export class AgentContext {
   readonly rng: Rng
   readonly startedAt: Millis
   now: Millis
-  /** The peer whose message is being handled, if any. */
-  currentSender: NodeId | undefined
-  isFromGossip = false
   /**
    * True while a command is waiting for the kernel to be up to date. Updates that are normally rate-limited must then
    * run immediately.

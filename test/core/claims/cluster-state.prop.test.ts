@@ -185,7 +185,13 @@ it('the derived state depends only on the records, and not on their history', ()
       const afresh = new Derived(grown.trust.credentials, grown.records)
       for (const after of grown.records.entries()) {
         const node = after.body.origin
-        afresh.cluster.handleRecordChange({ node, before: undefined, after, fences: [] })
+        afresh.cluster.handleRecordChange({
+          node,
+          before: undefined,
+          after,
+          fences: [],
+          sender: undefined,
+        })
       }
       afresh.cluster.flush()
       assert.deepEqual(grown.facts, afresh.facts)

@@ -9,6 +9,7 @@
 import type { Base } from '../../../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../../../core/ip/address.ts'
 import type { NodeId } from '../../../../../core/records/record.ts'
+import type { EntrySender, RecordChange } from '../../../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../../../core/step/agent-context.ts'
 import type { Millis } from '../../../../../core/step/rng.ts'
 import type { Timer } from '../../../../../core/step/timer.ts'
@@ -22,7 +23,7 @@ const pollMs = 250
 
 interface UnconfirmedNode {
   /** How a newer record of the node has arrived, if one has. */
-  renewedBy: 'gossip' | 'anti-entropy' | undefined
+  renewedBy: EntrySender['channel'] | undefined
   aliveSince: Millis | undefined
 }
 
@@ -39,17 +40,16 @@ export class CachedMemberGuard {
     this.#timer = context.createTimer('cached-members', () => context.wake('host'))
   }
 
-  handleRecordChange(node: NodeId): void {
-    const { currentSender, isFromGossip, config } = this.#context
+  handleRecordChange({ node, sender }: RecordChange): void {
+    const { config } = this.#context
     const { cluster, lists } = this.#base
     if (node === config.self || !cluster.records.record(node))
       return void this.#unconfirmed.delete(node)
     // The records from the disk have no sender.
-    if (currentSender === undefined && !lists.isInSync)
+    if (sender === undefined && !lists.isInSync)
       return void this.#unconfirmed.set(node, { renewedBy: undefined, aliveSince: undefined })
     const state = this.#unconfirmed.get(node)
-    if (state && state.renewedBy !== 'gossip')
-      state.renewedBy = isFromGossip ? 'gossip' : 'anti-entropy'
+    if (state && state.renewedBy !== 'gossip') state.renewedBy = sender?.channel ?? 'anti-entropy'
   }
 
   admits(node: NodeId, group: AddressGroup, address: Address): boolean {

@@ -109,9 +109,10 @@ class ProjectPolicySource implements PolicySource {
     return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
   }
 
-  handleRecordChange({ node, after }: RecordChange): boolean {
+  handleRecordChange(change: RecordChange): boolean {
+    const { node, after } = change
     this.#context.wake('leases')
-    this.#cachedMembers.handleRecordChange(node)
+    this.#cachedMembers.handleRecordChange(change)
     if (node === this.#context.config.self) return false
     const record = recordUnlessTombstone(after)
     if (record && !publishesContainerList(record, legacyMembersField))
