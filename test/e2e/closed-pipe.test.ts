@@ -12,7 +12,7 @@ import { until } from './lab.ts'
 
 /** Each with the start of the names that it creates. demo.test.ts has the demo, of which only one can run. */
 const commands = [
-  ['starling-lab', 'simulations/lab/lab.ts'],
+  ['starling-lab', 'simulations/lab/run.ts'],
   ['starling-chaos', 'simulations/chaos/run.ts --hosts 3 --out /dev/null'],
   ['starling-bench-PID', 'bench/run.ts --quick repair allocate'],
 ] as const

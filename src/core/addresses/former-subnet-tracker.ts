@@ -17,7 +17,7 @@ import { areOwnershipDecisionsEqual } from '../claims/address-owner-index.ts'
 import type { ClusterState } from '../claims/cluster-state.ts'
 import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
 import type { RecordPublisher } from '../gossip/record-publisher.ts'
-import type { Dataplane } from '../host/host-kernel.ts'
+import type { Dataplane } from '../host/dataplane.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
 import {
   addressesIn,

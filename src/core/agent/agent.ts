@@ -1,7 +1,7 @@
 /** The agent's state machine: turns each event into effects, which the runtime performs. */
 
 import type { JoinProgress } from '../gossip/cluster-joiner.ts'
-import type { KernelAdapterEvent } from '../host/host-kernel.ts'
+import type { KernelAdapterEvent } from '../host/dataplane.ts'
 import { overlaps } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import {

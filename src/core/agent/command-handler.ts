@@ -18,7 +18,7 @@ import type { ClusterHealthCollector } from '../gossip/cluster-health-collector.
 import type { ClusterJoiner } from '../gossip/cluster-joiner.ts'
 import type { LeaveAnnouncer } from '../gossip/leave-announcer.ts'
 import type { RecordPublisher } from '../gossip/record-publisher.ts'
-import type { Dataplane } from '../host/host-kernel.ts'
+import type { Dataplane } from '../host/dataplane.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { EvictionTracker } from '../liveness/eviction-tracker.ts'
 import { isAgentOrHostDown } from '../liveness/failure-report-store.ts'

@@ -23,7 +23,7 @@ import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Problem } from '../vocabulary/note.ts'
-import { createThrottledCache } from './firewall.ts'
+import { createThrottledCache } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /**

@@ -6,8 +6,8 @@ import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
+import type { Dataplane } from './dataplane.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
-import type { Dataplane } from './host-kernel.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */

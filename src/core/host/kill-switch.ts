@@ -12,7 +12,7 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { isRoutePermitted } from '../routing/route-selection.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 interface KillSwitchDeps extends FirewallDeps {

@@ -3,7 +3,7 @@
 import { outermostPrefixes } from '../ip/prefix.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /**

@@ -18,7 +18,7 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Timer } from '../step/timer.ts'
-import { createThrottledCache, nftTableResource } from './firewall.ts'
+import { createThrottledCache, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /**

@@ -7,7 +7,7 @@ import { minimumMtuByFamily } from '../paths/candidates.ts'
 import { addressForPathTests } from '../paths/path-to-peer.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
-import type { FirewallDeps } from './firewall.ts'
+import type { FirewallDeps } from './firewall-resource.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 
 /**

@@ -4,7 +4,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes } from '../ip/prefix.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /**

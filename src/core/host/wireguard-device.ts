@@ -18,7 +18,7 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { Router } from '../routing/router.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import { createThrottledCache, type FirewallDeps } from './firewall.ts'
+import { createThrottledCache, type FirewallDeps } from './firewall-resource.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 
 /**

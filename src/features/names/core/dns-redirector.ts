@@ -3,7 +3,7 @@
  * the queries.
  */
 
-import { nftTableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall-resource.ts'
 import type { KernelAccessForFeatures } from '../../../core/host/kernel-access-for-features.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'

@@ -7,7 +7,7 @@
 
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
-import { nftTableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall-resource.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   contains,

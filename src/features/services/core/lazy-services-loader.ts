@@ -9,7 +9,7 @@ import type {
   FeatureStateMachine,
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
-import { nftTableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall-resource.ts'
 import { findContainerListHeader } from '../../../core/lists/container-list-cache.ts'
 import { readLegacyContainerList, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'

@@ -1,7 +1,7 @@
 /** Keeps the services' nftables table up to date, and identifies the connections that its changes have made stale. */
 
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
-import { nftTableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall-resource.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'

@@ -4,7 +4,7 @@
  */
 
 import type { Base } from '../../../../core/agent/feature-state-machine.ts'
-import { nftTableResource } from '../../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../../core/host/firewall-resource.ts'
 import { type Address, addressBitLength, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { AgentContext } from '../../../../core/step/agent-context.ts'

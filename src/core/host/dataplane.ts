@@ -13,7 +13,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
 import type { AgentEvent } from '../vocabulary/event.ts'
-import { HostResources, type HostResourcesDeps } from './host-kernel-resources.ts'
+import { HostResources, type HostResourcesDeps } from './host-resources.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /**
