@@ -7,7 +7,7 @@ import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, withCluster } from './cluster.ts'
 import { CrowdNodes } from './crowd-nodes.ts'
-import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 
 interface Fault {
   readonly what: string

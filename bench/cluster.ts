@@ -7,12 +7,12 @@ import { compileCacheDirectory } from '../simulations/lab/agent-host.ts'
 import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip, namespacesWithPrefix } from '../simulations/lab/iproute.ts'
+import { Lab } from '../simulations/lab/lab.ts'
 import {
   monotonicNow,
   type ObservedRouteChange,
   RouteObserver,
 } from '../simulations/lab/observer.ts'
-import { Lab } from '../simulations/lab/topology.ts'
 
 export const sources = new URL('../src/starling.ts', import.meta.url).pathname
 const bundle = new URL('../dist/starling.js', import.meta.url).pathname

@@ -1,7 +1,7 @@
 /** Measures containers: the size of the image, and the time from start to the first route. */
 
-import { ComposeCluster } from '../simulations/chaos/cluster.ts'
-import type { ComposeHost } from '../simulations/chaos/host.ts'
+import { ComposeCluster } from '../simulations/chaos/compose-cluster.ts'
+import type { ComposeHost } from '../simulations/chaos/compose-host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../simulations/chaos/settle.ts'
 import { hasCCompiler } from '../simulations/lab/compiler.ts'

@@ -1,7 +1,7 @@
 /** Measures the core: first a whole cluster at once, then single changed records. */
 
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
 import { Agent } from '../src/core/agent/agent.ts'
 import type { NodeId } from '../src/core/records/record.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/vocabulary/config.ts'

@@ -11,7 +11,7 @@ import { requirePackages } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
 import { CrowdNodes, nameOf } from './crowd-nodes.ts'
-import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 
 const players = 2
 const pollMs = 250

@@ -1,6 +1,6 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
 import { selectGossipNeighbours } from '../src/core/gossip/peer-overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'

@@ -11,7 +11,7 @@ import { createSocket } from 'node:dgram'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { parsePrefixOrThrow } from '../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
 import { createLibp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warningMessage } from '../src/core/codes/code.ts'
 import {

@@ -10,7 +10,7 @@ import { run } from '../simulations/lab/programs.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
 import { CrowdNodes } from './crowd-nodes.ts'
-import { enlist, type Players, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, type Players, startPlayers, wellOff } from './crowd-players.ts'
 
 const players = 3
 const changeMs = 100

@@ -1,7 +1,7 @@
 /** Measures how much later dockerd is ready on a host whose agent runs in the container that `starling up` makes. */
 
 import { installRuntimes } from '../setup/runtimes.ts'
-import { Lab } from '../simulations/lab/topology.ts'
+import { Lab } from '../simulations/lab/lab.ts'
 import { median } from '../simulations/statistics.ts'
 import type { DockerHost } from '../test/runtimes/docker-host.ts'
 import { bootWithImages, up, upBehindFirewall } from '../test/runtimes/image-host.ts'

@@ -2,10 +2,10 @@
 
 import type { LabHost } from '../simulations/lab/host.ts'
 import { eth0AddressIn, ip, pidsIn, runInNamespace } from '../simulations/lab/iproute.ts'
+import type { Lab } from '../simulations/lab/lab.ts'
 import { kill } from '../simulations/lab/leftovers.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { runAllowingFailure } from '../simulations/lab/programs.ts'
-import type { Lab } from '../simulations/lab/topology.ts'
 import {
   addContainer,
   addDockerRules,

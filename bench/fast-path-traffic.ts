@@ -1,6 +1,6 @@
 /** Measures a small packet's cost on this kernel: by Swarm's data path alone, then beside starling without and with its fast path. */
 
-import { Lab } from '../simulations/lab/topology.ts'
+import { Lab } from '../simulations/lab/lab.ts'
 import { type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { countForwarded, type DualStackContainer, families } from './docker-stand-in.ts'
 import {

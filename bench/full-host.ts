@@ -12,7 +12,7 @@ import {
 } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure, type Report } from './benchmark.ts'
 import { noObserver, seedOptions, withCluster } from './cluster.ts'
-import { wellOff } from './crowd-stage.ts'
+import { wellOff } from './crowd-players.ts'
 
 const features = ['--dns', '--dns-resolver', 'none', '--isolate', 'projects']
 const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/40']

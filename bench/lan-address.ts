@@ -15,7 +15,7 @@ import { until } from '../simulations/lab/poll.ts'
 import { stopProcess } from '../simulations/lab/programs.ts'
 import { figure, type Report } from './benchmark.ts'
 import { type Cluster, program, seedOptions } from './cluster.ts'
-import { wellOff } from './crowd-stage.ts'
+import { wellOff } from './crowd-players.ts'
 
 const ours = '10.0.1.200'
 const theirs = '10.0.1.201'

@@ -1,6 +1,6 @@
 /** Creates records of invented nodes. */
 
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
 import type { Pool } from '../src/core/ip/pool.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../src/core/records/record.ts'
 

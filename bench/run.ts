@@ -1,11 +1,11 @@
 /** Implements `npm run bench [-- NAME ...]`: runs some or all benchmarks and prints a table or JSON. */
 
 import { parseArgs } from 'node:util'
-import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
-import { earlierVersion, inTurns } from './against.ts'
+import { interruptSignal, runMainWithCleanup } from '../simulations/lab/run-with-cleanup.ts'
 import type { Report } from './benchmark.ts'
 import { benchmarks } from './benchmarks.ts'
 import { program, warmUp } from './cluster.ts'
+import { earlierVersion, inTurns } from './earlier-version.ts'
 import { machine } from './machine.ts'
 import { tableOf } from './table.ts'
 

@@ -22,7 +22,7 @@ import {
   withCluster,
 } from './cluster.ts'
 import { CrowdNodes, serviceAddressOf } from './crowd-nodes.ts'
-import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 import { measureMoves } from './lan-address.ts'
 
 export const services: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 }) => {

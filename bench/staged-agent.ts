@@ -13,7 +13,7 @@ import { GossipChannel } from '../src/adapters/libp2p/gossip-channel.ts'
 import { NetlinkRouteWriter } from '../src/adapters/netlink/route-writer.ts'
 import { DurableFile } from '../src/adapters/store/durable-file.ts'
 import { Agent } from '../src/core/agent/agent.ts'
-import { type Passed, type Point, stagesFile } from './passed.ts'
+import { type Passed, type Point, stagesFile } from './stages-file.ts'
 
 /** More than the announcements of one run cause. */
 const passedMax = 100_000

@@ -11,7 +11,7 @@ import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
 import { CrowdNodes, nameOf } from './crowd-nodes.ts'
-import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 
 const client = new URL('./stalls-client.ts', import.meta.url).pathname
 /** The agent goes on after its answer or its last route: it checks the routes' use, and stores the records. */

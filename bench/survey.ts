@@ -6,7 +6,7 @@ import { run } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, withCluster } from './cluster.ts'
 import { CrowdNodes } from './crowd-nodes.ts'
-import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 
 export const survey: Benchmark = async ({ quick, program }) => {
   const nodes = new CrowdNodes({ size: quick ? 64 : 1_024 })

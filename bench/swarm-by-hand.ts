@@ -1,7 +1,7 @@
 /** Checks that the overlay which `fast-path` builds by hand costs what Swarm's real overlay costs on the same hosts. */
 
 import { installRuntimes } from '../setup/runtimes.ts'
-import { Lab } from '../simulations/lab/topology.ts'
+import { Lab } from '../simulations/lab/lab.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { buildOverlay } from './overlay.ts'
 import { packetTimesUs, paths } from './packets.ts'

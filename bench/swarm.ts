@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { Lab } from '../simulations/lab/topology.ts'
+import { Lab } from '../simulations/lab/lab.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import {
   allAreWell,

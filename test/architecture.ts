@@ -161,7 +161,7 @@ const projectImportRules: readonly ImportRule[] = [
   {
     from: '^simulations/sim/',
     to: [
-      '^simulations/(sim/|insider/|literal|shrink|report/|chaos/plan/)',
+      '^simulations/(sim/|insider/|parse-or-throw|shrink|report/|chaos/plan/)',
       '^src/(core|wire|ports|runtime)/',
       featureList,
     ],
@@ -172,7 +172,7 @@ const projectImportRules: readonly ImportRule[] = [
   },
   {
     from: '^simulations/insider/',
-    to: ['^simulations/(insider/|literal)', '^src/(core|wire)/'],
+    to: ['^simulations/(insider/|parse-or-throw)', '^src/(core|wire)/'],
   },
 ]
 

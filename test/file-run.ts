@@ -4,8 +4,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { stripVTControlCharacters } from 'node:util'
-import { registerCleanup } from '../simulations/lab/command.ts'
 import { kill } from '../simulations/lab/leftovers.ts'
+import { registerCleanup } from '../simulations/lab/run-with-cleanup.ts'
 
 export interface TestFileResult {
   readonly file: string

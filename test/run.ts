@@ -6,16 +6,16 @@
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { chownBuildOutputOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
+import { interruptSignal, runMainWithCleanup } from '../simulations/lab/run-with-cleanup.ts'
 import { startCollectingLogCodes } from '../simulations/lab/seen-codes.ts'
 import { inStartOrder, readDurations, recordDurations } from './durations.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
-import { runJobsInParallel } from './lanes.ts'
+import { runJobsInParallel } from './parallel-jobs.ts'
+import { checkAllProblemsWereCaused } from './problem-coverage.ts'
 import { parseTestSelection, type TestSelection } from './selection.ts'
 import { concurrencyLimitOf, projectRoot, selectTests, type TestTier, tierOf } from './tiers.ts'
-import { checkAllProblemsWereCaused } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {

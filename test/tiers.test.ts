@@ -43,7 +43,7 @@ describe('the tiers', () => {
   })
 
   it('leave namespaces and browsers to the system tier', () => {
-    const needsSystem = /from '.*\/(in-namespace|lab|iproute|topology|dockerd|browser)\.ts'/
+    const needsSystem = /from '.*\/(in-namespace|lab|iproute|dockerd|browser)\.ts'/
     const misplaced = [...selectTests(tests, 'quick'), ...selectTests(tests, 'long')].filter(
       (file) => needsSystem.test(read(file)),
     )

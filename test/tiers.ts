@@ -2,7 +2,7 @@
 
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
-import { concurrencyMax } from './lanes.ts'
+import { concurrencyMax } from './parallel-jobs.ts'
 
 export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 
@@ -10,8 +10,8 @@ export const projectRoot = join(import.meta.dirname, '..')
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
 export const longTierTestGlobs: readonly string[] = [
-  'test/simulations/{activity,health-survey,key-rotation,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,staged-encryption,versions}.test.ts',
-  'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
+  'test/simulations/{faulty-agents,health-survey,key-rotation,nat-detection,nat-sites,path-activity,random-storms,record-versions,relays,report,scenarios,staged-encryption,stale-failure-reports}.test.ts',
+  'test/core/agent/{anti-entropy,claiming,contested-claims,duplicate-identity,event-order,firewall,paths,scale,*.prop}.test.ts',
   'test/core/gossip/anti-entropy-messages.test.ts',
   'test/core/lists/publish-rate-limiter.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
@@ -47,7 +47,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
       'test/adapters/host/{container-inspector,missing-privileges}.test.ts',
       'test/adapters/libp2p/hung-peer-monitor.test.ts',
       'test/adapters/netlink/{bridge-port-reader,conformance,host,kernel-monitor,neighbours,routes,traffic-activity-reader}.test.ts',
-      'test/adapters/store/faults.test.ts',
+      'test/adapters/store/disk-faults.test.ts',
       'test/cli/doctor/bundle.test.ts',
       'test/setup/**',
     ],
@@ -76,7 +76,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
 
 /** Files that assert a rate or a delay, or start many agents at once. At most one other file runs alongside them. */
 export const cpuIntensiveTestGlobs: readonly string[] = [
-  'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
+  'test/**/e2e/{attacks-by-bytes,cluster,kernel-notification-flood,names,nat}.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]

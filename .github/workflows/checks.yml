@@ -62,7 +62,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
-      - run: npm ci && npx node test/uncaused.ts seen-codes-*/seen-codes
+      - run: npm ci && npx node test/problem-coverage.ts seen-codes-*/seen-codes
   arm64:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 30

@@ -3,7 +3,7 @@
 import type { ApiClient } from '../../src/api/client.ts'
 import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
-import type { ChaosCluster } from './site.ts'
+import type { ChaosCluster } from './chaos-cluster.ts'
 
 /** The delay between attempts to subscribe to an agent's events. */
 const resubscribeDelayMs = 200

@@ -5,9 +5,9 @@
 
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, nonexistentHostNumber } from './evaluation/record.ts'
-import { LeaseChecker } from './lease-book.ts'
+import { EchoClient } from './echo-client.ts'
+import { type ChaosLogLine, nonexistentHostNumber } from './evaluation/log-line.ts'
+import { LeaseChecker } from './lease-checker.ts'
 
 /**
  * Subnets near the end of the default pool, for testing what happens to packets sent to an unused address. The test

@@ -1,15 +1,16 @@
 /** Implements `npm run chaos`, which injects random faults into a cluster of real containers and prints the result. */
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
-import { interruptSignal, registerCleanup, runMainWithCleanup } from '../lab/command.ts'
 import { requireDocker } from '../lab/dockerd.ts'
 import { requireRootAndIproute } from '../lab/iproute.ts'
+import { LabConsole } from '../lab/lab-console.ts'
 import { keepTemporaryFilesInMemory } from '../lab/memory-directory.ts'
-import { LabConsole } from '../lab/screen.ts'
+import { interruptSignal, registerCleanup, runMainWithCleanup } from '../lab/run-with-cleanup.ts'
 import { shrink } from '../shrink.ts'
 import { type ChaosResult, evaluateRun } from './evaluation/evaluate.ts'
-import { type ChaosLogLine, formatChaosLogLine, parseChaosLog } from './evaluation/record.ts'
+import { type ChaosLogLine, formatChaosLogLine, parseChaosLog } from './evaluation/log-line.ts'
 import { renderChaosReport } from './evaluation/report-page.ts'
+import { formatChaosResult } from './format-result.ts'
 import { type ChaosRunRequest, parseChaosArguments, usageText } from './options.ts'
 import { faultCatalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
@@ -20,7 +21,6 @@ import {
   scheduleShrinkingSteps,
 } from './plan/schedule.ts'
 import { ChaosSession } from './session.ts'
-import { formatChaosResult } from './verdict-text.ts'
 
 await runMainWithCleanup(() => main(process.argv.slice(2)))
 

@@ -10,10 +10,10 @@ import {
   readProcessMetric,
   residentBytes,
 } from '../lab/processes.ts'
+import type { ChaosCluster } from './chaos-cluster.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addNftCounters, type NftCounters } from './counters.ts'
 import { chaosAddressPool } from './pool.ts'
-import type { ChaosCluster } from './site.ts'
 
 const sampleIntervalMs = 1_000
 const port = 7871

@@ -4,13 +4,13 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { LabConsole } from '../lab/lab-console.ts'
 import { monotonicNow } from '../lab/observer.ts'
-import type { LabConsole } from '../lab/screen.ts'
+import type { ChaosCluster, ConvergenceWaitResult } from './chaos-cluster.ts'
 import { FaultNotApplicable } from './faults/fault.ts'
 import { faultInjectors } from './faults/faults.ts'
 import { faultDefinitionOf } from './plan/catalogue.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from './plan/schedule.ts'
-import type { ChaosCluster, ConvergenceWaitResult } from './site.ts'
 
 const quietPeriodMs = 5_000
 

@@ -3,7 +3,7 @@
 import { checkClusterInvariants } from '../lab/checkers.ts'
 import type { ObservedHost } from '../lab/observed.ts'
 import { until } from '../lab/poll.ts'
-import type { ComposeHost } from './host.ts'
+import type { ComposeHost } from './compose-host.ts'
 
 /** The time limit for convergence. It allows for an eviction, which gives the evicted node a minute to object. */
 const convergeTimeoutMs = 90_000

@@ -1,8 +1,8 @@
 /** The attacker's process. It performs one attack, and then keeps its connections open until stdin closes. */
 
+import { type AttackerConfig, attackFinishedMessage } from './attacker-config.ts'
 import { byteLevelAttacks } from './attacks-by-bytes.ts'
 import { forgedRecordAttacks } from './attacks-by-record.ts'
-import { type AttackerConfig, attackFinishedMessage } from './facts.ts'
 
 const config = JSON.parse(process.argv[2] ?? '{}') as AttackerConfig
 const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[config.attack]

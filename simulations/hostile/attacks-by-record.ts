@@ -4,10 +4,10 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { nthLastSubnet, RecordForger } from '../insider/forge.ts'
 import { type ForgedRecordAttack, insiderAttacks } from '../insider/record-attacks.ts'
-import { parsePrefixOrThrow } from '../literal.ts'
-import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
+import { nthLastSubnet, RecordForger } from '../insider/record-forger.ts'
+import { parsePrefixOrThrow } from '../parse-or-throw.ts'
+import { type AttackerConfig, decoyContactedMessage } from './attacker-config.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
 export type Attack = (config: AttackerConfig) => Promise<void>

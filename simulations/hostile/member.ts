@@ -17,7 +17,7 @@ import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { poll } from '../lab/poll.ts'
-import type { AttackerConfig } from './facts.ts'
+import type { AttackerConfig } from './attacker-config.ts'
 
 type FramedStream = ReturnType<typeof lpStream>
 

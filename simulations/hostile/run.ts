@@ -1,10 +1,10 @@
 /** Implements `node simulations/hostile/run.ts --list | --case NAME | --all`, which attacks real agents in a lab. */
 
 import { parseArgs } from 'node:util'
-import { runMainWithCleanup } from '../lab/command.ts'
 import { requireRootAndIproute } from '../lab/iproute.ts'
-import { type AttackResult, runAttackCases } from './arena.ts'
+import { runMainWithCleanup } from '../lab/run-with-cleanup.ts'
 import { attackCases, groupCasesBySharedCluster } from './cases.ts'
+import { type AttackResult, runAttackCases } from './run-attack-cases.ts'
 
 await runMainWithCleanup(main)
 

@@ -18,8 +18,8 @@ import {
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
-import { nthLastSubnet, type RecordForger } from './forge.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../parse-or-throw.ts'
+import { nthLastSubnet, type RecordForger } from './record-forger.ts'
 
 export interface AttackContext {
   readonly forge: RecordForger

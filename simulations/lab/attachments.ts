@@ -12,7 +12,7 @@ import { type CniResult, CniRuntime } from './cni-runtime.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
-import type { LabConsole } from './screen.ts'
+import type { LabConsole } from './lab-console.ts'
 
 export interface ContainerAttacher {
   /** Creates a container with an address of the host's subnet. */

@@ -21,7 +21,7 @@ export interface BatchOfTestConnections {
   readonly calls: readonly (TestConnection & { readonly isExpected: boolean })[]
 }
 
-const childScript = new URL('./caller-inside.ts', import.meta.url).pathname
+const childScript = new URL('./connectivity-tester-inside.ts', import.meta.url).pathname
 
 export class ConnectivityTester {
   readonly namespace: string

@@ -3,7 +3,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { registerCleanup } from './command.ts'
+import { registerCleanup } from './run-with-cleanup.ts'
 
 const project = join(import.meta.dirname, '../..')
 const dist = join(project, 'dist')

@@ -4,7 +4,6 @@ import type { ChildProcess } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { registerCleanup } from './command.ts'
 import type { Container } from './container.ts'
 import { startDaemonViaNsenter } from './daemon.ts'
 import { DockerCli } from './docker.ts'
@@ -13,6 +12,7 @@ import { addNamespace } from './iproute.ts'
 import { type DockerdLocation, removeDockerdLeftovers } from './leftovers.ts'
 import { LineBasedProcess } from './line-program.ts'
 import { requirePackages, stopProcess } from './programs.ts'
+import { registerCleanup } from './run-with-cleanup.ts'
 
 /** Checks that Docker and the tools to run it are installed. Rejects with an error that names what is missing. */
 export async function requireDocker(): Promise<void> {

@@ -14,7 +14,7 @@ export interface KubernetesApiObject {
   readonly metadata: { readonly name: string; readonly namespace?: string }
 }
 
-const childScript = new URL('./played-kubernetes-inside.ts', import.meta.url).pathname
+const childScript = new URL('./fake-kubernetes-inside.ts', import.meta.url).pathname
 
 export class FakeKubernetes implements AsyncDisposable {
   readonly #host: LabHost

@@ -1,8 +1,8 @@
 /** Runs iproute2. Every call starts one `ip` process. */
 
 import { execFileSync } from 'node:child_process'
-import { interruptSignal } from './command.ts'
 import { requirePackages, run } from './programs.ts'
+import { interruptSignal } from './run-with-cleanup.ts'
 
 /** Checks that this process runs as root and that iproute2 is installed. Throws an error that names what is missing. */
 export function requireRootAndIproute(): void {

@@ -9,10 +9,10 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { parseHostCount, runMainWithCleanup } from './command.ts'
 import { requireRootAndIproute } from './iproute.ts'
-import { LabConsole } from './screen.ts'
-import { Lab } from './topology.ts'
+import { Lab } from './lab.ts'
+import { LabConsole } from './lab-console.ts'
+import { parseHostCount, runMainWithCleanup } from './run-with-cleanup.ts'
 
 const labName = 'starling-lab'
 const executable = new URL('../../src/starling.ts', import.meta.url).pathname

@@ -13,8 +13,10 @@ import type { CoreTiming } from '../../src/core/vocabulary/config.ts'
 import type { StoredState } from '../../src/core/vocabulary/effect.ts'
 import type { AgentCommand } from '../../src/core/vocabulary/event.ts'
 import type { LogNote } from '../../src/core/vocabulary/note.ts'
+import { SimulatedCertificateIssuer } from './certificate-issuer.ts'
+import { CompromisedMember } from './compromised-member.ts'
 import type { SimulatedHost } from './host.ts'
-import { CompromisedMember } from './insider.ts'
+import { InvariantMonitor } from './invariant-monitor.ts'
 import type { NetworkLocation } from './location.ts'
 import {
   clusterName,
@@ -24,9 +26,7 @@ import {
 } from './make-host.ts'
 import { type NetworkImpairments, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
-import { SimulatedCertificateIssuer } from './operator.ts'
 import { sum } from './phase.ts'
-import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
 import {

@@ -1,11 +1,11 @@
 /** The faults that the simulator can inject. */
 
 import { insiderAttacks } from '../insider/record-attacks.ts'
-import { parsePrefixOrThrow } from '../literal.ts'
+import { parsePrefixOrThrow } from '../parse-or-throw.ts'
 import type { SimulatedCluster } from './cluster.ts'
+import type { AdapterCallKind } from './fake-kernel-adapters.ts'
+import { adapterCallKinds } from './fake-kernel-adapters.ts'
 import type { AdapterFault, SimulatedHost } from './host.ts'
-import type { AdapterCallKind } from './host-ports.ts'
-import { adapterCallKinds } from './host-ports.ts'
 import { ownedRoutesOf } from './scenario.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 

@@ -19,18 +19,18 @@ import { EventLoop } from '../../src/runtime/event-loop.ts'
 import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
+import type { SimulatedCertificateIssuer } from './certificate-issuer.ts'
 import {
   handleEventAsLegacyAgent,
   signerThatMimicsOlderAgent,
   toLegacyState,
 } from './earlier-version.ts'
+import type { AdapterCallKind, AdapterCallWrapper } from './fake-kernel-adapters.ts'
+import { createFakeKernelAdapters } from './fake-kernel-adapters.ts'
 import { HostClock } from './host-clock.ts'
-import type { AdapterCallKind, AdapterCallWrapper } from './host-ports.ts'
-import { createFakeKernelAdapters } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { NetworkLocation } from './location.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { SimulatedCertificateIssuer } from './operator.ts'
 import { FakeProbeSender } from './probes.ts'
 import type { Random } from './random.ts'
 import type { FakeStore } from './store.ts'

@@ -10,7 +10,8 @@ import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { truncatedSha256 } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { deriveWireguardKey, verifyWireguardKeyOwnership } from '../../src/wire/wireguard-key.ts'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../parse-or-throw.ts'
+import type { SimulatedCertificateIssuer } from './certificate-issuer.ts'
 import {
   type HostObserver,
   lanPrefixLengthFor,
@@ -22,7 +23,6 @@ import {
 import { FakeKernel } from './kernel.ts'
 import { signerThatMimicsNewerAgent } from './later-version.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { SimulatedCertificateIssuer } from './operator.ts'
 import { FakeStore } from './store.ts'
 import { wireguardDeviceName } from './wireguard.ts'
 import type { SimulatedWorld } from './world.ts'

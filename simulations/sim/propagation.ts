@@ -6,10 +6,10 @@ import { containerDnsNames } from '../../src/core/addresses/dns-names.ts'
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/vocabulary/view.ts'
-import { parsePrefixOrThrow } from '../literal.ts'
-import { leaseRequest } from './allocations.ts'
+import { parsePrefixOrThrow } from '../parse-or-throw.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
+import { leaseRequest } from './lease-requests.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface PropagationBenchmarkOptions

@@ -6,7 +6,7 @@
 import type { StoredState } from '../../src/core/vocabulary/effect.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { DecisionChecker } from './decisions.ts'
+import { DecisionChecker } from './decision-checker.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { HostSettings, SimulatedHost } from './host.ts'
 import {

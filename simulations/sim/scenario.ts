@@ -3,7 +3,7 @@
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { CoreTiming } from '../../src/core/vocabulary/config.ts'
-import { parsePrefixOrThrow } from '../literal.ts'
+import { parsePrefixOrThrow } from '../parse-or-throw.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 

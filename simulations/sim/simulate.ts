@@ -2,10 +2,10 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedCluster } from './cluster.ts'
+import { ScenarioAborted } from './invariant-monitor.ts'
 import type { NetworkImpairments } from './network.ts'
 import type { Violation } from './observed.ts'
 import type { PhaseMeasurements } from './phase.ts'
-import { ScenarioAborted } from './referee.ts'
 import type { ClusterSample, TimelineMark } from './sampling.ts'
 import type { Scenario } from './scenario.ts'
 import { Trace } from './trace.ts'

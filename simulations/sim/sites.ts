@@ -1,7 +1,7 @@
 /** Network layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
 import type { LogNote } from '../../src/core/vocabulary/note.ts'
-import { parseAddressOrThrow } from '../literal.ts'
+import { parseAddressOrThrow } from '../parse-or-throw.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'

@@ -8,6 +8,7 @@ import type { SimulatedCluster } from './cluster.ts'
 import { simulatedFaultInjectors } from './faults.ts'
 import { compareWithFreshCluster } from './fresh-cluster.ts'
 import type { SimulatedHost } from './host.ts'
+import { faultsThatMoveHosts, networkFaultInjectors } from './network-faults.ts'
 import { Random } from './random.ts'
 import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 import {
@@ -16,7 +17,6 @@ import {
   spreadHostsOverNatSites,
   startCheckingForPlaintextLeaks,
 } from './sites.ts'
-import { faultsThatMoveHosts, networkFaultInjectors } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
 const allFaults = {

@@ -4,7 +4,7 @@ import { type Argument, type Command, CommanderError, type Option } from 'comman
 import { createProgram } from '../../src/cli/cli.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { features } from '../../src/features/features.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 
 /**
  * Parses a shell command line and returns the name of the starling subcommand that would run. Rejects if the line is

@@ -12,15 +12,15 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { buildOwnHealthReport } from '../../src/core/vocabulary/health.ts'
 import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
+import { messageCatalogue } from '../all-features.ts'
 import { testNode } from '../core/fixtures.ts'
 import {
   type CommandWithJsonOutput,
   jsonOutputShapes,
   jsonShapeOfConfigErrors,
   jsonShapeOfFailure,
-} from '../docs/answers.ts'
+} from '../docs/json-output-shapes.ts'
 import { fieldsIn, findShapeMismatches, type JsonField, type JsonShape } from '../docs/shape.ts'
-import { messageCatalogue } from '../product.ts'
 import {
   type FakeAgent,
   fakeContainerNamesView,
@@ -30,7 +30,7 @@ import {
 } from './fake-agent.ts'
 import { type FakeDockerEngine, startFakeDockerEngine } from './fake-engine.ts'
 import { runCliProcess, startCli } from './run.ts'
-import { initialClusterKey, SettingsFixture } from './settings-place.ts'
+import { initialClusterKey, SettingsFixture } from './settings-directory.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent

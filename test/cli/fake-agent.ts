@@ -22,7 +22,7 @@ import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedLogNote } from '../../src/ports/telemetry.ts'
 import type { SettingInfo } from '../../src/wire/proto/starling.ts'
-import { messageCatalogue } from '../product.ts'
+import { messageCatalogue } from '../all-features.ts'
 
 export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as NodeId
 export const nodeB = '12D3KooWB2222222222222222222222222222222222222222222' as NodeId

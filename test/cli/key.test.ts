@@ -1,11 +1,11 @@
-/** Tests which lines `starling key` takes, and what it writes. test/runtimes/changes.test.ts runs it on real hosts. */
+/** Tests which lines `starling key` takes, and what it writes. test/runtimes/set-and-key-rotation.test.ts runs it on real hosts. */
 
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, renameSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { clusterKeyFromHex, encodeKeyChange } from '../../src/wire/cluster-key.ts'
-import { initialClusterKey, SettingsFixture } from './settings-place.ts'
+import { initialClusterKey, SettingsFixture } from './settings-directory.ts'
 
 const keyOf = (serial: number): string => `${serial}`.padStart(64, 'a')
 

@@ -1,10 +1,10 @@
-/** Tests what `starling set` writes and refuses. test/runtimes/changes.test.ts runs it with systemd. */
+/** Tests what `starling set` writes and refuses. test/runtimes/set-and-key-rotation.test.ts runs it with systemd. */
 
 import assert from 'node:assert/strict'
 import { lstatSync, renameSync, statSync, symlinkSync } from 'node:fs'
 import { test } from 'node:test'
-import { messageCatalogue } from '../product.ts'
-import { SettingsFixture } from './settings-place.ts'
+import { messageCatalogue } from '../all-features.ts'
+import { SettingsFixture } from './settings-directory.ts'
 
 /** Returns the values that a start would take. */
 async function effective(place: SettingsFixture, key: string): Promise<unknown> {

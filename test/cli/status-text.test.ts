@@ -6,7 +6,7 @@ import { toStatusResponse } from '../../src/api/status-response.ts'
 import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/vocabulary/note.ts'
 import type { AgentView } from '../../src/core/vocabulary/view.ts'
-import { messageCatalogue } from '../product.ts'
+import { messageCatalogue } from '../all-features.ts'
 import { healthyView, nodeC, stubFindMissingPrivileges, viewWithProblems } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>

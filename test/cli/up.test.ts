@@ -16,7 +16,7 @@ import {
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import type { RawSettingValues } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 import { healthyView, parseAddressOrThrow } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 

@@ -10,9 +10,9 @@ import { type Config, poolsWithUndersizedSubnets } from '../../src/config/derive
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/vocabulary/config.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
-import { loadTestConfig } from './configured.ts'
+import { loadTestConfig } from './config-from-flags.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
 after(() => rmSync(directory, { recursive: true }))

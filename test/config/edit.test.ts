@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { editSettings } from '../../src/config/edit.ts'
 import { parseSettingsFromYaml } from '../../src/config/file.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 
 const edited = (text: string, edits: Record<string, readonly string[] | undefined>): string =>
   editSettings(settingsSchema, text, new Map(Object.entries(edits)))

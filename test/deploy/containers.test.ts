@@ -14,7 +14,7 @@ import type { Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments, parse as parseYaml } from 'yaml'
 import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
 import { environmentVariableOf } from '../../src/config/names.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 
 /** What a container is given, whoever starts it. */
 interface Given {

@@ -11,7 +11,7 @@ import { parseAllDocuments } from 'yaml'
 import { manifestOf } from '../../packaging/manifest.ts'
 import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
 import { environmentVariableOf } from '../../src/config/names.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 
 const project = join(import.meta.dirname, '../..')
 const path = join(project, 'deploy/kubernetes/starling.yaml')

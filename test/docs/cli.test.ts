@@ -5,8 +5,12 @@ import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands } from '../cli/command-line.ts'
-import { jsonOutputShapes, jsonShapeOfConfigErrors, jsonShapeOfFailure } from './answers.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
+import {
+  jsonOutputShapes,
+  jsonShapeOfConfigErrors,
+  jsonShapeOfFailure,
+} from './json-output-shapes.ts'
 import { fieldsIn, type JsonField, type JsonShape } from './shape.ts'
 
 const all: readonly JsonShape[] = [

@@ -8,7 +8,7 @@ import {
   isProblemDefinition,
   logLevelsOf,
 } from '../../src/messages/catalogue.ts'
-import { failures, topics } from '../product.ts'
+import { failures, topics } from '../all-features.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 test('docs/reference/codes.md equals what the messages generate', () => {

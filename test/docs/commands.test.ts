@@ -8,8 +8,8 @@ import { benchmarks } from '../../bench/benchmarks.ts'
 import { createProgram } from '../../src/cli/cli.ts'
 import { allMessageCodes } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
+import { messageCatalogue } from '../all-features.ts'
 import { leafCommands, subcommandThatWouldRun } from '../cli/command-line.ts'
-import { messageCatalogue } from '../product.ts'
 import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname

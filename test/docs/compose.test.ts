@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { configFileEnvVarName, environmentVariableOf } from '../../src/config/names.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 import { assertGeneratedPageIsCurrent } from './generated.ts'
 
 test('the compose file passes every setting on to the agent', () => {

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { defaultValuesOf } from '../../src/config/field.ts'
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 const path = new URL('../../docs/reference/configuration.md', import.meta.url)

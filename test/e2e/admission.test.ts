@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
 import {
   fetchOwnSubnets,
   fetchPeerNames,

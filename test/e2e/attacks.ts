@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
-import { runAttackCases } from '../../simulations/hostile/arena.ts'
 import {
   type AttackCase,
   attackCases,
   groupCasesBySharedCluster,
 } from '../../simulations/hostile/cases.ts'
+import { runAttackCases } from '../../simulations/hostile/run-attack-cases.ts'
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**

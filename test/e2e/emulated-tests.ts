@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import { runInStockKernelVm } from '../../simulations/lab/emulator.ts'
 import { executable } from '../../simulations/lab/host.ts'
 import { run } from '../../simulations/lab/programs.ts'
+import { runInStockKernelVm } from '../../simulations/lab/virtual-machine.ts'
 
 /** Runs `earlier` and then `file` in one boot of the emulated machine. Fails unless all their tests pass. */
 export async function runTestsOnStockKernel(

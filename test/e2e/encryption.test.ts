@@ -11,7 +11,6 @@ import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
 import { assertConnectedNetworksWin } from './announced-lan.ts'
 import { fetchProblems, runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   canPing,
   dualStackPoolFlags,
@@ -21,6 +20,7 @@ import {
   startHostPair,
   waitUntilAllHealthy,
 } from './pair.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './plaintext-detector.ts'
 
 /** Agents then use it, and not wireguard-go. */
 const hasKernelDevice =

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { firewalldTable } from './firewalld.ts'
 import {
   fetchProblems,

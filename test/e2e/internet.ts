@@ -5,7 +5,7 @@
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { runShellCommand } from './lab.ts'
 
 export async function addPublicHost(lab: Lab, number: number): Promise<LabHost> {

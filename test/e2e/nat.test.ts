@@ -4,10 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
 import { runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -16,6 +15,7 @@ import {
   transferBulkData,
   waitUntilAllHealthy,
 } from './pair.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './plaintext-detector.ts'
 
 const encrypted = [
   '--seed',

@@ -6,8 +6,8 @@ import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { stopProcess } from '../../simulations/lab/programs.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
 import { fetchOwnSubnets, statusOf, until, waitUntilReady } from './lab.ts'
 
 export interface HostWithContainer {

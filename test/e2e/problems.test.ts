@@ -12,18 +12,18 @@ import { join } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
-import { findLibfaketime } from '../../simulations/chaos/clock-library.ts'
+import { findLibfaketime } from '../../simulations/chaos/libfaketime.ts'
 import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
-import { parsePrefixOrThrow } from '../../simulations/literal.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
+import { parsePrefixOrThrow } from '../../simulations/parse-or-throw.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { ProblemCode } from '../../src/core/vocabulary/note.ts'
 import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { rerunInNamespace } from '../adapters/netlink/in-namespace.ts'
-import type { CommandForHostileMember, HostileMemberSettings } from './insider.ts'
+import type { CommandForHostileMember, HostileMemberSettings } from './hostile-member.ts'
 import {
   isHealthy,
   runShellCommand,
@@ -395,7 +395,7 @@ class Insider {
 
   static enter({ namespace, address }: LabHost): Insider {
     const place: HostileMemberSettings = { address, pool, subnetLength: 27 }
-    const program = new URL('insider.ts', import.meta.url).pathname
+    const program = new URL('hostile-member.ts', import.meta.url).pathname
     const words = ['netns', 'exec', namespace, process.execPath, program, JSON.stringify(place)]
     const child = spawn('ip', words, { stdio: ['pipe', 'pipe', 'inherit'] })
     return new Insider(child, createInterface({ input: child.stdout }))

@@ -17,7 +17,7 @@ import {
 import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startAgentWithDns } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import {
   addressesLeasedTo,
   routeDestinations,

@@ -7,10 +7,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
-import { internetScenarios } from './internets.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
+import { internetScenarios } from './internet-scenarios.ts'
 import { runShellCommand, statusOf, until, withLab } from './lab.ts'
-import { startCanaryTraffic, startPlaintextDetector } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -20,6 +19,7 @@ import {
   transferBulkData,
   waitUntilAllHealthy,
 } from './pair.ts'
+import { startCanaryTraffic, startPlaintextDetector } from './plaintext-detector.ts'
 import {
   antiSpoofingScript,
   firewallScriptWithDropPolicy,

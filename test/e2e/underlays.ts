@@ -3,7 +3,7 @@
  */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import type { HostWithContainer } from './pair.ts'
 
 export interface UnderlayScripts {

@@ -6,21 +6,25 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { nftOf } from '../../setup/other-nft.ts'
-import { ComposeCluster, hostByIndex, listDockerVolumes } from '../../simulations/chaos/cluster.ts'
+import {
+  ComposeCluster,
+  hostByIndex,
+  listDockerVolumes,
+} from '../../simulations/chaos/compose-cluster.ts'
+import { ComposeHost } from '../../simulations/chaos/compose-host.ts'
+import { buildImage } from '../../simulations/chaos/image.ts'
 import {
   diffSnapshots,
   type MachineSnapshot,
   snapshotMachine,
-} from '../../simulations/chaos/footprint.ts'
-import { ComposeHost } from '../../simulations/chaos/host.ts'
-import { buildImage } from '../../simulations/chaos/image.ts'
+} from '../../simulations/chaos/machine-snapshot.ts'
 import { waitUntilSettled } from '../../simulations/chaos/settle.ts'
 import type { DockerCli } from '../../simulations/lab/docker.ts'
 import { cleanUpIsolatedDockerd, Dockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import type { ObservedHost } from '../../simulations/lab/observed.ts'
 import { type LabProgramResult, run, runAllowingFailure } from '../../simulations/lab/programs.ts'
-import { parsePrefixOrThrow } from '../../simulations/literal.ts'
+import { parsePrefixOrThrow } from '../../simulations/parse-or-throw.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
 

@@ -6,7 +6,7 @@ import type { StoreErrorCode } from '../../src/adapters/store/store-error.ts'
 import type { SocketError } from '../../src/api/socket.ts'
 import type { FailureCode } from '../../src/core/vocabulary/note.ts'
 import { isProblemDefinition } from '../../src/messages/catalogue.ts'
-import { failures, messages, topics } from '../product.ts'
+import { failures, messages, topics } from '../all-features.ts'
 
 /** The type checker verifies that these codes are among the failures of a start. */
 export type OfStart = Known<SocketError['code'] | StoreErrorCode>

@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import { makeDeb } from '../../packaging/debian.ts'
 import { flagNameOf } from '../../src/config/names.ts'
-import { settingsSchema } from '../product.ts'
+import { settingsSchema } from '../all-features.ts'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, '../..')

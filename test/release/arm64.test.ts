@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { unpackDebian } from '../../packaging/debian-root.ts'
-import { runInArm64Vm } from '../../simulations/lab/emulator.ts'
 import { run } from '../../simulations/lab/programs.ts'
+import { runInArm64Vm } from '../../simulations/lab/virtual-machine.ts'
 import { debPathFor, imageArchivePath, tarballPathFor } from './files.ts'
 
 const packages = [

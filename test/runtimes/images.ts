@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import { buildOrReuseImage } from '../../simulations/chaos/kept-image.ts'
 import { Dockerd } from '../../simulations/lab/dockerd.ts'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { run } from '../../simulations/lab/programs.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
 
 export const starlingImage = `starling:${version}`

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/parse-or-throw.ts'
 import {
   checkClaimsDoNotOverlap,
   checkClaimWasLostFairly,

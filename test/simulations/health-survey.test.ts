@@ -7,7 +7,7 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { toClusterHealthResponse } from '../../src/api/cluster-health.ts'
-import { crashAndRestart, testWithEncryptedCluster as storyBehindNat } from './stories.ts'
+import { crashAndRestart, testWithEncryptedCluster as storyBehindNat } from './encrypted-cluster.ts'
 
 /** `NODES=256` measures a larger cluster, in minutes. */
 const large = Number(process.env.NODES ?? 48)

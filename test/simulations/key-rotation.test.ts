@@ -22,7 +22,7 @@ import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { DeltaMessage } from '../../src/core/vocabulary/sync-message.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
 import { randomSeed as first } from '../seed.ts'
-import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
+import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './encrypted-cluster.ts'
 
 type Four = readonly [SimulatedHost, SimulatedHost, SimulatedHost, SimulatedHost]
 

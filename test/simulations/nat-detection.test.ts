@@ -1,18 +1,18 @@
 /** Tests how hosts find out whether they are hidden and who shares their site, and that they change their minds. */
 
 import assert from 'node:assert/strict'
-import { parseAddressOrThrow } from '../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../simulations/parse-or-throw.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
-import { faultsThatMoveHosts } from '../../simulations/sim/travels.ts'
+import { faultsThatMoveHosts } from '../../simulations/sim/network-faults.ts'
 import {
   canReach,
   crashAndRestart,
   nodeAsSeenBy,
   problemCodesOf,
   testWithEncryptedCluster,
-} from './stories.ts'
+} from './encrypted-cluster.ts'
 
 const home = locationBehindNat(parseAddressOrThrow('203.0.113.77'))
 const guests = locationBehindNat(parseAddressOrThrow('203.0.113.1'), 'guests')

@@ -1,7 +1,7 @@
 /** Tests that a silent encrypted path falls back to a relay, stays there through restarts, and returns. */
 
 import assert from 'node:assert/strict'
-import { parseAddressOrThrow } from '../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../simulations/parse-or-throw.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
@@ -13,7 +13,7 @@ import {
   nodeAsSeenBy,
   problemCodesOf,
   testWithEncryptedCluster,
-} from './stories.ts'
+} from './encrypted-cluster.ts'
 
 const guests = locationBehindNat(parseAddressOrThrow('203.0.113.1'), 'guests')
 const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeAsSeenBy(a, b)?.paths[0]

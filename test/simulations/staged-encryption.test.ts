@@ -9,7 +9,7 @@ import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scen
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { startWireguardKeepalives } from '../../simulations/sim/sites.ts'
 import { stagedEncryption } from '../../simulations/sim/stageable-setting.ts'
-import { canReach, crashAndRestart, problemCodesOf } from './stories.ts'
+import { canReach, crashAndRestart, problemCodesOf } from './encrypted-cluster.ts'
 
 function story(
   name: string,

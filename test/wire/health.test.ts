@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { type HealthReport, healthReportLimits } from '../../src/core/vocabulary/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { createHealthReportCodec } from '../../src/wire/health.ts'
+import { messageCatalogue } from '../all-features.ts'
 import { makeRecord, testNode } from '../core/fixtures.ts'
-import { messageCatalogue } from '../product.ts'
 
 const author = testNode(1)
 const relay = testNode(2)

@@ -9,8 +9,8 @@ import {
   type InjectedFault,
   subtractTimeSpans,
   type TimeSpan,
-} from './excuse.ts'
-import type { ChaosLogLine } from './record.ts'
+} from './allowed-losses.ts'
+import type { ChaosLogLine } from './log-line.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type LossLine = Extract<ChaosLogLine, { type: 'lost' }>

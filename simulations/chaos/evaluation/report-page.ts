@@ -14,9 +14,9 @@ import { renderPage, renderTable, renderViolations } from '../../report/page.ts'
 import { median, percentile } from '../../statistics.ts'
 import { faultCatalogue, faultDefinitionOf } from '../plan/catalogue.ts'
 import { type ChaosSchedule, formatFault } from '../plan/schedule.ts'
+import type { InjectedFault, TimeSpan } from './allowed-losses.ts'
 import { type ChaosResult, injectedFaultsOf, recoveryDeadlineMsOf } from './evaluate.ts'
-import type { InjectedFault, TimeSpan } from './excuse.ts'
-import type { ChaosLogLine } from './record.ts'
+import type { ChaosLogLine } from './log-line.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type LossLine = Extract<ChaosLogLine, { type: 'lost' }>

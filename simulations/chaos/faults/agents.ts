@@ -9,7 +9,7 @@ import { poll } from '../../lab/poll.ts'
 import { countOpenFileDescriptors } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
+import type { EvidenceThatFaultTookEffect } from '../evaluation/log-line.ts'
 import { type FaultInjector, FaultNotApplicable, faultActivationTimeoutMs } from './fault.ts'
 
 const starvedCpus = '0.05'

@@ -2,7 +2,7 @@
 
 import { restartAgent, runningAgentPid } from './agents.ts'
 import type { FaultInjector, FaultTargets } from './fault.ts'
-import { grantAndReleaseLease } from './writes.ts'
+import { grantAndReleaseLease } from './lease-churn.ts'
 
 const hourMs = 3_600_000
 

@@ -7,7 +7,7 @@ import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { runningAgentPid, waitForRestart } from './agents.ts'
 import { type FaultInjector, FaultNotApplicable } from './fault.ts'
-import { startLeaseChurn } from './writes.ts'
+import { startLeaseChurn } from './lease-churn.ts'
 
 const fsyncDelayUs = 300_000
 const attachTimeoutMs = 5_000

@@ -1,9 +1,9 @@
 /** Types for injecting and repairing faults. */
 
+import type { ChaosCluster } from '../chaos-cluster.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
+import type { EvidenceThatFaultTookEffect } from '../evaluation/log-line.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
-import type { ChaosCluster } from '../site.ts'
 
 export interface FaultTargets {
   readonly cluster: ChaosCluster

@@ -1,9 +1,9 @@
 /** Faults of whole hosts: losing power, leaving the cluster, or being reinstalled without their state. */
 
 import { poll } from '../../lab/poll.ts'
+import type { ChaosCluster } from '../chaos-cluster.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { composeServiceOfAgent } from '../compose-file.ts'
-import type { ChaosCluster } from '../site.ts'
 import { type FaultInjector, throwAgentUnresponsive } from './fault.ts'
 
 const callTimeoutMs = 10_000

@@ -5,10 +5,10 @@ import { compileCProgram } from '../../lab/compiler.ts'
 import { ip } from '../../lab/iproute.ts'
 import { LineBasedProcess } from '../../lab/line-program.ts'
 import { repeatInBackground } from '../../lab/poll.ts'
+import type { ChaosCluster } from '../chaos-cluster.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addNftCounters } from '../counters.ts'
 import { areTooFarApartInRing } from '../plan/ring.ts'
-import type { ChaosCluster } from '../site.ts'
 import type { FaultInjector, FaultRepairFunction } from './fault.ts'
 
 const flapIntervalMs = 1_000

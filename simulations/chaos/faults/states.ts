@@ -8,11 +8,11 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { poll } from '../../lab/poll.ts'
 import { run } from '../../lab/programs.ts'
+import type { ChaosCluster } from '../chaos-cluster.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { ChaosCluster } from '../site.ts'
 import { runningAgentPid } from './agents.ts'
 import { type FaultInjector, FaultNotApplicable } from './fault.ts'
-import { startLeaseChurn } from './writes.ts'
+import { startLeaseChurn } from './lease-churn.ts'
 
 /** An agent that starts with unusable stored state must exit or report the problem within this time. */
 const storageFailureTimeoutMs = 10_000

@@ -5,10 +5,10 @@ import { lstatSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { type AttackerConfig, attackFinishedMessage } from '../../hostile/facts.ts'
+import { type AttackerConfig, attackFinishedMessage } from '../../hostile/attacker-config.ts'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
-import { ForeignLanDevice } from '../stranger.ts'
+import { ForeignLanDevice } from '../foreign-lan-device.ts'
 import { type FaultInjector, faultActivationTimeoutMs } from './fault.ts'
 
 const port = 7871

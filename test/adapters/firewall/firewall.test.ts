@@ -28,8 +28,8 @@ import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/table
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
+import { starlingNftTables } from '../../all-features.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow, realClock } from '../../cli/fake-agent.ts'
-import { starlingNftTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 type HostFirewall = LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>>

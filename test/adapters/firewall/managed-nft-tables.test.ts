@@ -14,7 +14,7 @@ import { nativeMonitorPath } from '../../../src/adapters/netlink/kernel-monitor.
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { NftTableContents, NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
-import { starlingNftTables } from '../../product.ts'
+import { starlingNftTables } from '../../all-features.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const table: NftTableDefinition<NftTableContents> = {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findFreePort } from '../free-port.ts'
-import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './cluster.ts'
+import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './test-nodes.ts'
 
 test('a node finds another through its seed, and each is told once', async (t) => {
   const [low, high] = keyPairsInIdOrder(2)

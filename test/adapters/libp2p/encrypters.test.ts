@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { HandshakeCredentials } from '../../../src/adapters/libp2p/encrypters.ts'
-import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './cluster.ts'
+import { keyPairsInIdOrder, publishUntilGossipArrives, startTestNode } from './test-nodes.ts'
 
 const pass = new Uint8Array([1, 2, 3])
 

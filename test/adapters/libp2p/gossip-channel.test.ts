@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/wire/body.ts'
+import { connectRoguePeer } from './rogue-peer.ts'
 import {
   keyPairsInIdOrder,
   publishUntilGossipArrives,
   startTestNode,
   type TestNode,
   testKeyPair,
-} from './cluster.ts'
-import { connectRoguePeer } from './stranger.ts'
+} from './test-nodes.ts'
 
 async function line(t: import('node:test').TestContext): Promise<[TestNode, TestNode, TestNode]> {
   const [first, second, third] = keyPairsInIdOrder(3)

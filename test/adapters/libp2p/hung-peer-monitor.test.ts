@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
-import { startTestNode, testKeyPair } from './cluster.ts'
+import { startTestNode, testKeyPair } from './test-nodes.ts'
 
 /** Returns a function that probes the stopped process. Its backlog holds two connections. */
 async function hanging(t: TestContext, port: number) {

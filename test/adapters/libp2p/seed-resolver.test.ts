@@ -5,7 +5,7 @@ import {
   SeedResolver,
   tcpMultiaddr,
 } from '../../../src/adapters/libp2p/seed-resolver.ts'
-import { testKeyPair } from './cluster.ts'
+import { testKeyPair } from './test-nodes.ts'
 
 const peer = testKeyPair(0).id
 

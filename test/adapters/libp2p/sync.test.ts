@@ -6,6 +6,7 @@ import { peerRateLimits } from '../../../src/adapters/libp2p/peer-rate-limiter.t
 import type { SyncMessage } from '../../../src/core/vocabulary/sync-message.ts'
 import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.ts'
+import { connectRoguePeer } from './rogue-peer.ts'
 import {
   type EventOf,
   keyPairsInIdOrder,
@@ -13,8 +14,7 @@ import {
   startTestNode,
   type TestNode,
   testKeyPair,
-} from './cluster.ts'
-import { connectRoguePeer } from './stranger.ts'
+} from './test-nodes.ts'
 
 async function pair(
   t: import('node:test').TestContext,

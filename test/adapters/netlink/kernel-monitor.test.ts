@@ -35,7 +35,7 @@ import {
   routesOfInterestInTests,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
-import { RouteModel } from './model.ts'
+import { RouteModel } from './route-table-model.ts'
 
 if (await rerunInNamespace(import.meta.url)) {
   assert.notEqual(nativeMonitorPath(), '', 'npm run build has compiled the reader')
@@ -191,7 +191,7 @@ function suite(reader: string): void {
   test('it ends with its parent, however that ends', async () => {
     const parent = spawn(
       process.execPath,
-      [fileURLToPath(new URL('./standing-kernel.ts', import.meta.url))],
+      [fileURLToPath(new URL('./long-running-kernel.ts', import.meta.url))],
       { stdio: ['ignore', 'pipe', 'inherit'] },
     )
     await once(parent.stdout, 'data')

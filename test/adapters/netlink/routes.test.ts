@@ -23,7 +23,7 @@ import {
   runIpBatchIgnoringErrors,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
-import { RouteModel } from './model.ts'
+import { RouteModel } from './route-table-model.ts'
 
 if (await rerunInNamespace(import.meta.url)) describe('routes on a real kernel', suite)
 

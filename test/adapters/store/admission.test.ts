@@ -13,7 +13,7 @@ import {
 import { certificateFor, makeJoinToken, operatorKeyPair } from '../../core/admission/operator.ts'
 import { testClusterName, testNode } from '../../core/fixtures.ts'
 import { textEncodings } from '../../wire/files/text-encodings.ts'
-import { withTempDirectory } from './scratch.ts'
+import { withTempDirectory } from './temp-directory.ts'
 
 const node = testNode(1)
 const certificate = certificateFor(node)

@@ -8,7 +8,7 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import { localNodeKeyPair, makeOwnNodeState, testKeyPair } from '../../conformance/store.ts'
-import { withTempDirectory } from './scratch.ts'
+import { withTempDirectory } from './temp-directory.ts'
 
 const seed = () => localNodeKeyPair.seed
 const noSeed = () => assert.fail('a new identity was made')

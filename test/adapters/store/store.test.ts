@@ -15,7 +15,7 @@ import {
   testKeyPair,
   testStoreConformance,
 } from '../../conformance/store.ts'
-import { withTempDirectory } from './scratch.ts'
+import { withTempDirectory } from './temp-directory.ts'
 
 testStoreConformance('a directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))

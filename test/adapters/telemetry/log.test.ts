@@ -11,7 +11,7 @@ import { createLogNoteBroadcaster } from '../../../src/adapters/telemetry/log-no
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { LogNote } from '../../../src/core/vocabulary/note.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import { messageCatalogue } from '../../product.ts'
+import { messageCatalogue } from '../../all-features.ts'
 
 let directory = ''
 let fd = 0

@@ -10,7 +10,7 @@ import type { BaseChain } from '../../../src/adapters/firewall/evaluate-chains.t
 import { analyseFirewall } from '../../../src/adapters/firewall/survey.ts'
 import { toClaimInfo, toPeerInfo, toStatusResponse } from '../../../src/api/status-response.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
-import { messageCatalogue } from '../../product.ts'
+import { messageCatalogue } from '../../all-features.ts'
 import { healthyView, parseAddressOrThrow, parsePrefixOrThrow } from '../fake-agent.ts'
 
 export const sampleDoctorSettings: DoctorSettings = {

@@ -6,8 +6,11 @@ import {
   signerThatMimicsOlderAgent,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
-import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/sim/host-ports.ts'
-import { createFakeKernelAdapters } from '../../../simulations/sim/host-ports.ts'
+import type {
+  AdapterCallKind,
+  AdapterCallWrapper,
+} from '../../../simulations/sim/fake-kernel-adapters.ts'
+import { createFakeKernelAdapters } from '../../../simulations/sim/fake-kernel-adapters.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbeSender } from '../../../simulations/sim/probes.ts'
@@ -52,7 +55,7 @@ import {
   type NodeFixture,
   testNode,
 } from '../fixtures.ts'
-import { AgentInvariantChecker } from './contract.ts'
+import { AgentInvariantChecker } from './agent-invariant-checker.ts'
 
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
 const stepsMax = 20_000

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { SignedEntry } from '../../../src/core/records/record.ts'
 import type { KernelEvent } from '../../../src/ports/kernel.ts'
-import { describe as describeNote } from '../../product.ts'
+import { describe as describeNote } from '../../all-features.ts'
 import {
   defaultPool,
   makeClaim,

@@ -8,7 +8,7 @@ import { address } from '../../../src/core/ip/address.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import { type NodeRecord, recordUnlessTombstone } from '../../../src/core/records/record.ts'
 import type { Effect } from '../../../src/core/vocabulary/effect.ts'
-import { describe as describeNote } from '../../product.ts'
+import { describe as describeNote } from '../../all-features.ts'
 import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import {
   defaultPool,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
-import { countExecutedBasicBlocks } from '../../steps.ts'
+import { countExecutedBasicBlocks } from '../../count-basic-blocks.ts'
 import {
   makeClaim,
   makePool,

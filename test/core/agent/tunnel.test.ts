@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { adapterCallKinds } from '../../../simulations/sim/host-ports.ts'
+import { adapterCallKinds } from '../../../simulations/sim/fake-kernel-adapters.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { discoveryFeature } from '../../../src/features/discovery/feature.ts'
-import { loadTestConfig } from '../../config/configured.ts'
+import { loadTestConfig } from '../../config/config-from-flags.ts'
 
 test('a cluster key switches discovery on, unless the setting decides', () => {
   const isOn = (...args: string[]) => discoveryFeature.isEnabled?.(loadTestConfig(...args))

@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { parseAddress } from '../../../src/core/ip/address.ts'
 import { ContainerIndex } from '../../../src/features/docker/container-index.ts'
 import { rcode } from '../../../src/features/names/message.ts'
-import { createDnsResponderFixture, sampleDnsNameList } from '../names/serve.ts'
+import { createDnsResponderFixture, sampleDnsNameList } from '../names/responder-fixture.ts'
 
 function withDocker(names: string) {
   const unnamed = new Set<string>()

@@ -10,7 +10,7 @@ import {
   makeRecordWithProjectMembers,
   runContainer,
 } from '../policy/core/hosts.ts'
-import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
+import { fakeBridgeAndPortsEvent } from '../policy/fake-bridge.ts'
 
 /** `macs` has the MAC address behind each port, by the port's name. */
 function attachPorts(fast: FastPathHost, macs: Readonly<Record<string, string>>): void {

@@ -14,9 +14,9 @@ import { addDurationToHistogram, emptyHistogram } from '../../../src/ports/durat
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { addToMessageCounts, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
+import { messageCatalogue } from '../../all-features.ts'
 import { makeClusterView } from '../../cli/cluster-view.ts'
 import { healthyView, parsePrefixOrThrow, viewWithProblems } from '../../cli/fake-agent.ts'
-import { messageCatalogue } from '../../product.ts'
 import { allMetrics, featureMetrics } from './all.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'

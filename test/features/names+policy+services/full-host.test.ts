@@ -11,7 +11,7 @@ import {
   factoriesOfFeaturesUnderTest,
   nftTablesOfFeatures,
   serviceBackendFixture,
-} from './parts.ts'
+} from './state-machines.ts'
 
 const options = {
   stateMachines: factoriesOfFeaturesUnderTest,

@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import { parsePrefixOrThrow } from '../../../simulations/literal.ts'
-import { leaseRequest } from '../../../simulations/sim/allocations.ts'
+import { parsePrefixOrThrow } from '../../../simulations/parse-or-throw.ts'
 import { SimulatedCluster } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { distributeClusterKey, rotateClusterKey } from '../../../simulations/sim/keys.ts'
+import { leaseRequest } from '../../../simulations/sim/lease-requests.ts'
 import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
 import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
 import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { AgentCommand } from '../../../src/core/vocabulary/event.ts'
 import { randomSeed as firstSeed } from '../../seed.ts'
-import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
+import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './state-machines.ts'
 
 interface Layout {
   readonly name: string

@@ -6,19 +6,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseAddressOrThrow } from '../../../simulations/literal.ts'
-import { leaseRequest } from '../../../simulations/sim/allocations.ts'
+import { parseAddressOrThrow } from '../../../simulations/parse-or-throw.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/cluster.ts'
 import { startStoppedHosts } from '../../../simulations/sim/faults.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
+import { ScenarioAborted } from '../../../simulations/sim/invariant-monitor.ts'
+import { leaseRequest } from '../../../simulations/sim/lease-requests.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { ScenarioAborted } from '../../../simulations/sim/referee.ts'
 import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/vocabulary/view.ts'
 import { randomSeed as first } from '../../seed.ts'
-import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './parts.ts'
+import { factoriesOfFeaturesUnderTest, serviceBackendFixture } from './state-machines.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */

@@ -11,12 +11,12 @@ import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
-import { fakeBridgeAndPortsEvent } from '../policy/links.ts'
+import { fakeBridgeAndPortsEvent } from '../policy/fake-bridge.ts'
 import {
   factoriesOfFeaturesUnderTest,
   nftTablesOfFeatures,
   serviceBackendFixture,
-} from './parts.ts'
+} from './state-machines.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>

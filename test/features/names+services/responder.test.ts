@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
-import { createDnsResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
+import { createDnsResponderFixture, emptyDockerContainersView } from '../names/responder-fixture.ts'
 import {
   createStateMachine,
   runContainer,

@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { leaseRequest } from '../../../simulations/sim/allocations.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
+import { leaseRequest } from '../../../simulations/sim/lease-requests.ts'
 import { startSettledCluster } from '../../../simulations/sim/propagation.ts'
 import { containerDnsNames } from '../../../src/core/addresses/dns-names.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'

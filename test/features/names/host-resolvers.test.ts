@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { parseAddressOrThrow } from '../../../simulations/literal.ts'
+import { parseAddressOrThrow } from '../../../simulations/parse-or-throw.ts'
 import { HostResolvers } from '../../../src/features/names/host-resolvers.ts'
 import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
 

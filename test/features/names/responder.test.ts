@@ -6,7 +6,11 @@ import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { createDnsResponderFixture, fakeUpstreamResponse, sampleDnsNameList } from './serve.ts'
+import {
+  createDnsResponderFixture,
+  fakeUpstreamResponse,
+  sampleDnsNameList,
+} from './responder-fixture.ts'
 
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
 

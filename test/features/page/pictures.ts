@@ -15,9 +15,9 @@ import type { LogNote } from '../../../src/core/vocabulary/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/vocabulary/view.ts'
 import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
+import { messageCatalogue } from '../../all-features.ts'
 import { defaultPool, fakeNodeId, makeClusterView } from '../../cli/cluster-view.ts'
 import { fakeContainerNamesView, parseAddressOrThrow, realClock } from '../../cli/fake-agent.ts'
-import { messageCatalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
 
 const port = 17_872

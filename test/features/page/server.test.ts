@@ -10,9 +10,9 @@ import { serveWebPage, type WebPageOptions } from '../../../src/features/page/se
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
+import { messageCatalogue } from '../../all-features.ts'
 import { makeClusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
-import { messageCatalogue } from '../../product.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 let port = 0

@@ -23,6 +23,7 @@ import {
   toPrintableJson,
 } from '../../../src/features/page/snapshot-diff.ts'
 import { summarizeStatus } from '../../../src/messages/status/summary.ts'
+import { messageCatalogue } from '../../all-features.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
 import {
   fakeContainerNamesView,
@@ -30,7 +31,6 @@ import {
   parseAddressOrThrow,
   parsePrefixOrThrow,
 } from '../../cli/fake-agent.ts'
-import { messageCatalogue } from '../../product.ts'
 
 type View = ReturnType<typeof makeClusterView>
 

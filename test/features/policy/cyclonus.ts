@@ -12,8 +12,8 @@ import {
   type KubernetesClusterState,
   type Labels,
   PolicyCompilerFixture,
-} from './scene.ts'
-import { type PodPlacement, PolicyTestbed } from './stage.ts'
+} from './compiler-fixture.ts'
+import { type PodPlacement, PolicyTestbed } from './testbed.ts'
 
 /**
  * One JSON line of the input file. It describes a test step from Cyclonus, a NetworkPolicy test generator. Pod names

@@ -7,7 +7,7 @@ import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { createStateMachine } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
-import { fakeBridgeAndPortsEvent } from './links.ts'
+import { fakeBridgeAndPortsEvent } from './fake-bridge.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 

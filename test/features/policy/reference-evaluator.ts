@@ -10,7 +10,12 @@ import type {
   NetworkPolicyPeer,
   NetworkPolicyPort,
 } from 'kubernetes-types/networking/v1.d.ts'
-import type { ConnectionAttempt, KubernetesClusterState, Labels, TestPod } from './scene.ts'
+import type {
+  ConnectionAttempt,
+  KubernetesClusterState,
+  Labels,
+  TestPod,
+} from './compiler-fixture.ts'
 
 export const isAllowedBySpec = (state: KubernetesClusterState, probe: ConnectionAttempt): boolean =>
   allows(state, probe, 'Egress') && allows(state, probe, 'Ingress')

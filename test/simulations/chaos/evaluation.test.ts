@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { allowedLossWindows } from '../../../simulations/chaos/evaluation/allowed-losses.ts'
 import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
-import { allowedLossWindows } from '../../../simulations/chaos/evaluation/excuse.ts'
 import {
   type ChaosLogLine,
   formatChaosLogLine,
   parseChaosLog,
-} from '../../../simulations/chaos/evaluation/record.ts'
+} from '../../../simulations/chaos/evaluation/log-line.ts'
 import { renderChaosReport } from '../../../simulations/chaos/evaluation/report-page.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { makeLogWithOneFault } from './one-fault.ts'

@@ -1,6 +1,6 @@
 /** Builds the log of a chaos run with one fault, for tests of the checkers. */
 
-import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/log-line.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 
 /**

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../../simulations/literal.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../../simulations/parse-or-throw.ts'
 import type { WireguardPeer } from '../../../../src/core/kernel/resources.ts'
 import type { WireguardDevicePeer } from '../../../../src/core/paths/encryption/wireguard-peer-planner.ts'
 import { WireguardPeerPlanner } from '../../../../src/core/paths/encryption/wireguard-peer-planner.ts'

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { runtime } from '../../../../src/features/docker/cli/runtime.ts'
 import type { ProblemInfo } from '../../../../src/wire/proto/starling.ts'
 import { startFakeDockerEngine } from '../../../cli/fake-engine.ts'
-import { loadTestConfig } from '../../../config/configured.ts'
+import { loadTestConfig } from '../../../config/config-from-flags.ts'
 
 test('up leaves a rootless Docker alone, and says why', async (t) => {
   const engine = await startFakeDockerEngine()

@@ -3,7 +3,7 @@
 import { writeFile } from 'node:fs/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
-import type { Lab } from '../../../../simulations/lab/topology.ts'
+import type { Lab } from '../../../../simulations/lab/lab.ts'
 import { keyFileOf, settingsFileOf, writeSettings } from '../../../e2e/backups.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { setBridgeNetfilter } from '../../services/containers.ts'

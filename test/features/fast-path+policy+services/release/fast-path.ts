@@ -3,11 +3,11 @@
 import { test } from 'node:test'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { testChanges } from './changes.ts'
 import { startCluster } from './cluster.ts'
+import { testChanges } from './host-changes.ts'
 import { testPods } from './pods.ts'
-import { testPromises } from './promises.ts'
 import { testScope } from './scope.ts'
+import { testPromises } from './security.ts'
 
 test('hosts with the fast path', (t) =>
   withLab('fast-path', async (lab) => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
 import { coalesceRuns } from '../../../../src/ports/coalesce-runs.ts'
 import { until } from '../../../e2e/lab.ts'
-import { plaintextCanary } from '../../../e2e/markers.ts'
+import { plaintextCanary } from '../../../e2e/plaintext-detector.ts'
 
 export interface ConnectionRequest {
   /** `one-way` is UDP that gets no answers after the first few. */

@@ -19,7 +19,7 @@ import {
   addressesBehindHost,
   canPingAddress,
   reachableTargets,
-} from '../../../runtimes/neighbourhood.ts'
+} from '../../../runtimes/neighbouring-hosts.ts'
 import { projectRoot } from '../../../tiers.ts'
 
 /** The IPv4 subnet has five addresses for containers. */

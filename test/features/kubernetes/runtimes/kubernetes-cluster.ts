@@ -3,7 +3,7 @@
  */
 
 import type { Node, Pod } from 'kubernetes-types/core/v1.d.ts'
-import { Lab } from '../../../../simulations/lab/topology.ts'
+import { Lab } from '../../../../simulations/lab/lab.ts'
 import { pauseImage, saveImages } from '../../../runtimes/images.ts'
 import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 

@@ -20,7 +20,7 @@ import {
   nodesInIdOrder,
   parseAddressOrThrow,
 } from '../../../core/fixtures.ts'
-import { fakeBridgeAndPortsEvent } from '../links.ts'
+import { fakeBridgeAndPortsEvent } from '../fake-bridge.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const hostOptionsWithPolicyFeature = {

@@ -3,7 +3,7 @@
 import type { StageableSetting } from '../../../../simulations/sim/stageable-setting.ts'
 import type { FeatureStateMachineFactory } from '../../../../src/core/agent/feature-state-machine.ts'
 import { createStateMachine } from '../../../../src/features/policy/core/identities/projects/project-policy-source.ts'
-import { fakeBridgeAndPortsEvent } from '../links.ts'
+import { fakeBridgeAndPortsEvent } from '../fake-bridge.ts'
 
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeatureStateMachineFactory = (context, base) => {

@@ -9,7 +9,7 @@ import {
   type KubernetesResourcePlural,
 } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { manyIpBlocks, manyPorts } from '../sizes.ts'
+import { manyIpBlocks, manyPorts } from '../large-policies.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests, eventually } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })

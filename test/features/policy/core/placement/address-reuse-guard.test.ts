@@ -6,7 +6,7 @@ import type { LeaseRequest } from '../../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../../src/core/addresses/reserved-range.ts'
 import type { TestHostOptions } from '../../../../core/agent/harness.ts'
 import { parseAddressOrThrow } from '../../../../core/fixtures.ts'
-import { fakeBridgeAndPortsEvent } from '../../links.ts'
+import { fakeBridgeAndPortsEvent } from '../../fake-bridge.ts'
 import {
   findContainerInAppliedPolicy,
   runContainer,

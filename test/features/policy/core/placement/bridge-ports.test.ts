@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Lease, LeaseSource } from '../../../../../src/core/addresses/lease.ts'
 import { matchLeasesToNewBridgePorts } from '../../../../../src/features/policy/core/placement/bridge-ports.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../../core/fixtures.ts'
-import { fakeBridgeAndPorts } from '../../links.ts'
+import { fakeBridgeAndPorts } from '../../fake-bridge.ts'
 
 const leaseOf = (last: number, source: LeaseSource, more: Partial<Lease> = {}): Lease => ({
   attachment: { door: source, network: '', id: `${last}`, ifname: '' },

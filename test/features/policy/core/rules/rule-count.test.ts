@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import type { NetworkPolicy, NetworkPolicyPeer } from 'kubernetes-types/networking/v1.d.ts'
 import { flattenTableParts } from '../../../../../src/core/kernel/tables/parts.ts'
 import { buildPolicyTable } from '../../../../../src/features/policy/core/rules/connection-rules.ts'
-import { PolicyCompilerFixture, type TestPod } from '../../scene.ts'
-import { integersBelow, manyIpBlocks, manyPorts } from '../../sizes.ts'
+import { PolicyCompilerFixture, type TestPod } from '../../compiler-fixture.ts'
+import { integersBelow, manyIpBlocks, manyPorts } from '../../large-policies.ts'
 
 const selectors = (count: number): NetworkPolicyPeer[] =>
   integersBelow(count).map((at) => ({ podSelector: { matchLabels: { app: `caller${at}` } } }))

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../../../seed.ts'
+import { PolicyCompilerFixture } from '../../../compiler-fixture.ts'
 import {
   anySequenceOfClusterStates,
   connectionAttemptsBetweenAllPairs,
-} from '../../../random-scenes.ts'
+} from '../../../random-cluster-states.ts'
 import { isAllowedBySpec } from '../../../reference-evaluator.ts'
-import { PolicyCompilerFixture } from '../../../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {
   const verdicts = { true: 0, false: 0 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseAddressOrThrow } from '../../../../../core/fixtures.ts'
-import { fakeBridgeAndPortsEvent } from '../../../links.ts'
+import { fakeBridgeAndPortsEvent } from '../../../fake-bridge.ts'
 import {
   hostOptionsWithPolicyFeature,
   isConnectionAllowed,

@@ -23,7 +23,7 @@ import {
   makeTombstone,
   parseAddressOrThrow,
 } from '../../../../../core/fixtures.ts'
-import { fakeBridgeAndPortsEvent } from '../../../links.ts'
+import { fakeBridgeAndPortsEvent } from '../../../fake-bridge.ts'
 import {
   a,
   b,

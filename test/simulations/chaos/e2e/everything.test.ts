@@ -1,7 +1,0 @@
-/** Plays two minutes of chaos, whose faults are drawn from all kinds. */
-
-import { test } from 'node:test'
-import { playChaos } from './play.ts'
-
-test('six hosts recover from each round of faults', () =>
-  playChaos('--scenario everything --hosts 6 --duration 120 --seed 26'))

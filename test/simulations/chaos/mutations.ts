@@ -1,0 +1,199 @@
+/**
+ * Mutation tests, which verify that the chaos runs detect bugs. Run them with `node test/simulations/chaos/mutations.ts
+ * [NAME...]`.
+ *
+ * Each case either introduces one bug into starling, or causes damage beyond the run's scheduled faults. The expected
+ * checker must then fail the run. This takes several minutes, so it is not part of `npm test`.
+ */
+
+import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { ChaosCluster } from '../../../simulations/chaos/chaos-cluster.ts'
+import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/log-line.ts'
+import type { CheckerName } from '../../../simulations/chaos/evaluation/violation.ts'
+import { type FaultName, faultDefinitionOf } from '../../../simulations/chaos/plan/catalogue.ts'
+import type { ChaosSchedule } from '../../../simulations/chaos/plan/schedule.ts'
+import { ChaosSession } from '../../../simulations/chaos/session.ts'
+import { LabConsole } from '../../../simulations/lab/lab-console.ts'
+
+const repository = new URL('../../..', import.meta.url).pathname
+const hostCount = 3
+
+interface SourceEdit {
+  readonly file: string
+  readonly from: string
+  readonly to: string
+}
+
+interface MutationCase {
+  /** The checker that must detect the bug. */
+  readonly checker: CheckerName
+  readonly fault: FaultName
+  readonly changes?: readonly SourceEdit[]
+  readonly sabotage?: (cluster: ChaosCluster) => Promise<void>
+}
+
+const mutationCases: Readonly<Record<string, MutationCase>> = {
+  'agents end by themselves': {
+    checker: 'crash',
+    fault: 'freeze-agent',
+    changes: [
+      {
+        file: 'src/daemon/wiring.ts',
+        from: 'export const wallClockOffsetMs = Date.now() - systemClock.now()',
+        to: 'setTimeout(() => process.exit(1), 20_000)\nexport const wallClockOffsetMs = Date.now() - systemClock.now()',
+      },
+    ],
+  },
+  'leases are not read back': {
+    checker: 'lease',
+    fault: 'kill-agent',
+    changes: [
+      {
+        file: 'src/core/addresses/ipam.ts',
+        from: 'for (const lease of leases) this.#leaseIndex.activate(lease)',
+        to: 'void leases',
+      },
+    ],
+  },
+  'a host without an agent is not routed to': {
+    checker: 'echo',
+    fault: 'stop-agent',
+    changes: [
+      {
+        file: 'src/core/liveness/failure-report-store.ts',
+        from: "liveness === 'host-down' || liveness === 'displaced'",
+        to: "liveness === 'host-down' || liveness === 'displaced' || liveness === 'agent-down'",
+      },
+    ],
+  },
+  'a dead host is routed to': {
+    checker: 'probe',
+    fault: 'power-off',
+    changes: [
+      {
+        file: 'src/core/liveness/failure-report-store.ts',
+        from: "liveness === 'host-down' || liveness === 'displaced'",
+        to: "liveness === 'displaced'",
+      },
+    ],
+  },
+  'what nobody claims leaves for the gateway': {
+    checker: 'leak',
+    fault: 'kill-agent',
+    changes: [
+      {
+        file: 'src/core/routing/wanted-fib.ts',
+        from: '...(refusesUnclaimed ?',
+        to: '...(!refusesUnclaimed ?',
+      },
+    ],
+  },
+  'a deleted route is not missed': {
+    checker: 'observed',
+    fault: 'delete-routes',
+    changes: [
+      {
+        file: 'src/core/routing/route-change-planner.ts',
+        from: 'this.#kernel.handleRouteChange(route, type)',
+        to: "if (type === 'route-removed') return\n    this.#kernel.handleRouteChange(route, type)",
+      },
+    ],
+  },
+  'a route is deleted while its agent is frozen, and no schedule says so': {
+    checker: 'echo',
+    fault: 'freeze-agent',
+    sabotage: flushRoutes,
+  },
+  'the kill switch lets everything out': {
+    checker: 'plaintext',
+    fault: 'stop-agent',
+    changes: [
+      {
+        file: 'src/core/kernel/tables/kill-switch.ts',
+        from: "...dropRulesFor('daddr'),",
+        to: "'return',",
+      },
+    ],
+    sabotage: flushRoutes,
+  },
+}
+
+const screen = new LabConsole()
+const selectedNames = process.argv.slice(2)
+const session = await ChaosSession.open(screen)
+let undetectedCount = 0
+try {
+  for (const [name, mutation] of Object.entries(mutationCases)) {
+    if (selectedNames.length > 0 && !selectedNames.includes(name)) continue
+    const found = await runMutationCase(mutation).catch((error: Error) => [error.message])
+    const isDetected = found.some((text) => text.startsWith(`${mutation.checker}: `))
+    const reported = isDetected
+      ? found.find((text) => text.startsWith(`${mutation.checker}: `))
+      : found.slice(0, 3).join('; ')
+    screen[isDetected ? 'success' : 'failure'](`${name}: ${reported || 'nobody saw it'}`)
+    if (!isDetected) undetectedCount += 1
+  }
+} finally {
+  await session.close()
+}
+process.exit(undetectedCount === 0 ? 0 : 1)
+
+async function flushRoutes({ hosts: [host] }: ChaosCluster): Promise<void> {
+  await sleep(3_000)
+  await host?.ip('route flush proto 83')
+}
+
+async function runMutationCase({
+  checker,
+  fault,
+  changes,
+  sabotage,
+}: MutationCase): Promise<string[]> {
+  const lines: ChaosLogLine[] = []
+  const image = changes ? await buildMutatedImage(changes) : undefined
+  const encryption = checker === 'plaintext' && ({ isEncrypted: true } as const)
+  await session.runSchedule(
+    { ...singleFaultSchedule(fault), ...encryption },
+    (line) => lines.push(line),
+    {
+      ...(image === undefined ? {} : { image }),
+      sabotage,
+    },
+  )
+  return evaluateRun(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
+}
+
+async function buildMutatedImage(changes: readonly SourceEdit[]): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'starling-broken-'))
+  try {
+    for (const name of [
+      ...['Dockerfile', 'package.json', 'package-lock.json', 'LICENSE', 'build.ts', 'native'],
+      ...['packaging', 'tsconfig.json', 'src', 'deploy'],
+    ])
+      await cp(join(repository, name), join(directory, name), { recursive: true })
+    for (const { file, from, to } of changes) {
+      const source = await readFile(join(directory, file), 'utf8')
+      if (source.split(from).length !== 2) throw new Error(`${file} has not once: ${from}`)
+      await writeFile(
+        join(directory, file),
+        source.replace(from, () => to),
+      )
+    }
+    const tag = 'starling-chaos:broken'
+    await session.build(tag, directory)
+    return tag
+  } finally {
+    await rm(directory, { recursive: true })
+  }
+}
+
+function singleFaultSchedule(name: FaultName): ChaosSchedule {
+  const forMs = Math.min(12_000, faultDefinitionOf(name).durationRangeMs[1])
+  const fault = { id: 1, name, atMs: 1_000, forMs, hosts: [0], share: 0.5 }
+  const rounds = [{ number: 1, forMs: 13_000, faults: [fault] }]
+  return { seed: 0, hosts: hostCount, durationMs: 13_000, scenario: 'everything', drawn: 1, rounds }
+}
