@@ -7,7 +7,7 @@
  *   usage: starling-supervisor STATE_FILE PROGRAM ARGUMENT...
  *
  * SIGHUP restarts the agent, and SIGTERM ends the container. The state file holds two numbers: how often SIGHUP has
- * restarted the agent, and how often the agent has failed since. src/features/image/supervisor.ts reads it.
+ * restarted the agent, and how often the agent has failed since. src/features/image/cli/supervisor.ts reads it.
  */
 
 #define _GNU_SOURCE

@@ -142,7 +142,7 @@ export class LabDockerd extends Dockerd {
   }
 }
 
-/** Removes whatever `Dockerd.isolated(name)` left behind in a run that was killed. */
+/** Removes whatever `Dockerd.startIsolated(name)` left behind in a run that was killed. */
 export const cleanUpIsolatedDockerd = (name: string): Promise<void> =>
   removeDockerdLeftovers(locationOf(name))
 

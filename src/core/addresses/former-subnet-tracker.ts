@@ -93,7 +93,7 @@ export class FormerSubnetTracker {
    * subnets (`kept` and `awarded`).
    */
   #haveRecordsChanged = true
-  /** The value of `ipam.lastIpamRevision` at the last flush, used to detect changes to the leases. */
+  /** The value of `ipam.revision` at the last flush, used to detect changes to the leases. */
   #lastIpamRevision = -1
 
   constructor(

@@ -12,6 +12,7 @@ export interface DesiredResources {
   readonly forwarding: DesiredForwardingState
   readonly opening: RulesToAcceptForwardedTraffic | undefined
   readonly survey: FirewallSurveyRequest | undefined
+  /** The policy of FORWARD. Problems report the name of a resource, so this released name stays. */
   readonly transit: DesiredForwardPolicy
   readonly tunnel: DesiredTunnelState | undefined
   readonly wireguard: DesiredWireguardState | undefined

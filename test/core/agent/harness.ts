@@ -106,7 +106,7 @@ export class TestHost {
   #invariantChecker: AgentInvariantChecker
   #inbox: AgentEvent[] = []
   #loop: EventLoop
-  /** Callbacks that the event loop has deferred with `deferredCallbacks`. */
+  /** Callbacks that the event loop has deferred with `defer`. */
   #deferredCallbacks: (() => void)[] = []
   #timer: { readonly at: Millis; readonly callback: () => void } | undefined
   #pendingKernelCalls: (() => void)[] = []
