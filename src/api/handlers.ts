@@ -68,13 +68,17 @@ export function operatorServiceHandlers(
   const { agentControl, clock, listMissingPrivileges, settings, recentNotes, describe, features } =
     deps
   const waitForConvergence = createConvergenceWaiter(agentControl, clock)
+  const isConverged = (): boolean => agentControl.view().convergence.converged
   const status: CallHandlers['Status'] = async ({ wait, timeoutMs }, call) => {
-    if (wait && !agentControl.view().convergence.converged) {
+    await deps.checkKeyFile?.()
+    if (wait && !call.cancelled && !isConverged()) {
+      const endsAt = clock.now() + Math.min(timeoutMs || 30_000, 3_600_000)
       const controller = longRunningCalls.register(call)
-      await waitForConvergence(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
+      // Await nothing between the last check and the snapshot, because the agent may get new work in any turn.
+      do await waitForConvergence(endsAt - clock.now(), controller.signal)
+      while (!isConverged() && clock.now() < endsAt && !controller.signal.aborted)
       controller.abort()
     }
-    await deps.checkKeyFile?.()
     const view = await snapshotForStatus(agentControl.view())
     const [links, missingPrivileges] = await Promise.all([
       // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe

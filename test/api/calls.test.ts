@@ -30,6 +30,7 @@ after(async () => {
 afterEach(() => {
   agent.view = healthyView()
   agent.resultFor = (command) => ({ ok: true, message: `did ${command.type}` })
+  agent.checkKeyFile = async () => {}
   agent.commands.length = 0
 })
 
@@ -67,6 +68,39 @@ describe('a waiting status', () => {
       ['probe', 'probe'],
     )
     assert.ok(performance.now() - begun >= 249, 'probes are at least 250 ms apart')
+  })
+
+  test('keeps waiting if the agent gets new work while its key file is checked', async () => {
+    agent.checkKeyFile = async () => {
+      agent.view = viewWithProblems()
+    }
+    agent.resultFor = () => {
+      agent.view = healthyView()
+      return { ok: true, message: '' }
+    }
+    const status = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
+    assert.equal(status.convergence.converged, true)
+  })
+
+  test('keeps waiting if the agent gets new work just as the wait ends', async () => {
+    agent.view = viewWithProblems()
+    agent.resultFor = () => {
+      if (agent.commands.length > 1) {
+        agent.view = healthyView()
+      } else {
+        // Only the next reader of this view finds the agent converged.
+        agent.view = {
+          ...healthyView(),
+          get convergence() {
+            agent.view = viewWithProblems()
+            return healthyView().convergence
+          },
+        }
+      }
+      return { ok: true, message: '' }
+    }
+    const status = await client.call('Status', { wait: true, timeoutMs: 60_000 }, 5_000)
+    assert.equal(status.convergence.converged, true)
   })
 
   test('is answered at its timeout in any case', async () => {

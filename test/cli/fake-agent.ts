@@ -54,6 +54,7 @@ export interface FakeAgent {
   readonly commands: AgentCommand[]
   view: AgentView
   resultFor: (command: AgentCommand) => CommandResult
+  checkKeyFile: () => Promise<void>
   emitNote(note: LogNote): void
   /** The past events that the API returns to clients. */
   recentNotes: TimestampedLogNote[]
@@ -111,6 +112,7 @@ export async function startFakeAgent(
     services: servicesOf(operator),
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
+    checkKeyFile: () => agent.checkKeyFile(),
     inspector: fakeHostInspector,
     listMissingPrivileges: stubFindMissingPrivileges,
     settings,
@@ -123,6 +125,7 @@ export async function startFakeAgent(
     commands,
     view,
     resultFor: (command) => ({ ok: true, message: `did ${command.type}` }),
+    checkKeyFile: async () => {},
     emitNote: (note) => {
       for (const listener of listeners) listener(note)
     },
