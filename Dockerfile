@@ -5,7 +5,7 @@ ARG BASE=node:24-bookworm-slim
 
 FROM ${BASE} AS build
 # If set, the build context already contains dist, package.json and node_modules, and the build needs no registry
-# (docs/guides/containers.md).
+# (docs/reference/container.md).
 ARG PREPARED=
 WORKDIR /opt/starling
 # Compiles native/. The final image contains no compiler.

@@ -1,4 +1,4 @@
-# Runs the agent of one host: docker compose up -d on each. docs/guides/containers.md explains each line.
+# Runs the agent of one host: docker compose up -d on each. docs/reference/container.md explains each line.
 # Works with docker-compose 1.29 and later.
 volumes:
   # A fixed name, so that the volume does not depend on the project directory.

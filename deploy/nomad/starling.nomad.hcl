@@ -1,5 +1,5 @@
 # Runs an agent on each client: nomad job run -var seed=10.0.1.70 starling.nomad.hcl
-# docs/guides/nomad.md says what the clients need.
+# docs/reference/nomad.md says what the clients need.
 
 variable "seed" {
   description = "Any hosts of the cluster, with commas between them."

@@ -85,7 +85,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the {{ $labels.family }} pool of {{ $labels.job }} is taken."
           runbook: >-
             Run starling evict NODE for nodes that are gone for good (starling peers), or plan a larger pool
-            (docs/guides/operations.md).
+            (docs/guides/pool.md).
 
       - alert: StarlingPoolExhausted
         expr: starling_problems{code="pool-full"} > 0

@@ -125,7 +125,8 @@ const subnetSettings = assignSettingsToGroup('Subnets', {
   pool: defineListSetting(prefixParserWithLengthLimits({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
-    about: 'Prefix that hosts take their subnets from, the same everywhere.',
+    about:
+      'Prefix that hosts take their subnets from, the same everywhere. starling up chooses one for a new cluster, usually 10.48.0.0/12.',
     bounds: 'one per family, IPv4 /8 to /29, IPv6 /16 to /125',
     sharedViaInvitation: 'essential',
   }),
@@ -171,7 +172,7 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   }),
   masquerade: defineBooleanSetting({
     about:
-      "Sends containers' packets to the outside with the host's address (docs/guides/firewall.md).",
+      "Sends containers' packets to the outside with the host's address (docs/reference/firewall.md).",
     tradeOffs: 'Needs nft. If this is off, outsiders need a route to the containers.',
     valueForNewHost: 'true',
   }),

@@ -39,7 +39,7 @@ test('the profiles for ufw and firewalld, and the manual, have all default ports
     [...inService].map(([, protocol, port]) => `${port}/${protocol}`),
     ports,
   )
-  const inManual = read('docs/guides/networks.md').matchAll(/^\| each host \| (\w+) (\d+) \(/gm)
+  const inManual = read('docs/guides/firewall.md').matchAll(/^\| each host \| (\w+) (\d+) \(/gm)
   assert.deepEqual(
     [...inManual].map(([, name, port]) => `${port}/${name?.toLowerCase()}`),
     ports,

@@ -1,5 +1,5 @@
 /**
- * Checks that the Nomad job, the compose file and the Kubernetes manifest give an agent what docs/guides/containers.md says it
+ * Checks that the Nomad job, the compose file and the Kubernetes manifest give an agent what docs/reference/container.md says it
  * needs.
  */
 
@@ -85,7 +85,7 @@ describe("the agent's container", () => {
   let needed: Given
 
   before(async () => {
-    needed = commandLine(await read('docs/guides/containers.md'))
+    needed = commandLine(await read('docs/reference/container.md'))
     assert.ok(needed.mounts.length > 0, 'the page has the command')
   })
 

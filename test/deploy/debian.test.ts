@@ -313,7 +313,7 @@ describe('the Debian package', () => {
         [
           'sh',
           '-ec',
-          readCodeBlockFromGuide('docs/guides/operations.md', 'Move a host to another cluster'),
+          readCodeBlockFromGuide('docs/guides/hosts.md', 'Move a host to another cluster'),
         ],
         machine,
       )
@@ -327,12 +327,16 @@ describe('the Debian package', () => {
         [
           'sh',
           '-ec',
-          readCodeBlockFromGuide('docs/guides/operations.md', 'Move a host to another cluster'),
+          readCodeBlockFromGuide('docs/guides/hosts.md', 'Move a host to another cluster'),
         ],
         machine,
       )
       await done(
-        ['sh', '-ec', readCodeBlockFromGuide('docs/guides/encryption.md', 'Encryption and NAT')],
+        [
+          'sh',
+          '-ec',
+          readCodeBlockFromGuide('docs/guides/encryption.md', 'Start a new cluster with it'),
+        ],
         machine,
       )
       const other = await lab.addHost()
@@ -349,7 +353,7 @@ describe('the Debian package', () => {
         )?.[1]
       const before = await keyOf()
       await done(
-        ['sh', '-ec', readCodeBlockFromGuide('docs/guides/encryption.md', 'Replace a key')],
+        ['sh', '-ec', readCodeBlockFromGuide('docs/reference/encryption.md', 'Replace a key')],
         machine,
       )
       assert.notEqual(await keyOf(), before)

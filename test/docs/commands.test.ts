@@ -53,12 +53,15 @@ for (const { path, text } of pages) {
   })
 }
 
-test('the README links to every page', () => {
-  const linked = new Set(['README.md', ...linksIn(pages[0]?.text ?? '')])
+test('the index links to every page, and the README to the index', () => {
+  const linksOf = (page: string) =>
+    linksIn(readFileSync(join(root, page), 'utf8')).map((link) => join(page, '..', link))
+  const linked = new Set(['README.md', ...linksOf('docs/README.md'), 'docs/README.md'])
   assert.deepEqual(
     paths.filter((path) => !linked.has(path)),
     [],
   )
+  assert.ok(linksOf('README.md').includes('docs/README.md'))
 })
 
 test('each script in package.json is on some page, unless npm runs it by itself', () => {

@@ -35,9 +35,9 @@ export const linksIn = (text: string): readonly string[] =>
     .map(([, link, attribute]) => link ?? attribute ?? '')
     .filter((link) => !/^[a-z]+:/.test(link))
 
-/** Returns the anchors that GitHub gives to headings. Repeated ones get a number. */
+/** Returns a page's explicit anchors, and those that GitHub gives to its headings. Repeated headings get a number. */
 export function anchorsIn(text: string): ReadonlySet<string> {
-  const anchors = new Set<string>()
+  const anchors = new Set([...text.matchAll(/<a id="([^"]+)">/g)].map(([, id = '']) => id))
   for (const [, heading = ''] of splitCodeAndProse(text).prose.matchAll(
     /^#{1,6} +(.+?)(?: +#+)?$/gm,
   )) {

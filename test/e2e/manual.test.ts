@@ -22,7 +22,7 @@ const commands: ReadonlySet<string> = new Set([
  */
 const refusals: ReadonlyMap<string, RegExp> = new Map([
   // No container has these addresses, so the answer on standard output is that no packet passes.
-  ['starling explain 172.16.0.220 172.16.7.14', /^$/],
+  ['starling explain 10.48.0.220 10.48.7.14', /^$/],
   ['starling explain web db --port 5432', /^starling: no node is named web, .*\n$/],
   ['starling explain web.store api.store', /^starling: no node is named web\.store, .*\n$/],
   ['starling evict h3', /^starling: h3 is alive and connected: .*\n$/],

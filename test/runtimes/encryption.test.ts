@@ -18,8 +18,8 @@ import {
 } from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
-const found = readCodeBlockFromGuide('docs/guides/encryption.md', 'Encryption and NAT')
-const runWeb = readCodeBlockFromGuide('README.md', 'Install and run', 1, { nginx: webImage })
+const found = readCodeBlockFromGuide('docs/guides/encryption.md', 'Start a new cluster with it')
+const runWeb = readCodeBlockFromGuide('README.md', 'Install and run', 0, { nginx: webImage })
 const exec = 'docker exec web'
 
 test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
@@ -98,7 +98,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 
 /** These hosts have no systemd, so the test restarts the agent. */
 async function widenPool(machine: IsolatedMachine): Promise<void> {
-  const command = readCodeBlockFromGuide('docs/guides/operations.md', 'Widen the pool')
+  const command = readCodeBlockFromGuide('docs/guides/pool.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stopDaemon('agent')
   await runSetupAndStartAgent(machine, 'starling up')

@@ -95,14 +95,10 @@ test('starling is a guest', (t) =>
         docker import -c "CMD trap exit TERM; httpd -f -p \${image#*:} -h /www & wait" stand-in.tar \${image%:*}; done`)
     })
 
-    let invitation = ''
     const follow = async (title: string): Promise<string> => {
       let printed = ''
       for (const line of guide(title).split('\n')) {
-        const command = line.slice('h1# '.length).replace('INVITATION', invitation)
-        printed = await (line.startsWith('h1#') ? h1 : h2).sh(command)
-        assert.doesNotMatch(printed, /daemon\.json/)
-        invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? invitation
+        printed = await (line.startsWith('h1#') ? h1 : h2).sh(line.slice('h1# '.length))
       }
       return printed
     }
@@ -126,7 +122,10 @@ test('starling is a guest', (t) =>
     const before = await h1.sh(traces)
 
     await t.test('the guide connects web to db', async () => {
-      await follow('Join the hosts')
+      await onBoth((each) => each.sh('apt install ./starling_*.deb'))
+      const founded = await h1.sh('starling up --open-firewall')
+      const joined = await h2.sh(/starling up --join .*/.exec(founded)?.[0] ?? 'false')
+      assert.doesNotMatch(founded + joined, /daemon\.json/)
       await h2.sh('docker system prune -f')
       assert.equal(await fix(h2, 'docker-network-missing'), 'starling docker network starling')
       assert.equal(await follow('Start the application'), 'web reaches db')
@@ -263,11 +262,11 @@ test('starling is a guest', (t) =>
     })
 
     await t.test('down leaves nothing, with or without a running agent', async () => {
-      const [emptyH1, emptyH2, downH1] = guide('Remove')
+      const [emptyH1, emptyH2] = guide('Remove')
         .replace(/^h\d# /gm, '')
         .split('\n')
       await h1.sh(`${emptyH1}; systemctl stop starling`)
-      assert.match(await h1.sh(`${downH1}`), /^cluster +left the cluster/m)
+      assert.match(await h1.sh('starling down'), /^cluster +left the cluster/m)
       assert.equal(await h1.sh(traces), before)
       assert.match(await h1.sh('starling down'), /^settings +kept [^\n]*\n?[^\n]*$/)
       await assertUnharmed()

@@ -92,7 +92,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     await assertClosed()
 
     await t.test('after the steps for an agent in a container', async () => {
-      const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/containers.md')
+      const guide = readCodeBlockFromGuide.bind(null, 'docs/reference/container.md')
       // This Debian has no procps, and the reboot applies the file.
       await h1.sh(`${guide('Prepare the host', 0, { 'sysctl -ep': 'cat' })}\n${guide('IPv6')}`)
       await reboot()
@@ -162,8 +162,8 @@ test('a host with Docker routes for strangers only as it would without starling'
         const words = { LAN: '10.0.0.0/16', POOL: pools[0] }
         await h1.sh(
           readCodeBlockFromGuide(
-            'docs/guides/firewall.md',
-            'Let a LAN reach all containers',
+            'docs/guides/outside-access.md',
+            'Through a host without a firewall',
             0,
             words,
           ),

@@ -8,7 +8,7 @@ import { eventually } from './machine.ts'
 
 export const containersGuide = readCodeBlockFromGuide.bind(null, 'docs/guides/containers.md')
 
-const [firstLine = ''] = containersGuide('The agent in a container').split('\n')
+const [firstLine = ''] = containersGuide('Run the agent as a container').split('\n')
 export const up: string = firstLine
 export const down: string = up.replace(/up$/, 'down')
 export const starling = 'docker exec starling starling'

@@ -38,7 +38,7 @@ export const runOnBothMachines = <T>(
 ): Promise<[T, T]> => Promise.all([step(a), step(b)])
 
 export const prepareHostAsGuideDescribes = (machine: IsolatedMachine): Promise<string> =>
-  machine.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Prepare the host'))
+  machine.sh(readCodeBlockFromGuide('docs/reference/container.md', 'Prepare the host'))
 
 /** Asserts that the containers on the two machines reach each other without source NAT. */
 export async function assertContainersConnectWithoutNat(

@@ -1,4 +1,4 @@
-/** Follows docs/guides/install.md: two hosts, a network namespace on each, and traffic between them. */
+/** Follows docs/reference/by-hand.md: two hosts, a network namespace on each, and traffic between them. */
 
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
@@ -9,17 +9,15 @@ import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { runOnBothMachines, withTwoMachines } from './pair.ts'
 
-const page = 'docs/guides/install.md'
+const page = 'docs/reference/by-hand.md'
 
 test('two containers reach each other without a runtime', () =>
   withTwoMachines('byhand', {}, async (pair) => {
     const [first, second] = pair
     const text = await readFile(join(projectRoot, page), 'utf8')
-    const [makeKey = '', keyFile] = /umask [^`]+ > ([^`]+)/.exec(text) ?? []
-    const [keyFlag] = /--cluster-key-file [^`]+/.exec(text) ?? []
-    await second.sh(
-      `echo ${await first.sh(`${makeKey}; cat ${keyFile}`)} > ${keyFile}; chmod 644 ${keyFile}`,
-    )
+    const [keyFlag, keyFile] = /--cluster-key-file ([^`]+)/.exec(text) ?? []
+    const key = await first.sh(`${readCodeBlockFromGuide(page, 'Make a key')}; cat ${keyFile}`)
+    await second.sh(`echo ${key} | install -D -m 644 /dev/stdin ${keyFile}`)
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
       await machine.startDaemon('agent', `${readCodeBlockFromGuide(page, 'Run')} ${keyFlag}`)

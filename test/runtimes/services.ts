@@ -154,10 +154,12 @@ export async function testExamplesInServicesGuide(
 
   await t.test('a LAN address leads to the service, and opens no published port', async () => {
     const lanAddress = '10.0.1.200'
-    const label = servicesGuideBlock('On the LAN', 0, { '192.168.1.200': lanAddress }).replace(
-      /^/gm,
-      '    ',
-    )
+    const label = readCodeBlockFromGuide(
+      'docs/guides/lan-address.md',
+      'Give a service a LAN address',
+      0,
+      { '192.168.1.200': lanAddress },
+    ).replace(/^/gm, '    ')
     await h1.write('/root/store/docker-compose.override.yml', `services:\n  api:\n${label}\n`)
     await h1.sh(`${compose} up -d api`)
     await using requests = await startRequests(lanClient, `http://${lanAddress}/`)
@@ -167,7 +169,7 @@ export async function testExamplesInServicesGuide(
   })
 
   await t.test('a forgotten service leaves nothing', async () => {
-    const lines = servicesGuideBlock('The address').split('\n')
+    const lines = servicesGuideBlock('Remove').split('\n')
     for (const line of lines.slice(0, -1)) await runGuideLine(line)
     await eventually(
       h1,

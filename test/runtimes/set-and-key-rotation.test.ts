@@ -17,16 +17,9 @@ const reaches = (host: DockerHost, container: string, address: string): Promise<
 const shows = (host: DockerHost, text: RegExp): Promise<string> =>
   eventually(host, 'starling status | tr -s " \\n" " " || true', text)
 
-/** Runs the first line of the section's block, and returns the line that it prints for the other hosts. */
-async function rotate(host: DockerHost, title: string, placeholders = {}): Promise<string> {
-  const [first = '', second = ''] = readCodeBlockFromGuide(
-    'docs/guides/security.md',
-    title,
-    0,
-    placeholders,
-  )
-    .replace(/^h\d# /gm, '')
-    .split('\n')
+/** Runs the first line of a block of a guide, and returns the line that it prints for the other hosts. */
+async function rotate(host: DockerHost, block: string): Promise<string> {
+  const [first = '', second = ''] = block.replace(/^h\d# /gm, '').split('\n')
   const line = (await host.sh(first)).split('\n').at(-1)?.trim() ?? ''
   assert.ok(line.startsWith(second.replace('...', '')), line)
   return line
@@ -73,9 +66,7 @@ test('a running cluster changes with one command on each host', (t) =>
     const withoutLoss = (addresses: readonly string[], act: () => Promise<unknown>) =>
       assertNoPingLost((script) => inApi(h1, script), addresses, act)
 
-    await h2.sh(
-      'systemctl stop starling; tar -czf backup.tgz -C / etc/starling var/lib/starling; systemctl start starling',
-    )
+    await h2.sh(readCodeBlockFromGuide('docs/guides/backup.md', 'Back up and restore'))
 
     await t.test('isolation waits for the last host, and the project loses nothing', async () => {
       const command = readCodeBlockFromGuide(
@@ -96,7 +87,10 @@ test('a running cluster changes with one command on each host', (t) =>
     await t.test('the key changes without a loss, also on a host whose agent is down', async () => {
       await withoutLoss([second, third], async () => {
         await h3.sh('systemctl stop starling')
-        const line = await rotate(h1, 'Change the key')
+        const line = await rotate(
+          h1,
+          readCodeBlockFromGuide('docs/guides/key.md', 'Change the cluster key'),
+        )
         await shows(h2, /lacks the new cluster key of h1/)
         await h2.sh(`${line}; ${line}`)
         await h3.sh('systemctl start starling')
@@ -110,7 +104,7 @@ test('a running cluster changes with one command on each host', (t) =>
       'a restored host still isolates, and a new invitation brings it back',
       async () => {
         await h2.sh(`systemctl stop starling; rm -r /var/lib/starling
-        tar -xzf backup.tgz -C / var/lib/starling etc/starling/cluster.key; systemctl start --no-block starling`)
+        tar -xzf starling-backup.tgz -C / var/lib/starling etc/starling/cluster.key; systemctl start --no-block starling`)
         await shows(h2, /handshake-failed/)
         assert.equal(await h2.sh('cat /etc/starling/starling.yaml.enforced'), 'isolate')
         assert.ok(!(await reaches(h2, 'stranger', second)))
@@ -163,7 +157,12 @@ test('a running cluster changes with one command on each host', (t) =>
       }
       await withoutLoss([second], async () => {
         assert.equal((await tracesOn(h1)).length, 4)
-        const line = await rotate(h1, 'A lost or stolen host', { h4: 'h3' })
+        const line = await rotate(
+          h1,
+          readCodeBlockFromGuide('docs/guides/lock-out.md', 'Lock a stolen host out', 0, {
+            h4: 'h3',
+          }),
+        )
         assert.ok(!(await reaches(h3, 'store-api-1', first)))
         assert.deepEqual(await tracesOn(h1), [])
         assert.ok(await reaches(h3, 'store-api-1', second), 'h2 has not switched yet')

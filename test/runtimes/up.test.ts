@@ -18,9 +18,9 @@ import {
 import { configurePodman } from './podman.ts'
 
 const readme = readCodeBlockFromGuide.bind(null, 'README.md', 'Install and run')
-const [found = '', join = ''] = readme()
+const [found = '', join = ''] = readCodeBlockFromGuide('README.md', 'starling')
   .split('\n')
-  .map((line) => line.replace(/ *#.*/, ''))
+  .map((line) => line.replace(/^h\d# | +#.*/g, ''))
 const names = readCodeBlockFromGuide.bind(null, 'docs/guides/names.md')
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
@@ -80,8 +80,8 @@ test('starling up connects the containers of two hosts', (t) =>
     await t.test('containers of all runtimes reach the other host, and the LAN', async () => {
       assert.match(await second.sh(`${joinLine} --timeout 200`), / 1 of 1 path passed the test/)
       await runOnBothMachines(pair, async (machine) => {
-        await machine.sh(readme(1, { nginx: webImage }))
-        await machine.sh(readme(1, { docker: 'podman', nginx: webImage }))
+        await machine.sh(readme(0, { nginx: webImage }))
+        await machine.sh(readme(0, { docker: 'podman', nginx: webImage }))
       })
       for (const runtime of ['docker', 'podman'])
         await assertContainersConnectWithoutNat(pair, `${runtime} exec web`)
@@ -101,7 +101,7 @@ test('starling up connects the containers of two hosts', (t) =>
     })
 
     await t.test("podman's containers find each other by name, and after a move", async (t) => {
-      const [db = '', ping = ''] = names('Names', 0, { IMAGE: webImage })
+      const [db = '', ping = ''] = names('podman and Nomad', 0, { IMAGE: webImage })
         .replace(/^h\d# /gm, '')
         .split('\n')
       await first.sh(db.replace('-d', '-d --network-alias sql'))

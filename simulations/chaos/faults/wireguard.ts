@@ -19,7 +19,7 @@ export const takeWireguardDown: FaultInjector = async ({ host }) => {
 export const blockWireguard: FaultInjector = ({ cluster, fault, host }) =>
   dropFrames(cluster, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
-/** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
+/** Replaces the host's WireGuard key, as docs/reference/encryption.md describes. */
 export const replaceWireguardKey: FaultInjector = async (victims) => {
   const { host } = victims
   const before = (await host.callApi('Status').catch(throwAgentUnresponsive)).encryption?.publicKey

@@ -89,7 +89,7 @@ export const clusterChecks: readonly DoctorCheck[] = [
     code: 'version',
     failureDescription:
       'Nodes run different versions, for example during an upgrade; or this command and the agent do.',
-    fix: 'Upgrade all nodes to the newest: [operations.md](../guides/operations.md#upgrade).',
+    fix: 'Upgrade all nodes to the newest: [upgrade.md](../guides/upgrade.md).',
     evaluate: ({ agent, ownSoftware }) => (agent ? checkVersions(agent, ownSoftware) : []),
   },
   {
@@ -195,7 +195,7 @@ function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): OneO
   if (counts.size > 1) {
     return warningFinding(
       `versions differ: ${formatShortList(text)}`,
-      'upgrade all nodes to the newest, one after the other (docs/guides/operations.md, Upgrade)',
+      'upgrade all nodes to the newest, one after the other (docs/guides/upgrade.md)',
     )
   }
   if (status.software !== ownSoftware) {

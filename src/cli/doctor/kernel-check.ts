@@ -25,7 +25,7 @@ import {
 export const kernelModulesCheck: DoctorCheck = {
   code: 'kernel',
   failureDescription:
-    'The kernel lacks a [module](../guides/troubleshooting.md#kernel-modules) that the settings need.',
+    'The kernel lacks a [module](../reference/requirements.md#kernel-modules) that the settings need.',
   fix: 'Install the package that the line names, or reboot after a kernel upgrade.',
   evaluate: checkKernelModules,
 }

@@ -21,7 +21,7 @@ export interface ClusterKeyFile extends KeyHistory {
   readonly starling: string
 }
 
-const manualKeyChangeAdvice = 'see "Change the key" in docs/guides/security.md'
+const manualKeyChangeAdvice = 'see "Change the key" in docs/reference/by-hand.md'
 
 /** Locates and reads the cluster key file. Throws a CommandError unless the settings file sets `clusterKeyFile`. */
 export async function loadClusterKeyFile(options: CommonOptions): Promise<ClusterKeyFile> {
@@ -32,7 +32,7 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
   if (key === undefined)
     throw settingNotEditableError(
       'this cluster has no key',
-      'see "Add a key to an open cluster" in docs/guides/security.md',
+      'see "Add a key to an open cluster" in docs/reference/by-hand.md',
     )
   if (path === undefined)
     throw settingNotEditableError(

@@ -162,7 +162,7 @@ async function assertPoolsCoverUsedSubnets(
     if (used === 0 || !prefix || config.pools.some((pool) => isSubnetOfPool(pool, prefix))) continue
     throw new CommandError(
       'leases-live',
-      `nothing was changed, because this host would lose ${text}, and with it ${formatCountedNoun(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/operations.md`,
+      `nothing was changed, because this host would lose ${text}, and with it ${formatCountedNoun(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/pool.md`,
     )
   }
 }

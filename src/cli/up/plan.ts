@@ -300,7 +300,7 @@ function settingsConflictAdvice(
   sourceName: string,
 ): string {
   if (requestedValues.has('clusterKey'))
-    return 'if the invitation is old, get a new one; if this host has missed a change of the key, run here the line that starling key show prints on another host; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
+    return 'if the invitation is old, get a new one; if this host has missed a change of the key, run here the line that starling key show prints on another host; otherwise see "Move a host to another cluster" in docs/guides/hosts.md'
   const isVariable = settings.some(
     ({ key, from }) => requestedValues.has(key) && from === 'environment',
   )

@@ -367,7 +367,9 @@ export class CommandHandler {
         `If another host still lists this node, run starling evict ${self} there to free the subnet`,
       )
     if (keepsKillSwitch)
-      sentences.push('The kill switch stays for the remaining containers (docs/guides/firewall.md)')
+      sentences.push(
+        'The kill switch stays for the remaining containers (docs/reference/firewall.md)',
+      )
     return { ok: true, message: sentences.join('. '), ...(isUnconfirmed && { isUnconfirmed }) }
   }
 

@@ -69,7 +69,7 @@ export const encryptionEventDefinitions = {
   }),
   'encryption-in-userspace': defineLogEvent({
     meaning:
-      'The kernel has no WireGuard, so the agent started [wireguard-go](../guides/encryption.md#without-the-kernel-module).',
+      'The kernel has no WireGuard, so the agent started [wireguard-go](../reference/encryption.md#without-the-kernel-module).',
     examples: [{}],
     describe: () =>
       warningMessage(
@@ -99,7 +99,7 @@ export const encryptionEventDefinitions = {
           'required-there': ['it requires encryption', 'run starling set encrypt=required here'],
           'unproven-key': [
             'its WireGuard key is not its own',
-            `no genuine agent does that: remove ${name} from the cluster (docs/guides/security.md)`,
+            `no genuine agent does that: remove ${name} from the cluster (docs/guides/lock-out.md)`,
           ],
         } as const
       )[why]
@@ -128,7 +128,7 @@ export const encryptionEventDefinitions = {
   /** `outside` is this host's public address, as hosts beyond its NAT see it. */
   'relay-missing': defineProblem<{ node: NodeId; name: string; outside: string }>({
     meaning:
-      'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
+      'Two hosts are behind NAT at different sites, and have no [relay](../guides/nat.md) in common.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, outside: '203.0.113.7' }],
     describe: ({ name, outside }) =>
       warningMessage(

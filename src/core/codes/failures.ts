@@ -210,7 +210,7 @@ export const failureDefinitions = {
   },
   'not-signed': {
     meaning: 'The agent has no operatorKey.',
-    fix: 'Set operatorKey on every node (docs/guides/security.md).',
+    fix: 'Set operatorKey on every node (docs/reference/admission.md).',
   },
   'key-refused': {
     meaning: 'The change of the cluster key does not fit this host, or comes at a wrong time.',
@@ -273,7 +273,7 @@ export const failureDefinitions = {
   },
   'too-many-revocations': {
     meaning: 'The agent can keep no more revocations.',
-    fix: "Change the operator's key (docs/guides/security.md).",
+    fix: "Change the operator's key (docs/reference/admission.md).",
   },
   'too-many-subnets': {
     meaning: 'The pool has more subnets than fit in one answer.',

@@ -69,7 +69,7 @@ export const hostEventDefinitions = {
         'the agent starts it again; dmesg may say what killed it',
       ),
     check: '`dmesg | tail`',
-    fix: 'Give the agent [more memory](../guides/operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
+    fix: 'Give the agent [more memory](../reference/requirements.md#sizing) (`MemoryMax=`, `docker update --memory`).',
   }),
   'bridge-configured': defineLogEvent<{ name: string; addresses: readonly string[] }>({
     meaning: 'The bridge is up, with the gateway addresses.',
@@ -90,7 +90,7 @@ export const hostEventDefinitions = {
   }),
   'bridge-failed': defineProblem<{ name: string; error: string }>({
     meaning:
-      'There is no bridge: something else has its name, or the kernel [lacks the module](../guides/troubleshooting.md#kernel-modules). New containers have no gateway.',
+      'There is no bridge: something else has its name, or the kernel [lacks the module](../reference/requirements.md#kernel-modules). New containers have no gateway.',
     examples: [{ name: 'starling0', error: 'EEXIST' }],
     describe: ({ name, error }) =>
       warningMessage(
@@ -129,7 +129,7 @@ export const hostEventDefinitions = {
         'set net.ipv4.ip_forward=1 (and net.ipv6.conf.all.forwarding=1) on the host',
       ),
     check: '`sysctl net.ipv4.ip_forward`',
-    fix: '[Set it on the host](../guides/containers.md#prepare-the-host). The agent notices by itself.',
+    fix: '[Set it on the host](../reference/container.md#prepare-the-host). The agent notices by itself.',
   }),
   /**
    * The agent switched IP forwarding on. `how` is `'again'` if another program had switched it off, and `'first'`
@@ -152,13 +152,13 @@ export const hostEventDefinitions = {
   }),
   'forward-policy-set': defineLogEvent<{ family: 4 | 6 }>({
     meaning:
-      'starling switched forwarding on before Docker did, so it has [set the policy](../guides/firewall.md#hosts-with-docker) that Docker would have set.',
+      'starling switched forwarding on before Docker did, so it has [set the policy](../reference/firewall.md#hosts-with-docker) that Docker would have set.',
     examples: [{ family: 4 }],
     describe: ({ family }) => infoMessage(describeDropPolicy(family)),
   }),
   'firewall-failed': defineProblem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
-      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or another program has locked a table that drops forwarded packets. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../reference/requirements.md#kernel-modules), or another program has locked a table that drops forwarded packets. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
       { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
       { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
@@ -179,7 +179,7 @@ export const hostEventDefinitions = {
   }),
   'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule & FirewallCommands>({
     meaning:
-      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../guides/firewall.md#dropped-forwarding).",
+      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../reference/firewall.md#dropped-forwarding).",
     examples: [
       {
         family: 4,
@@ -227,7 +227,7 @@ export const hostEventDefinitions = {
         commandsOr(commands, 'remove that rule, or accept these ports before it'),
       ),
     check: '`ufw status`; `firewall-cmd --list-all`; `nft list ruleset`',
-    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md#open-the-firewall).',
+    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md).',
   }),
   'dnat-dropped': defineProblem<{ rule: string } & FirewallCommands>({
     meaning:
@@ -242,7 +242,7 @@ export const hostEventDefinitions = {
         ),
       ),
     check: '`grep StrictForwardPorts /etc/firewalld/firewalld.conf`',
-    fix: "Run the command in the message. With firewalld, that [also admits Docker's published ports](../guides/firewall.md#firewalld).",
+    fix: "Run the command in the message. With firewalld, that [also admits Docker's published ports](../reference/firewall.md#firewalld).",
   }),
   'docker-drops-routed': defineProblem<{ bridge: string; rule: string; opens: boolean }>({
     meaning:
@@ -354,7 +354,7 @@ const consequencesByRuleGroup: Readonly<Record<string, string>> = {
  */
 const adviceForLegacyIptables = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)
-    ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/guides/install.md'
+    ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/reference/installation.md'
     : undefined
 
 const installNftAdvice = 'apt-get install nftables brings nft, and the agent tries again'

@@ -26,7 +26,7 @@ export const keyRotationEventDefinitions = {
     absent: readonly { id: string; name: string }[]
   }>({
     meaning:
-      'This host has a [new cluster key](../guides/security.md#change-the-key), and accepts the old key from the hosts that have not switched.',
+      'This host has a [new cluster key](../guides/key.md), and accepts the old key from the hosts that have not switched.',
     examples: [
       { nodes: [exampleNodeName, secondExampleNodeName], absent: [] },
       { nodes: [], absent: [{ id: exampleNodeId, name: exampleNodeName }] },
@@ -54,7 +54,7 @@ export const keyRotationEventDefinitions = {
   }),
   'key-restored': defineProblem({
     meaning:
-      'The settings have an older cluster key than this host has used before, as after a [restore](../guides/operations.md#back-up-and-restore). Hosts that were locked out have that key too.',
+      'The settings have an older cluster key than this host has used before, as after a [restore](../guides/backup.md). Hosts that were locked out have that key too.',
     examples: [{}],
     describe: () =>
       warningMessage(
@@ -75,7 +75,7 @@ export const keyRotationEventDefinitions = {
         `here, run ${currentLinePhrase}, or copy the file from there`,
       ),
     check: '`sha256sum /etc/starling/cluster.key` here and on another host',
-    fix: 'If you are [changing the key by hand](../guides/security.md#by-hand), restart the agent.',
+    fix: 'If you are [changing the key by hand](../reference/by-hand.md#change-the-key), restart the agent.',
   }),
   'key-switched': defineLogEvent({
     meaning: 'The operator has given this host a new cluster key.',

@@ -84,7 +84,7 @@ export const leaseEventDefinitions = {
         'if they are really gone, release their addresses (starling ip list, starling ip release ADDRESS); otherwise check that the agent still sees /run/netns',
       ),
     check: "`ls /run/netns`, in the agent's container too",
-    fix: '[Mount `/run/netns`](../guides/containers.md#start-the-agent) again. Run `starling ip release ADDRESS` for containers that are really gone.',
+    fix: '[Mount `/run/netns`](../reference/container.md#start-the-agent) again. Run `starling ip release ADDRESS` for containers that are really gone.',
   }),
   'subnet-exhausted': defineProblem<{ prefix: string }>({
     meaning: 'Every address is taken, so new containers get none.',
@@ -95,7 +95,7 @@ export const leaseEventDefinitions = {
         'starling ip list shows who has them; release those of containers that are gone, or make subnets larger with a lower prefixLength',
       ),
     check: '`starling ip list`',
-    fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [lower `prefixLength`](../guides/operations.md#change-the-pool).',
+    fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [lower `prefixLength`](../guides/pool.md#change-the-pool).',
   }),
   'leases-unreadable': defineProblem<{ reason: string }>({
     meaning:
@@ -112,7 +112,7 @@ export const leaseEventDefinitions = {
         'repair that and start the agent again; routes stay meanwhile',
       ),
     check: '`ls -l /var/lib/starling`',
-    fix: 'With the agent running, [`starling ip adopt`](../guides/troubleshooting.md#addresses) rebuilds the file. Or stop the agent, restore the whole directory from one backup, and start it.',
+    fix: 'With the agent running, [`starling ip adopt`](../reference/diagnostics.md#addresses) rebuilds the file. Or stop the agent, restore the whole directory from one backup, and start it.',
   }),
   'leases-unwritable': defineProblem<{ reason: string }>({
     meaning: 'The disk of the state directory is full or read-only. New containers get no address.',
@@ -203,6 +203,6 @@ export const leaseEventDefinitions = {
         'make its directory writable; the agent tries again every 30 s',
       ),
     check: '`ls -ld /run/starling /run/docker/plugins`',
-    fix: 'Create the directory, or mount it writable. With systemd, [allow it](../guides/install.md#what-the-service-may-do).',
+    fix: 'Create the directory, or mount it writable. With systemd, [allow it](../reference/installation.md#what-the-service-may-do).',
   }),
 }

@@ -414,7 +414,7 @@ export const nodeEventDefinitions = {
   }),
   'entry-rejected': defineProblem<{ from: NodeId; why: string }>({
     meaning:
-      "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](../guides/security.md). This node ignores it.",
+      "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](../reference/threat-model.md). This node ignores it.",
     examples: [{ from: exampleNodeId, why: 'foreign-cluster' }],
     describe: ({ from, why }) =>
       warningMessage(
@@ -439,7 +439,7 @@ export const nodeEventDefinitions = {
         'configure the same pool and prefix length everywhere',
       ),
     check: '`starling config` on both hosts',
-    fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](../guides/operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
+    fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](../guides/pool.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
   }),
   'clock-skew': defineProblem<{
     /** The node with the wrong clock, or undefined if this node's own clock is wrong. */

@@ -16,7 +16,7 @@ export const settingsEventDefinitions = {
   /** `nodes` lists the other nodes that are not ready for the new value. It is empty if only this host is not ready. */
   'setting-staged': defineProblem<{ setting: string; value: string; nodes: readonly string[] }>({
     meaning:
-      'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',
+      'A setting from `starling set` [takes full effect](../guides/settings.md) once all hosts can follow.',
     examples: [
       { ...exampleSetting, nodes: [exampleNodeName, secondExampleNodeName] },
       { ...exampleSetting, nodes: [] },

@@ -115,7 +115,7 @@ export const subnetEventDefinitions = {
         `evict nodes that are gone for good (starling evict NODE), or ${adviceToWidenPool(note)}`,
       ),
     check: '`starling peers` shows hosts that are down',
-    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
+    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/pool.md#widen-the-pool).',
   }),
   /**
    * `subject` is the address pool. `reason` is the prefix length of the subnets that the pool is divided into, such as
@@ -131,7 +131,7 @@ export const subnetEventDefinitions = {
         `set prefixLength on all hosts: to ${reason.slice(1)} to keep them, or lower for larger subnets`,
       ),
     check: '`starling config`',
-    fix: 'Set `prefixLength`. Another length [changes the pool](../guides/operations.md#change-the-pool).',
+    fix: 'Set `prefixLength`. Another length [changes the pool](../guides/pool.md#change-the-pool).',
   }),
   excluded: defineLogEvent<{ prefixes: readonly string[] }>({
     meaning:

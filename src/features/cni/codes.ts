@@ -26,7 +26,7 @@ export const cniMessages = {
         'fix that; the agent tries again every 30 s',
       ),
     check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
-    fix: 'Mount the directories writable; with systemd, [allow them](../guides/install.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
+    fix: 'Mount the directories writable; with systemd, [allow them](../reference/installation.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
   }),
   /**
    * `reason` lists the network files whose names sort before starling's file. Runtimes use the file that sorts first.
@@ -65,7 +65,7 @@ export const cniMessages = {
         "let the agent read db.sql in podman's graphroot, name that directory in /etc/containers/storage.conf, and restart the containers",
       ),
     check: "`podman info --format '{{.Store.GraphRoot}} {{.Host.DatabaseBackend}}'`",
-    fix: 'See [where the agent looks](../guides/podman.md#labels).',
+    fix: 'See [where the agent looks](../reference/podman.md#labels).',
   }),
   'no-bridge-plugin': {
     meaning: 'No known directory has the CNI plugin bridge.',

@@ -83,7 +83,7 @@ export const dockerMessages = {
         "set dockerSocket to Docker's socket, and mount it if the agent runs in a container",
       ),
     check: '`starling config`; `starling ip list`',
-    fix: 'See [names.md](../guides/names.md#docker). With `dockerSocket: none` the agent does not ask.',
+    fix: 'See [names.md](../reference/names.md#docker). With `dockerSocket: none` the agent does not ask.',
   }),
   /** `reason`: the names of the containers, separated by spaces. */
   'label-on-shared-network': defineProblem<ReportedProblemFields>({

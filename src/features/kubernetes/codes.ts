@@ -41,7 +41,7 @@ export const kubernetesMessages = {
         'set STARLING_ISOLATE=policies in the ConfigMap starling and restart the agents; STARLING_ISOLATE=off ends this warning',
       ),
     check: '`kubectl get networkpolicies --all-namespaces`',
-    fix: 'See [network policy](../guides/policy.md#kubernetes).',
+    fix: 'See [network policy](../reference/policy.md#kubernetes).',
   }),
   'bridge-netfilter-off': defineProblem<ReportedProblemFields>({
     meaning:

@@ -58,7 +58,7 @@ export const policyMessages = {
   }),
   'policy-too-large': defineProblem<{ policy: string; limit: string }>({
     meaning:
-      "The NetworkPolicies of this node's Pods exceed a [limit](../guides/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
+      "The NetworkPolicies of this node's Pods exceed a [limit](../reference/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
     examples: [{ policy: 'shop/partners', limit: '50000 networks and ports' }],
     describe: ({ policy, limit }) =>
       errorMessage(

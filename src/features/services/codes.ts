@@ -77,7 +77,7 @@ export const serviceMessages = {
       warningMessage(
         `${container} cannot give ${service} the address ${asked}, because ${cause}`,
         asked === 'auto'
-          ? 'widen the pool: see docs/guides/operations.md'
+          ? 'widen the pool: see docs/guides/pool.md'
           : 'change its label starling.address, or remove the other container',
       ),
     check: '`starling explain ADDRESS`',

@@ -196,7 +196,9 @@ const commandsToRemoveChain = (ours: string, tableName: string, table: NftTable)
 /** Says in which table an error occurred. A write fails, for example, if only the table's creator may change it. */
 const namingTable = (name: string, thrown: unknown): unknown =>
   thrown instanceof ProgramError
-    ? new ProgramError(`table ${name} stays as it is (docs/guides/firewall.md): ${thrown.message}`)
+    ? new ProgramError(
+        `table ${name} stays as it is (docs/reference/firewall.md): ${thrown.message}`,
+      )
     : thrown
 
 function planOpening(

@@ -248,7 +248,7 @@ function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
     'reply',
     'wrong',
     `${to.text} answers its gateway, but not ${asker.text}: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
-    `docs/guides/networks.md has lasting fixes; until the container restarts, with its PID: nsenter -n -t PID ip route add ${missing.text} via ${gateway.text}`,
+    `docs/reference/paths.md has lasting fixes; until the container restarts, with its PID: nsenter -n -t PID ip route add ${missing.text} via ${gateway.text}`,
   )
 }
 

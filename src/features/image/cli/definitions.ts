@@ -117,7 +117,7 @@ const writableBinds = (volumes: readonly string[] = [...mountPointByVolume.keys(
 
 const hostRoot = '/host'
 
-/** "What it makes" in docs/guides/containers.md gives the reason for each privilege. */
+/** "What it makes" in docs/reference/container.md gives the reason for each privilege. */
 function defineWithAgentsPrivileges(
   { image, dockerSocket, usesLegacyIptables, remapsUsers }: Site,
   { variables, binds }: { readonly variables: Variables; readonly binds: readonly string[] },

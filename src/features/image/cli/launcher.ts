@@ -103,7 +103,7 @@ async function assertMayInstall(dockerd: Dockerd, args: readonly string[]): Prom
     if (!existing || existing.Config.Labels?.[definitionLabel]) continue
     const fix =
       name === agentContainerName
-        ? 'see "Move over from Compose" in docs/guides/containers.md'
+        ? 'see "Move over from Compose" in docs/reference/container.md'
         : `run docker rename ${name} ${name}.old`
     throw new CommandError(
       'already-running',

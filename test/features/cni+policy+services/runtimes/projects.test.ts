@@ -18,6 +18,7 @@ import { configurePodman } from '../../../runtimes/podman.ts'
 import { acquireNomadLock, configureNomad, startNomad } from '../../cni/runtimes/nomad.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/policy.md')
+const reference = readCodeBlockFromGuide.bind(null, 'docs/reference/policy.md')
 const serving =
   'trap exit TERM; httpd -p 0.0.0.0:81 -h /www; httpd -p 0.0.0.0:5432 -h /www; httpd -f -p 0.0.0.0:80 -h /www & wait'
 /** Tries once, as the container's first act. */
@@ -55,7 +56,9 @@ test('projects', (t) =>
       await each.installStarling()
       await each.sh('sysctl -w net.bridge.bridge-nf-call-ip{,6}tables=0')
     })
-    const [first = '', second = ''] = guide('Projects').replace(/h\d# /g, '').split('\n')
+    const [first = '', second = ''] = guide('Start a new cluster with it')
+      .replace(/h\d# /g, '')
+      .split('\n')
     const printed = await runSetupAndStartAgent(h1, `${first} --dns=false`)
     const invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? ''
     await runSetupAndStartAgent(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
@@ -182,7 +185,7 @@ test('projects', (t) =>
 
     await t.test("take podman's containers in, and its option as their label", async () => {
       await h2.sh(
-        guide('Admit others', 2, {
+        reference('Labels in each runtime', 1, {
           IMAGE: `--name pg ${webImage} sh -c '${serving}'`,
           "5432'": `5432,ip=${podmanDb}'`,
         }),
@@ -200,7 +203,7 @@ test('projects', (t) =>
     })
 
     await t.test("take the label of podman's network for its containers", async () => {
-      await h2.sh(guide('Admit others', 3))
+      await h2.sh(reference('Labels in each runtime', 2))
       await h2.sh(`podman run -d --network closed --name cache ${webImage} sh -c '${serving}'`)
       const target = await addressOf(h2, 'cache')
       await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
@@ -282,7 +285,7 @@ test('projects', (t) =>
         await startNomad(each)
       })
       await eventually(h1, 'nomad node status', /ready.*ready/s)
-      const network = guide('Admit others', 1)
+      const network = reference('Labels in each runtime', 0)
       const group = (name: string, machine: IsolatedMachine, script: string) => `group "${name}" {
         constraint {\nattribute = "\${node.unique.name}"\nvalue = "${machine.host.name}"\n}
         ${network}
@@ -320,7 +323,7 @@ test('projects', (t) =>
       await assertDropped(h1, 'docker exec blog-web-1', target)
     })
 
-    const ofServices = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
+    const ofServices = readCodeBlockFromGuide.bind(null, 'docs/reference/services.md')
     const shows = (service: string, text: RegExp) =>
       eventually(h1, `starling services ${service}`, text)
     /** Resolves with the address once so many containers are ready. */
@@ -395,7 +398,7 @@ test('projects', (t) =>
       const spread = 'constraint {\noperator = "distinct_hosts"\nvalue = "true"\n}'
       await h1.write(
         '/srv/job.hcl',
-        `job "chat" {\ngroup "api" {\ncount = 2\n${spread}\n${ofServices('The address', 1)}\n${task}\n}\n}`,
+        `job "chat" {\ngroup "api" {\ncount = 2\n${spread}\n${ofServices('Labels in each runtime')}\n${task}\n}\n}`,
       )
       await h1.sh('nomad job run -detach job.hcl')
       const calls = `for i in $(seq 40); do timeout 5 wget -qO- http://${await ready('api.chat', 2)}/cgi-bin/who; done`

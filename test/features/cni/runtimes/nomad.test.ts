@@ -1,4 +1,4 @@
-/** Follows docs/guides/nomad.md on two clients that have only the image. The first is also the server. */
+/** Follows docs/reference/nomad.md on two clients that have only the image. The first is also the server. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -19,19 +19,19 @@ import {
 import { projectRoot } from '../../../tiers.ts'
 import { acquireNomadLock, configureNomad, startNomad } from './nomad.ts'
 
-const page = 'docs/guides/nomad.md'
+const page = 'docs/reference/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
 const agent = 'docker ps -q --filter name=^starling-'
 const status = `docker exec $(${agent}) starling status`
 const cni = (verb: string): string =>
-  readCodeBlockFromGuide('docs/guides/cni.md', 'From the image', 0, {
+  readCodeBlockFromGuide('docs/reference/cni.md', 'From the image', 0, {
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 
 const jobOf = (name: string, placement: string): string => `job "${name}" {
   ${placement}
   group "${name}" {
-    ${readCodeBlockFromGuide(page, 'Connect jobs', 0, { '}': 'port "http" { to = 80 }\n}' })}
+    ${readCodeBlockFromGuide('docs/guides/nomad.md', 'Connect jobs', 0, { '}': 'port "http" { to = 80 }\n}' })}
     restart { delay = "1s" }
     task "${name}" {
       driver = "docker"

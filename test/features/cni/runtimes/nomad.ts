@@ -11,7 +11,7 @@ import { pauseImage } from '../../../runtimes/images.ts'
 import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 
 /**
- * Configures the machine as a Nomad client, following docs/guides/nomad.md. The machine whose address equals `server`
+ * Configures the machine as a Nomad client, following docs/reference/nomad.md. The machine whose address equals `server`
  * also becomes the Nomad server.
  */
 export async function configureNomad(machine: IsolatedMachine, server: string): Promise<void> {
@@ -46,12 +46,12 @@ client {
 }
 `
   await machine.write('/etc/nomad.d/lab.hcl', lab)
-  // Take the `plugin` block from docs/guides/nomad.md and patch it to use local images, because the tests have no
+  // Take the `plugin` block from docs/reference/nomad.md and patch it to use local images, because the tests have no
   // registry. Adding a second `plugin` block would not work, because Nomad does not merge the two.
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',
-    readCodeBlockFromGuide('docs/guides/nomad.md', 'Prepare each client', 0, local),
+    readCodeBlockFromGuide('docs/reference/nomad.md', 'Prepare each client', 0, local),
   )
 }
 

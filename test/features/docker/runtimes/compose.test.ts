@@ -1,4 +1,4 @@
-/** Follows docs/guides/containers.md on hosts that have only Docker and the image. */
+/** Follows docs/reference/container.md on hosts that have only Docker and the image. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -15,7 +15,7 @@ import {
 } from '../../../runtimes/pair.ts'
 import { projectRoot } from '../../../tiers.ts'
 
-const page = 'docs/guides/containers.md'
+const page = 'docs/reference/container.md'
 const inWeb = 'docker exec web'
 const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
   readCodeBlockFromGuide(page, 'Start the agent', index, words)

@@ -54,7 +54,7 @@ test('hosts with only Docker and the image', (t) =>
 
     await t.test('form a cluster with the line that up prints, also with the package', async () => {
       const join = lineForOtherHosts(await upBehindFirewall(h1, `${up} --isolate ${ownFlags}`))
-      const [, expected = ''] = containersGuide('The agent in a container').split('\n')
+      const [, expected = ''] = containersGuide('Run the agent as a container').split('\n')
       assert.equal(join.replace(/\S+$/, 'INVITATION'), expected)
       assert.match(await h2.sh(`${join} ${ownFlags}`), /1 of 1 path passed the test/)
       const invitation = lineForOtherHosts(await h2.sh(`${starling} up`))

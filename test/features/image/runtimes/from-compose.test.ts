@@ -1,4 +1,4 @@
-/** Moves hosts from the last release's compose file over to `starling up`, as docs/guides/containers.md says. */
+/** Moves hosts from the last release's compose file over to `starling up`, as docs/reference/container.md says. */
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -9,20 +9,15 @@ import {
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
-import {
-  bootWithImages,
-  containersGuide,
-  down,
-  starling,
-  up,
-  waitUntilOk,
-} from '../../../runtimes/image-host.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
+import { bootWithImages, down, starling, up, waitUntilOk } from '../../../runtimes/image-host.ts'
 import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
 import { seedAddressesInGuides } from '../../../runtimes/pair.ts'
 import { assertNoPingLost } from '../../../runtimes/pings.ts'
 import { projectRoot } from '../../../tiers.ts'
 
+const reference = readCodeBlockFromGuide.bind(null, 'docs/reference/container.md')
 const released = 'starling:released'
 const key = 'c5'.repeat(32)
 
@@ -48,7 +43,7 @@ test('hosts with the compose file move over, and keep identity, subnet and conta
     await using _hosts = {
       [Symbol.asyncDispose]: async () => void (await onBoth((host) => host.remove())),
     }
-    const settings = containersGuide('Start the agent', 1, {
+    const settings = reference('Start the agent', 1, {
       [seedAddressesInGuides]: first.address,
       '=KEY': `=${key}`,
     })
@@ -62,7 +57,7 @@ test('hosts with the compose file move over, and keep identity, subnet and conta
     })
     await onBoth(async (host) => {
       await eventually(host, `${starling} status --wait`, /1 connected/)
-      await host.sh(`${containersGuide('Connect containers')}
+      await host.sh(`${reference('Connect containers')}
         docker run -d --name web --restart always --network starling ${webImage}`)
     })
     const readState = (host: DockerHost) =>
@@ -77,7 +72,7 @@ test('hosts with the compose file move over, and keep identity, subnet and conta
       (script) => h1.sh(`docker exec web sh -c '${script}'`),
       [target],
       async () => {
-        for (const host of hosts) await host.sh(containersGuide('Move over from Compose'))
+        for (const host of hosts) await host.sh(reference('Move over from Compose'))
       },
     )
     assert.deepEqual(await onBoth(readState), before)

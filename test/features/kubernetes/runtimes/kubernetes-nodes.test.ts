@@ -53,7 +53,11 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
 
   it('loses no packet while the pool is widened', () =>
     assertNoPacketLoss(cluster, async () => {
-      await cluster.controlPlane.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
+      await cluster.controlPlane.sh(
+        readCodeBlockFromGuide('docs/reference/kubernetes.md', 'Widen the pool', 0, {
+          '"POOL"': '"172.0.0.0/11"',
+        }),
+      )
       for (const { claims } of await waitUntilAllHealthy(cluster))
         assert.deepEqual([claims[0]?.pool, claims[0]?.prefix.slice(-3)], ['172.0.0.0/11', '/22'])
     }))

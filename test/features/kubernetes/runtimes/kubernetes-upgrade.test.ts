@@ -72,12 +72,17 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await assertAllReachable(cluster)
 
   // The restart for the key serves the new setting too.
-  const enforce = readCodeBlockFromGuide('docs/guides/policy.md', 'Kubernetes').replace(
+  const enforce = readCodeBlockFromGuide('docs/reference/policy.md', 'Kubernetes').replace(
     /.*rollout restart.*/,
     '',
   )
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
+  // The commands must replace a key that exists.
+  const storedKey = () => cluster.kubectl('-n starling get secret starling -o jsonpath={.data}')
+  await cluster.controlPlane.sh(guide('Settings', 1).replace(/.*delete pods.*/, ''))
+  const firstKey = await storedKey()
   await cluster.controlPlane.sh(`${enforce}\n${guide('Settings', 1)}`)
+  assert.notEqual(await storedKey(), firstKey)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)
   assert.deepEqual((await check()).slice(0, 2), withKey)
 

@@ -53,7 +53,7 @@ const many = { count: 40 }
 test('with the oldest nft', (t) =>
   withLab('oldest-nft', async (lab) => {
     const nft = await nftOf('bullseye')
-    const manual = await readFile(join(projectRoot, 'docs/guides/firewall.md'), 'utf8')
+    const manual = await readFile(join(projectRoot, 'docs/reference/requirements.md'), 'utf8')
     assert.ok(
       (await run([...nft, '--version'])).includes(` v${/need nft (\S+)/.exec(manual)?.[1]} `),
     )

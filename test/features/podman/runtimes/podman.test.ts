@@ -30,8 +30,8 @@ test('podman', (t) =>
     const [h1, h2] = pair
     const seed = h1.host.address
     const [agent, ...dockerSteps] = readCodeBlockFromGuide(
-      'docs/guides/docker.md',
-      'The network',
+      'docs/reference/by-hand.md',
+      'Docker',
       0,
       {
         '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
@@ -58,9 +58,13 @@ test('podman', (t) =>
       await prepareHostAsGuideDescribes(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
       const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
-      await h2.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Start the agent', 3, words))
+      await h2.sh(
+        readCodeBlockFromGuide('docs/reference/container.md', 'Start the agent', 3, words),
+      )
       await eventually(h2, 'podman exec starling starling status --wait')
-      await h2.sh(`${readCodeBlockFromGuide(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
+      await h2.sh(
+        `${readCodeBlockFromGuide('docs/reference/podman.md', 'From the image')}; ${run} -d ${named.IMAGE}`,
+      )
     })
 
     await t.test("reaches other hosts in both families, and Docker's containers", async () => {

@@ -8,7 +8,7 @@ import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const state = 'nft list tables; ip -d link show type bridge'
 
-const byHand = readCodeBlockFromGuide('docs/guides/firewall.md', 'How long the rules stay')
+const byHand = readCodeBlockFromGuide('docs/reference/firewall.md', 'How long the rules stay')
   .split('\n')
   .filter((line) => /starling-policy|nf_call/.test(line))
   .join('\n')

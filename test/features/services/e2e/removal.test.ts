@@ -18,11 +18,11 @@ test('the advice to forget a service can be pasted, whatever its name', () =>
     assert.equal(await machine.sh(advice), 'forgot web.my $(shop)')
   }))
 
-test("the firewall guide's command removes its tables", () =>
+test("the manual's command removes its tables", () =>
   withService('services-by-hand', async (machine) => {
     await machine.stopDaemon('agent', 'SIGKILL')
     const commands = readCodeBlockFromGuide(
-      'docs/guides/firewall.md',
+      'docs/reference/firewall.md',
       'How long the rules stay',
     ).split('\n')
     assert.match(await machine.sh('nft list tables'), /-services/)
