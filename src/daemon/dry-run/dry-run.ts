@@ -53,7 +53,7 @@ export async function dryRun(
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
     const wireguardKey = secret && deriveWireguardKey(secret, keys.id)
     const discovers = features.hooks.some(({ createDiscovery }) => createDiscovery)
-    const parts = {
+    const deps = {
       features,
       config,
       keys,
@@ -67,7 +67,7 @@ export async function dryRun(
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)
     }
-    const plan = buildPlan(parts, await simulateAgentStart({ ...parts, isRunning }, options.stop))
+    const plan = buildPlan(deps, await simulateAgentStart({ ...deps, isRunning }, options.stop))
     const result = {
       ...plan,
       /** Whether an agent is already listening on this host's API socket. */
