@@ -77,7 +77,7 @@ export const policyMessages = {
         'rename all but one of them',
       ),
     check: '`starling names`',
-    fix: 'See [how names are converted](../guides/names.md#what-a-container-is-called).',
+    fix: 'See [how names are converted](../reference/names.md#how-names-are-converted).',
   }),
   'image-label-ignored': defineProblem<{
     containers: readonly string[]
