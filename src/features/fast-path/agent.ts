@@ -93,13 +93,18 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
 
 export const traceFlow: FlowTraceHook = async (flow, { fastPath }, offers) => {
   const count = await offers.fastPath?.countBetween(flow)
-  const connections = formatCountedNoun(count ?? 0, 'connection')
   const message = fastPath?.obstacle
     ? `the fast path is not in use: ${fastPath.obstacle}`
-    : count
-      ? `the fast path carries ${connections} between them, past the firewall's rules`
-      : 'the fast path carries no connection between them'
+    : describeOffloaded(count)
   return { arriving: makeTraceStep('fast-path', 'ok', message) }
+}
+
+function describeOffloaded(count: number | undefined): string {
+  if (count === undefined)
+    return 'the fast path may carry connections between them, but the kernel does not list them'
+  if (count === 0) return 'the fast path carries no connection between them'
+  const connections = formatCountedNoun(count, 'connection')
+  return `the fast path carries ${connections} between them, past the firewall's rules`
 }
 
 export const metrics: readonly FeatureMetric[] = [

@@ -23,6 +23,8 @@ declare module '../../ports/offers.ts' {
 
 export const buildStatusFields: FeatureApi['buildStatusFields'] = async ({ fastPath }, offers) => {
   if (!fastPath) return { fastPath: null }
-  const connections = (await offers.fastPath?.countAll()) ?? 0
-  return { fastPath: { connections, obstacle: fastPath.obstacle ?? '' } satisfies FastPathInfo }
+  const count = await offers.fastPath?.countAll()
+  const obstacle = fastPath.obstacle ?? ''
+  const info: FastPathInfo = { connections: count ?? 0, obstacle, uncounted: count === undefined }
+  return { fastPath: info }
 }

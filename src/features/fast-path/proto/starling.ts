@@ -9,4 +9,5 @@ declare module '../../../wire/proto/starling.ts' {
 export interface FastPathInfo {
   readonly connections: number
   readonly obstacle: string
+  readonly uncounted: boolean
 }
