@@ -28,7 +28,8 @@ import { parsePrefixOrThrow } from '../../simulations/parse-or-throw.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
 
-const name = 'starling-image'
+/** No other test's namespaces may begin with this name, or they would count as leftovers of this one. */
+const name = 'starling-dockerfile'
 const image = 'starling:test'
 const network = ['--network', `${name}-net`]
 const rights = ['--cap-drop', 'ALL', '--cap-add', 'NET_ADMIN', '--read-only']
