@@ -30,7 +30,7 @@ const refusals: ReadonlyMap<string, RegExp> = new Map([
 
 test('the commands of the manual run as written', () =>
   withLab('manual', async (lab) => {
-    const hosts = await waitUntilReady(await startHosts(lab, 3))
+    const hosts = await waitUntilReady(await startHosts(lab, 3, ['--pool', '10.48.0.0/12']))
     const [host] = hosts
     assert.ok(host)
     const program = join(lab.directory, 'starling')
