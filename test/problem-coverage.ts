@@ -20,6 +20,7 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['docker-containers-down', 'existing-workloads'],
   ['docker-dns-global', 'existing-workloads'],
   ['docker-network-missing', 'existing-workloads'],
+  ['fast-path-saved', 'any-kernel'],
   ['key-outdated', 'set-and-key-rotation'],
   ['key-rotating', 'set-and-key-rotation'],
   ['setting-staged', 'set-and-key-rotation'],

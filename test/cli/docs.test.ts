@@ -47,13 +47,15 @@ before(async () => {
     relays: [view.self],
   }
   const own = { ...view.own, wireguard }
-  agent = await startFakeAgent({
+  // The object has no declared type, so that it still compiles if the feature that adds `fastPath` is deleted.
+  const viewWithAllFields = {
     ...view,
     names: fakeContainerNamesView,
     services: fakeServicesView,
     fastPath: { obstacle: undefined },
     own,
-  })
+  }
+  agent = await startFakeAgent(viewWithAllFields)
   const report = {
     ...buildOwnHealthReport(view, messageCatalogue.describe, () => []),
     node: view.self,
