@@ -1,4 +1,4 @@
-/** Rate-limits the work that one peer can cause. */
+/** Limits the rate at which a peer may introduce new nodes, or send signatures that must be checked. */
 
 import type { NodeId, RecordOrTombstone } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
