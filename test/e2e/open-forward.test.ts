@@ -88,6 +88,18 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
         'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP',
         `iptables -A FORWARD -s ${stranger.address} -j ACCEPT`,
       ],
+      'a rule for the interface': [
+        'iptables -A FORWARD -i eth0 -j DROP',
+        `iptables -I FORWARD -s ${stranger.address} -j ACCEPT`,
+      ],
+      'a rule for one machine': [
+        `iptables -A FORWARD -s ${stranger.address} -d 172.16.0.0/12 -j DROP`,
+        `iptables -I FORWARD -s ${stranger.address} -j ACCEPT`,
+      ],
+      'an exception from the policy for all other interfaces': [
+        'iptables -P FORWARD DROP; iptables -A FORWARD ! -i eth0 -j ACCEPT',
+        `iptables -A FORWARD -s ${stranger.address} -j ACCEPT`,
+      ],
       "iptables, behind Docker's accept": [
         `iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: web.address, isUnprotected: true })}`,
         `iptables -N OWN; iptables -A OWN -s ${stranger.address} -j ACCEPT; iptables -I FORWARD 3 -j OWN`,

@@ -224,9 +224,11 @@ function chooseStrangerTreatment(
   const exceptions =
     firewalld && subnet && findSourcesThatFirewalldAdmits(firewalld, { bridge, links, subnet })
   if (exceptions) return { type: 'drop', exceptions }
-  if (!doesIptablesDenyRouting(saveOutput, family)) return { type: 'accept' }
   const mayBeAcceptedLater = hasDockerChains(filter) || hasStarlingPassChain(filter)
-  return mayBeAcceptedLater ? { type: 'drop', exceptions: [] } : { type: 'pass-on' }
+  if (!mayBeAcceptedLater) return { type: 'pass-on' }
+  return doesIptablesDenyRouting(saveOutput, family)
+    ? { type: 'drop', exceptions: [] }
+    : { type: 'accept' }
 }
 
 /** Returns one table of each iptables variant (legacy or nft) in use. */
