@@ -15,6 +15,7 @@ const needs = {
   containerd: ['containerd', 'ctr'],
   nftables: ['nft'],
   iptables: ['iptables-nft', 'iptables-legacy'],
+  ipset: ['ipset'],
   // Looks for plaintext.
   tcpdump: ['tcpdump'],
   // End the connections of the fast path, and have their checksums verified.

@@ -13,6 +13,7 @@ export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6]
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['netlink', 'test/adapters/netlink/{conformance,host,routes}.test.ts'],
   ['firewall', 'test/adapters/firewall/firewall.test.ts'],
+  ['forwarding', 'test/e2e/drawn-firewalls/promise.test.ts'],
   ['routes', 'test/e2e/{demo,repair}.test.ts'],
   ['tunnel', 'test/features/services/e2e/cluster.test.ts'],
   ['encryption', 'test/features/policy+services/e2e/isolation.test.ts'],

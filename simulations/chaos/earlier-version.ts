@@ -9,6 +9,9 @@ import { buildOrReuseImage } from './kept-image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
+/** The last release that lists each host of the cluster in the operator's firewall. */
+export const lastReleaseWithoutForwardTable = '58e682b850985b8123c7cfcdacf7ba9912018ea7'
+
 /** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
 export const lastReleaseWithoutEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 

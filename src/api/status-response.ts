@@ -97,6 +97,7 @@ export function toStatusResponse(
     natAddress: own.nat?.outside.text ?? '',
     keyIds: view.keyIds,
     staged: view.staged,
+    filteringRules: view.filteringRules,
   }
 }
 

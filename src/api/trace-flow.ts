@@ -9,10 +9,12 @@ import { containsAddress, singleAddressPrefix } from '../core/ip/prefix.ts'
 import { isEncapsulating } from '../core/kernel/route.ts'
 import { isHostGone } from '../core/liveness/failure-report-store.ts'
 import { findAddressOwner, longestMatchingRoute } from '../core/paths/explain/address-owner.ts'
+import { classifyForwardedPacket } from '../core/paths/explain/classify-forwarded.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
   type NeighbourState,
+  type Packet,
 } from '../core/paths/explain/lookup.ts'
 import {
   type ContainerProbeResult,
@@ -28,6 +30,7 @@ import type { HostInspector, InspectedFlow } from '../ports/host-inspector.ts'
 import { readLinkNames } from './link-names.ts'
 import { toRouteInfo } from './status-response.ts'
 
+type Ports = Pick<Packet, 'protocol' | 'port' | 'sourcePort'>
 type FlowEndpoints = Pick<InspectedFlow, 'from' | 'to'>
 
 /**
@@ -38,13 +41,19 @@ export async function traceFlowOnThisHost(
   inspector: HostInspector,
   flow: InspectedFlow,
 ): Promise<{ there: TraceStep[]; back: TraceStep[] }> {
-  const { from, to } = flow
+  const { from, to, port } = flow
   // Take a snapshot, because the live view recomputes each property on every read.
   const view = { ...liveView }
   const source = sourceAddressOnArrival(view, { from, to })
+  const request: Ports = port
+    ? { protocol: port.protocol, port: port.number, sourcePort: 'ephemeral' }
+    : {}
+  const reply: Ports = port
+    ? { protocol: port.protocol, port: 'ephemeral', sourcePort: port.number }
+    : {}
   const [there, back] = await Promise.all([
-    inspectDirection(view, inspector, { from: source, to, isReply: false }),
-    inspectDirection(view, inspector, { from: to, to: source, isReply: true }),
+    inspectDirection(view, inspector, { from: source, to, isReply: false, ...request }),
+    inspectDirection(view, inspector, { from: to, to: source, isReply: true, ...reply }),
   ])
   const featureSteps = (await inspector.traceFeatures?.({ ...flow, from: source }, view)) ?? []
   const steps = (end: 'leaving' | 'arriving') => featureSteps.flatMap((each) => each[end] ?? [])
@@ -71,7 +80,7 @@ function sourceAddressOnArrival(view: AgentView, { from, to }: FlowEndpoints): A
 async function inspectDirection(
   view: AgentView,
   inspector: HostInspector,
-  { from, to, isReply }: FlowEndpoints & { readonly isReply: boolean },
+  { from, to, isReply, ...ports }: FlowEndpoints & Ports & { readonly isReply: boolean },
 ): Promise<TraceStep[]> {
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
@@ -116,7 +125,15 @@ async function inspectDirection(
     isForwarded ? inspector.lookUpIncomingRoute({ from, to, ifindex: back.ifindex }) : undefined,
     isForwarded ? inspector.forwardingState(from.family, iif) : placeholderFacts.forwarding,
     isForwarded
-      ? inspector.firewallVerdict({ family: from.family, from, to, iif, oif, isReply })
+      ? judgeForwardedPacket(inspector, {
+          family: from.family,
+          from,
+          to,
+          iif,
+          oif,
+          isReply,
+          ...ports,
+        })
       : placeholderFacts.firewall,
     stepCodes.includes('neighbour') && ahead.type !== 'tunnel'
       ? inspector.neighbourState(ahead.nextHop ?? to, ahead.ifindex)
@@ -124,6 +141,14 @@ async function inspectDirection(
     stepCodes.includes('neighbour') ? probeReply(view, inspector, { from, to }) : undefined,
   ])
   return tracePacketOnHost({ ...known, input, forwarding, firewall, neighbour, reply })
+}
+
+async function judgeForwardedPacket(
+  inspector: HostInspector,
+  packet: Packet,
+): Promise<FirewallVerdict> {
+  const mark = classifyForwardedPacket(packet, inspector.lastWrittenTables?.().forward)
+  return typeof mark === 'object' ? mark : inspector.firewallVerdict({ ...packet, mark })
 }
 
 /**

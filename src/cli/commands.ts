@@ -51,7 +51,7 @@ export function addReadOnlyCommands({ program, run }: CommandRegistrationContext
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
     .option(
       '--port <port>',
-      'with a destination: check this port against network policy, such as 5432 or 53/udp',
+      'with a destination: check this port against firewalls and policy, such as 5432 or 53/udp',
       parsePortOption,
     )
     .action(run(() => import('./explain.ts'), 'explainCommand'))

@@ -68,7 +68,7 @@ export async function installForwardPolicy(
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
 async function reconstructForwardPolicy(config: Config): Promise<DesiredForwardPolicy> {
-  const { stateDir, bridge, protocol, encryption, firewall } = config
+  const { stateDir, bridge, protocol, encryption } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStoredState(stateDir, identity.id))
     // If the stored state is damaged, continue without it. Reporting the damage is left to the agent.
@@ -85,7 +85,6 @@ async function reconstructForwardPolicy(config: Config): Promise<DesiredForwardP
     traffic: record && {
       bridge,
       relay: encryption?.isRelay ? wireguardDeviceNameFor(protocol) : undefined,
-      opens: firewall?.opensForwarding === true,
       subnets: record.claims.map(({ prefix }) => prefix),
       announced: record.extras,
       cluster: sourcePrefixesOfClusterTraffic([...pools, ...accepted], others),

@@ -128,6 +128,9 @@ function formatStatusDetails(
         .map(([count, word]) => `${count} ${word}`)
         .join(', '),
     ],
+    ...status.filteringRules.map(
+      (rule) => ['firewall', `may drop containers' packets: ${rule}`] as const,
+    ),
     ['digest', status.digest],
     ['versions', formatVersionCounts(status)],
     ...status.inabilities.map(

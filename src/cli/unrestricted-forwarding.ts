@@ -6,4 +6,4 @@ export const unrestrictedForwardingWarning = (families: readonly Family[]): stri
   `starling has switched ${families.map((family) => `IPv${family}`).join(' and ')} forwarding on, and no firewall limits it: this host routes for any machine on its networks`
 
 export const unrestrictedForwardingAdvice =
-  'if it should not, see "Limit forwarding" in docs/guides/outside-access.md'
+  'if it should not, run starling set allowFrom=none (docs/guides/outside-access.md)'

@@ -2,7 +2,7 @@
 
 import { addressBitLength, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
-import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
+import { contains, outermostPrefixes, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { AdvertisedWireguardSettings } from '../core/records/record.ts'
 import { tunnelDeviceName } from '../core/text/device-names.ts'
 import {
@@ -134,13 +134,16 @@ function deriveFirewallConfig(
   settings: BaseSettings,
   acceptedPrefixes: readonly Prefix[],
 ): FirewallConfig | undefined {
-  const { masquerade, openForward, noMasquerade } = settings
-  if (!masquerade && !openForward) return undefined
+  const { masquerade, openForward, noMasquerade, allowFrom } = settings
+  if (!masquerade && !openForward && allowFrom.length === 0) return undefined
   return {
     masquerades: masquerade,
     internalPrefixes: noMasquerade,
     accepted: acceptedPrefixes,
     opensForwarding: openForward,
+    ...(allowFrom.length > 0 && {
+      allowFrom: outermostPrefixes(allowFrom.filter((each) => each !== 'none')),
+    }),
   }
 }
 

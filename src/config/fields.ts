@@ -189,10 +189,19 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
     sharedViaInvitation: 'optional',
   }),
   openForward: defineBooleanSetting({
-    about: 'Lets packets to and from the bridge pass where other firewall rules drop them.',
+    about:
+      "Lets the cluster's packets through the host's firewall, and containers past a blanket refusal to route.",
     tradeOffs:
       "Needs iptables and nft. The cluster's packets pass even where somebody drops them on purpose.",
     valueForNewHost: 'true',
+  }),
+  allowFrom: defineListSetting(withNoneKeyword(prefixParser), 256, {
+    value: 'prefix',
+    defaultText: "whoever the host's firewall admits",
+    about:
+      'Machines outside the cluster that may reach containers. `none`: nobody (docs/guides/outside-access.md).',
+    tradeOffs: 'Needs nft. All other machines reach only published ports and LAN addresses.',
+    sharedViaInvitation: 'optional',
   }),
   tunnel: defineScalarSetting(oneOf('cross-subnet', 'never', 'always'), {
     default: ['cross-subnet'],

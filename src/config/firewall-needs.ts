@@ -3,6 +3,7 @@
  * shipped firewall profiles all follow this list.
  */
 
+import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { FirewallNeed } from '../core/kernel/firewall-needs.ts'
 import { wireguardDeviceNameFor } from '../core/text/device-names.ts'
 
@@ -11,7 +12,10 @@ type TextSettings = readonly { readonly key: string; readonly values: readonly s
 
 export interface FeatureWithFirewallNeeds {
   /** The traffic that the feature needs. `setting` returns the first value of a setting. */
-  firewallNeeds?(setting: (key: string) => string): readonly FirewallNeed[]
+  firewallNeeds?(
+    setting: (key: string) => string,
+    allowFrom: readonly Prefix[],
+  ): readonly FirewallNeed[]
 }
 
 export function listFirewallNeeds(
@@ -33,8 +37,14 @@ export function listFirewallNeeds(
     setting('bridge') !== 'none' && { kind: 'forwarding' },
     encrypts && setting('refuseRelay') !== 'true' && { kind: 'relay', device },
   ]
-  return [
+  const allowFrom = valuesOf('allowFrom').flatMap((text) => parsePrefix(text) ?? [])
+  const all: readonly FirewallNeed[] = [
     ...needs.filter((need) => need !== false),
-    ...features.flatMap((feature) => feature.firewallNeeds?.(setting) ?? []),
+    ...allowFrom.map((from) => ({ kind: 'listed', from }) as const),
+    ...features.flatMap((feature) => feature.firewallNeeds?.(setting, allowFrom) ?? []),
   ]
+  // Both hosts send probes, so a probe arrives as the reply to one that has left.
+  const probes = { ...port('udp', 'port'), isInPool: true } as const
+  const outgoing = [...all.filter((need) => need.kind === 'port'), probes]
+  return [...all, ...outgoing.map((need) => ({ ...need, kind: 'outgoing' }) as const)]
 }

@@ -65,6 +65,8 @@ export function validateSettings(
       'set clusterKeyFile, the key that this node offers',
     )
   }
+  if (parsed.allowFrom?.includes('none') && parsed.allowFrom.length > 1)
+    reportInvalid('allowFrom', 'allowFrom has both none and a prefix', 'keep one of them')
   if (parsed.interface !== undefined && parsed.interface === parsed.bridge) {
     reportInvalid(
       'interface',

@@ -313,6 +313,7 @@ export function healthyView(): AgentView {
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',
+    filteringRules: [],
     keyIds: ['5d0e7a41c9b3f286'],
     staged: [],
     phase: 'in-sync',

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { toPeerInfo } from '../../src/api/status-response.ts'
-import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
+import { buildJoinInvitation, replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
   commandToChangeSetting,
   planSettings,
@@ -67,6 +67,24 @@ describe('an invitation', () => {
       `starling up --join ${word}`,
     ])
       assert.deepEqual(parseInvitation(settingsSchema, text), invitation)
+  })
+
+  it('brings allowFrom to the next host, and tells none from unset', () => {
+    const allowedAfter = (...args: string[]) => {
+      const made = parseInvitation(
+        settingsSchema,
+        buildJoinInvitation(plan({ args }), ['10.0.1.70'], []),
+      )
+      assert.ok(typeof made !== 'string')
+      return plan({ invitation: made }).config.firewall?.allowFrom?.map(({ text }) => text)
+    }
+    assert.equal(allowedAfter(), undefined)
+    assert.deepEqual(allowedAfter('--allow-from', 'none'), [])
+    assert.deepEqual(allowedAfter('--allow-from', '10.9.0.0/24,10.9.0.7/32,2001:db8::/32'), [
+      '10.9.0.0/24',
+      '2001:db8::/32',
+    ])
+    assert.throws(() => allowedAfter('--allow-from', 'none,10.9.0.0/24'), /both none and a prefix/)
   })
 
   it('is refused wherever it is cut or changed', () => {

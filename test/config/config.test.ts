@@ -68,6 +68,7 @@ const samples: Readonly<Record<string, string>> = {
   masquerade: 'true',
   noMasquerade: '192.168.0.0/16',
   openForward: 'true',
+  allowFrom: '10.9.0.0/24',
   refuseUnclaimed: 'true',
   tunnel: 'always',
   tunnelPort: '4791',

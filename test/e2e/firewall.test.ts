@@ -185,7 +185,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     await h1.startAgent(['--seed', h2.address, '--open-forward'])
     await waitForConvergence(h1)
     await until('the rule is there', async () =>
-      (await runShellCommand(h1, 'iptables -S FORWARD')).includes('--comment starling -j STARLING'),
+      (await runShellCommand(h1, 'iptables -S FORWARD')).includes('-j STARLING\n'),
     )
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await here.ping(there)).received, 3)

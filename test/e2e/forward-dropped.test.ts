@@ -2,7 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fetchProblems, isHealthy, runShellCommand, until, withLab } from './lab.ts'
+import {
+  fetchProblems,
+  isHealthy,
+  runShellCommand,
+  startHosts,
+  statusOf,
+  until,
+  withLab,
+} from './lab.ts'
 import { canPing, dualStackPoolFlags, type HostWithContainer, startHostPair } from './pair.ts'
 
 async function reported({ host }: HostWithContainer): Promise<string> {
@@ -60,4 +68,32 @@ test('behind a router the tunnel device counts, and without other hosts only the
     await until('it is alone', async () => (await reportedLink()) === 'eth0')
     await runShellCommand(host, 'iptables -t mangle -A FORWARD -i starling0 -j ACCEPT')
     await until('the problem ends', async () => (await reportedLink()) === undefined)
+  }))
+
+test('a firewall that refuses outgoing packets is blamed, and not the seed', () =>
+  withLab('outgoing', async (lab) => {
+    const [seed] = await startHosts(lab, 1)
+    const host = await lab.addHost()
+    await runShellCommand(
+      host,
+      'iptables -P OUTPUT DROP; iptables -A OUTPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT',
+    )
+    await host.startAgent(['--seed', seed?.address ?? ''])
+    await until(
+      'the seed is shown as a consequence',
+      async () =>
+        /\[outgoing-closed].*└─.*\[seed-unreachable]/s.test((await host.cli('status')).stdout),
+      60_000,
+    )
+    const problem = (await statusOf(host))?.problems.find(({ code }) => code === 'outgoing-closed')
+    // The advice may also edit this machine's saved rules, so take only the commands for the running ones.
+    await runShellCommand(
+      host,
+      problem?.mend.match(/iptables -A OUTPUT .*?ACCEPT/g)?.join('\n') ?? 'false',
+    )
+    await until(
+      'it has joined',
+      async () => (await statusOf(host))?.paths?.works === 1 && isHealthy(host),
+      60_000,
+    )
   }))

@@ -1,10 +1,8 @@
 /** Tests the policy that an agent sets in Docker's place. Docker's own chain and bridge stand in for dockerd. */
 
 import assert from 'node:assert/strict'
-import { mkdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { test } from 'node:test'
-import { executable, type LabHost } from '../../simulations/lab/host.ts'
+import type { LabHost } from '../../simulations/lab/host.ts'
 import {
   addNeighbouringHosts,
   addressesBehindHost,
@@ -21,20 +19,10 @@ import {
   startHostPair,
   waitUntilAllHealthy,
 } from './pair.ts'
+import { startAgentWithoutEtc } from './without-etc.ts'
 
 const addDocker = `set -e; sysctl -qw net.ipv4.ip_forward=0; ip link add docker0 type bridge
   iptables -N DOCKER; iptables -A FORWARD -o docker0 -j DOCKER`
-
-/** Hides this machine's /etc, which may say that it is a router. */
-async function start(host: LabHost, options: readonly string[]): Promise<void> {
-  const script = `#!/bin/sh -e
-    mkdir -p "$0.etc"; cp -a /etc/alternatives "$0.etc"; mount --bind "$0.etc" /etc
-    exec '${executable}' "$@"`
-  const program = join(host.directory, 'without-etc')
-  await mkdir(host.directory, { recursive: true })
-  await writeFile(program, script, { mode: 0o755 })
-  await host.startAgent(options, program)
-}
 
 const forwardShows = (host: LabHost, pattern: RegExp, program = 'iptables') =>
   until(`FORWARD of ${program} shows ${pattern}`, async () =>
@@ -49,12 +37,14 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await host.stopAgent()
     // Forwarding stays on, and the mark says that starling has switched it on.
     await runShellCommand(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
-    await start(host, dualStackPoolFlags)
+    await startAgentWithoutEtc(host, dualStackPoolFlags)
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(host, /-P FORWARD DROP/, program)
     await until('all is well', () => isHealthy(host))
     const { sent, received } = await stop()
     assert.equal(received, sent, 'the tunnel loses nothing')
+
+    await runShellCommand(host, '{ echo flush ruleset; nft list ruleset; } | nft --check -f -')
 
     await runShellCommand(host, 'ip6tables -F')
     await until('a flush is repaired', () => canPing(far, near, 6))
@@ -66,7 +56,8 @@ test("the cluster's packets pass the policy without openForward, and the operato
       await host.cli(command, '192.168.8.0/24')
       await until(`the rules follow ${command}`, async () => {
         const rules = await runShellCommand(host, 'iptables -S')
-        return rules.includes('STARLING-PASS-FROM') === (command === 'announce')
+        const namesHosts = rules.includes('/32 ')
+        return !namesHosts && rules.includes('STARLING-PASS-FROM') === (command === 'announce')
       })
     }
 
@@ -76,7 +67,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
 
     await host.stopAgent()
     await runShellCommand(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
-    await start(host, dualStackPoolFlags)
+    await startAgentWithoutEtc(host, dualStackPoolFlags)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
   }))
 
@@ -87,7 +78,12 @@ test('a relay passes the policy without openForward', () =>
     await runShellCommand(server, addDocker)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts)
-      await start(host, ['--seed', '198.18.1.2', ...dualStackPoolFlags, ...encrypted])
+      await startAgentWithoutEtc(host, [
+        '--seed',
+        '198.18.1.2',
+        ...dualStackPoolFlags,
+        ...encrypted,
+      ])
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(server, /-P FORWARD DROP/, program)
     await waitUntilAllHealthy(lab)
@@ -108,9 +104,15 @@ test('a bridge that carries the LAN is opened only for containers', () =>
       `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0
       ip address flush dev eth0; ip address add ${host.address}/16 dev br0`,
     )
-    await start(host, ['--bridge', 'br0', '--next-hop', host.address, '--open-forward'])
+    await startAgentWithoutEtc(host, [
+      '--bridge',
+      'br0',
+      '--next-hop',
+      host.address,
+      '--open-forward',
+    ])
     await waitUntilReady([host])
-    await forwardShows(host, /-P FORWARD DROP.*--comment starling/s)
+    await forwardShows(host, /-P FORWARD DROP.*-j STARLING\n/s)
     const { stdout } = await host.cli('ip', 'allocate', 'c1')
     const container = stdout.trim()
     assert.deepEqual(await reachableTargets(neighbour, { office: addressesBehindHost.office }), [])
@@ -127,9 +129,35 @@ test('a policy that the operator has set gets no exemption', () =>
   withLab('forward-own', async (lab) => {
     const host = await lab.addHost()
     await runShellCommand(host, `${addDocker}; iptables -P FORWARD DROP`)
-    await start(host, [])
+    await startAgentWithoutEtc(host, [])
     await until('the agent has decided', async () =>
       (await runShellCommand(host, 'sysctl -n net.ipv4.conf.lo.tag')).startsWith('8330'),
     )
     assert.doesNotMatch(await runShellCommand(host, 'iptables -S'), /STARLING/)
+  }))
+
+test('with allowFrom, an uplink that is a bridge still bridges, but routes for nobody', () =>
+  withLab('forward-uplink', async (lab) => {
+    const host = await lab.addHost()
+    const neighbour = await lab.addHost()
+    const guest = await lab.addHost()
+    await runShellCommand(
+      host,
+      `set -e; sysctl -qw net.ipv4.ip_forward=0 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.default.send_redirects=0
+      ip link add br0 up type bridge nf_call_iptables 1; ip link set eth0 master br0
+      ip link add guest up master br0 type veth peer name eth1 netns ${guest.namespace}
+      ip address flush dev eth0; ip address add ${host.address}/16 dev br0; ip route add 192.0.2.1 via ${guest.address}`,
+    )
+    await runShellCommand(
+      guest,
+      `set -e; ip link delete eth0; ip link set eth1 up; ip address add ${guest.address}/16 dev eth1; ip address add 192.0.2.1 dev lo`,
+    )
+    await neighbour.ip(`route add 192.0.2.1 via ${host.address}`)
+    const targets = { bridged: guest.address, routed: '192.0.2.1' }
+    await startAgentWithoutEtc(host, ['--interface', 'br0', '--allow-from', 'none'])
+    await waitUntilReady([host])
+    assert.deepEqual(await reachableTargets(neighbour, targets), ['bridged'])
+    await host.stopAgent()
+    await startAgentWithoutEtc(host, ['--interface', 'br0'])
+    await until('it routes without the setting', () => canPingAddress(neighbour, targets.routed))
   }))

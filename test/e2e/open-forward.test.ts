@@ -1,7 +1,12 @@
 /** Tests by packets whom `openForward` admits, beside the operator's firewall and beside Docker 29. */
 
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import {
+  buildEarlierVersion,
+  lastReleaseWithoutForwardTable,
+} from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/lab.ts'
@@ -64,7 +69,7 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
           ip daddr ${published.starling} dnat to ${web.address}
           ip daddr ${published.other} dnat to ${other.address}; }; }'`)
       await until('the agent has written its rules', async () =>
-        /jump (STARLING|starling-opening)|starling-docker/.test(await sh('nft list ruleset')),
+        /jump (STARLING|starling-opening)|chain from-docker/.test(await sh('nft list ruleset')),
       )
       await until("the other host's container gets in", () => canPing(far, near))
     }
@@ -87,14 +92,6 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
       iptables: [
         'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP',
         `iptables -A FORWARD -s ${stranger.address} -j ACCEPT`,
-      ],
-      'a rule for the interface': [
-        'iptables -A FORWARD -i eth0 -j DROP',
-        `iptables -I FORWARD -s ${stranger.address} -j ACCEPT`,
-      ],
-      'a rule for one machine': [
-        `iptables -A FORWARD -s ${stranger.address} -d 172.16.0.0/12 -j DROP`,
-        `iptables -I FORWARD -s ${stranger.address} -j ACCEPT`,
       ],
       'an exception from the policy for all other interfaces': [
         'iptables -P FORWARD DROP; iptables -A FORWARD ! -i eth0 -j ACCEPT',
@@ -167,7 +164,8 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
         await host.startAgent(dualStackPoolFlags)
         await until(
           'the rules are gone',
-          async () => !/starling-(docker|opening)|STARLING/.test(await sh('nft list ruleset')),
+          async () =>
+            !/starling-(forward|opening|late)|STARLING/.test(await sh('nft list ruleset')),
         )
         assert.equal(await canPing(far, near), false)
         await until('it is reported', async () =>
@@ -176,4 +174,44 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
         assert.match((await host.cli('status')).stdout, /-> starling set openForward=true/)
       },
     )
+  }))
+
+test("an upgrade replaces the last release's rules without losing a packet", (t) =>
+  withLab('admitted-upgrade', async (lab) => {
+    const released = await buildEarlierVersion(
+      join(lab.directory, 'released'),
+      lastReleaseWithoutForwardTable,
+    )
+    if (!released) return t.skip('the release is not in the history of this clone')
+    const [near, far] = await startHostPair(lab, { lan: 1 })
+    const { host } = near
+    const restart = async (program?: string) => {
+      await host.stopAgent()
+      await host.startAgent([...dualStackPoolFlags, '--open-forward'], program)
+    }
+    const hasOldRules = async () =>
+      /starling-docker|comment|saddr (\{ )?10\.1\.0\.72/.test(
+        await runShellCommand(host, 'nft list ruleset'),
+      )
+    await runShellCommand(
+      host,
+      `set -e; nft 'table inet own { chain c { type filter hook forward priority 0; policy drop; }; }'
+      iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: near.at(4, 9), isUnprotected: false })}`,
+    )
+    await restart(released)
+    await until('the release has opened', async () => (await hasOldRules()) && canPing(far, near))
+    const stop = await far.container.startPinging(near.container)
+    await restart()
+    await until('its rules are gone', async () => !(await hasOldRules()) && isHealthy(host))
+    const { sent, received } = await stop()
+    assert.equal(received, sent)
+
+    await runShellCommand(host, 'iptables -I DOCKER-USER -p tcp --dport 25 -j DROP')
+    await until('status names a rule for one port', async () =>
+      /^OK.*\nfirewall .*--dport\s+25/s.test((await host.cli('status')).stdout),
+    )
+    const explain = async (port: string) =>
+      (await host.cli('explain', far.at(4, 9), near.at(4, 9), '--port', port)).stdout
+    assert.match(await explain('25'), /WRONG +.*the firewall drops it/s)
+    assert.doesNotMatch(await explain('80'), /drops it|what the firewall does/)
   }))

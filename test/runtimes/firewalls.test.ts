@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { dig } from '../../simulations/lab/dns.ts'
 import { runShellCommand, until, withLab } from '../e2e/lab.ts'
 import { DockerHost, makePackageAndImage } from './docker-host.ts'
 import { firewallCommandsIn } from './firewall-commands.ts'
@@ -43,7 +44,7 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await stranger.ip(`route add 10.48.0.0/12 via ${address}`)
       const strangerCalls = (target: string) =>
         runShellCommand(stranger, fetch(target)).then(Boolean, () => false)
-      return { host, address, lan: `10.${lan}.0.0/24`, strangerCalls }
+      return { host, stranger, address, lan: `10.${lan}.0.0/24`, strangerCalls }
     }
     const sites = [await addSite(1), await addSite(2)] as const
     const [h1, h2] = await Promise.all([
@@ -86,6 +87,7 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
     await step('one command on each host is enough, and down undoes exactly that', async () => {
       await h1.sh('ufw allow 22/tcp; ufw allow in on docker0 to 10.48.0.0/12 port 53')
       await h2.sh('firewall-cmd --permanent --add-port=7873/udp')
+      await h1.sh('ufw default deny outgoing; ufw allow out 80/tcp')
       const before = await readFirewalls()
       assert.match(await h1.sh(`${up} --open-firewall --dry-run`), /would run ufw allow 7871/)
       assert.deepEqual(await readFirewalls(), before)
@@ -102,6 +104,7 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await h2.sh('firewall-cmd --remove-port=7873/udp')
       assert.deepEqual(await readFirewalls(), before)
       await h2.sh('firewall-cmd --permanent --remove-port=7873/udp')
+      await h1.sh('ufw default allow outgoing')
     })
 
     await step('without the flag, up opens nothing and prints all commands', async () => {
@@ -113,7 +116,8 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await h1.sh(firewallCommandsIn(first))
       const second = await h2.sh(`${joinLineIn(first)} --dry-run`)
       await h2.sh(firewallCommandsIn(second))
-      assert.doesNotMatch(await h2.sh(joinLineIn(first)), /refuses/)
+      assert.doesNotMatch(first, /any machine/)
+      assert.doesNotMatch(await h2.sh(joinLineIn(first)), /refuses|any machine/)
       await startContainers()
       await assertClusterWorks()
       await onBoth((host) => host.sh('starling doctor'))
@@ -163,6 +167,27 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await assertClusterWorks()
       await onBoth((host) => host.boot())
       await assertClusterWorks()
+      await assertStrangersStayOut()
+    })
+
+    await step('a listed LAN reaches containers, services and names through its host', async () => {
+      await onBoth((host) =>
+        host.sh(`starling set allowFrom=${sites.map(({ lan }) => lan)} --open-firewall`),
+      )
+      await assertClusterWorks()
+      const containers = await Promise.all([addressOf(h1, web1), addressOf(h2, web2)])
+      for (const [site, host] of [
+        [sites[0], h1],
+        [sites[1], h2],
+      ] as const) {
+        const { gateway } = JSON.parse(await host.sh('starling status --json')).claims[0]
+        const lookUps = await Promise.all(
+          [web1, web2].map((name) => dig(site.stranger, gateway, name)),
+        )
+        for (const target of [...containers, ...lookUps.map(({ answers }) => `${answers}`)])
+          await until(`${site.lan} reaches ${target}`, () => site.strangerCalls(target))
+      }
+      await onBoth((host) => host.sh('starling set --unset allowFrom'))
       await assertStrangersStayOut()
     })
 

@@ -134,6 +134,7 @@ test('a host with Docker routes for strangers only as it would without starling'
 
     await t.test('after starling up, and after a reboot', async () => {
       assert.doesNotMatch(printed, /no firewall limits/)
+      assert.match(printed, /any machine .* can reach its containers .*--allow-from\s+none/s)
       await assertClusterWorks()
       await assertClosed(ofH2)
       await reboot()
@@ -159,17 +160,14 @@ test('a host with Docker routes for strangers only as it would without starling'
     await t.test(
       'unless the operator lets the LAN reach the pool, as the manual shows',
       async () => {
-        const words = { LAN: '10.0.0.0/16', POOL: pools[0] }
         await h1.sh(
-          readCodeBlockFromGuide(
-            'docs/guides/outside-access.md',
-            'Through a host without a firewall',
-            0,
-            words,
-          ),
+          readCodeBlockFromGuide('docs/guides/outside-access.md', 'From a LAN', 0, {
+            LAN: '10.0.0.0/16',
+          }),
         )
         await until('the neighbour reaches the container', () => canPingAddress(nas, ofH2.remote))
         await assertClosed()
+        await h1.sh('starling set --unset allowFrom')
       },
     )
 

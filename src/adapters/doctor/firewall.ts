@@ -2,6 +2,7 @@
 
 import { networkInterfaces } from 'node:os'
 import { type Family, parseAddress } from '../../core/ip/address.ts'
+import { parseInterfaceAddress } from '../../core/ip/prefix.ts'
 import { type FirewallSite, mainAddressOf } from '../../core/kernel/firewall-needs.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { ChainsByFamily } from '../firewall/evaluate-chains.ts'
@@ -31,6 +32,14 @@ export function findUplinkAmong(addresses: readonly string[]): FirewallSite['upl
     ) ?? []
   return address && { name, address }
 }
+
+export const readHostNetworks = (): NonNullable<FirewallSite['networks']> =>
+  Object.entries(networkInterfaces()).flatMap(([link, all = []]) =>
+    all.flatMap(({ cidr }) => {
+      const prefix = parseInterfaceAddress(cidr ?? '')?.prefix
+      return prefix ? { link, prefix } : []
+    }),
+  )
 
 /** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
 export const listRules: RulesetReader = async (words) =>

@@ -7,6 +7,7 @@ import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import {
   evaluateChains,
+  evaluateIgnoringUnknownRules,
   isOnForwardingPath,
   sampleFlowOfStranger,
 } from '../firewall/evaluate-chains.ts'
@@ -20,7 +21,7 @@ import {
 import { evaluateNftChain, type NftBaseChainInfo } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
-import { listRules } from './firewall.ts'
+import { listRules, readFirewallChains } from './firewall.ts'
 
 export interface ForwardingChain {
   readonly family: string
@@ -95,16 +96,35 @@ export async function findFamiliesWithOpenForwarding(
   return unrestricted
 }
 
+/** True if the host's firewall lets a stranger on the uplink connect to the containers in one of `subnets`. */
+export async function doStrangersReachContainers(
+  {
+    subnets,
+    bridge,
+    uplink,
+  }: Record<'bridge' | 'uplink', string> & { readonly subnets: readonly Prefix[] },
+  ownTables: readonly NftTableDefinition[],
+): Promise<boolean> {
+  const chains = await readFirewallChains(ownTables)
+  return subnets.some((to) => {
+    const flow = { ...sampleFlowOfStranger(to.family), to, iif: uplink, oif: bridge }
+    const own = chains.isKnown ? chains.value.get(to.family) : undefined
+    return own
+      ?.filter(isOnForwardingPath)
+      .every((chain) => evaluateIgnoringUnknownRules(chain, flow).type !== 'drop')
+  })
+}
+
 export function makeSamplePacketsForPool(
   { family, first, last }: Prefix,
   { bridge, uplink }: ContainerPoolsAndInterfaces,
 ): (Packet & { readonly direction: 'from' | 'to' })[] {
   const here = address(family, first + 9n)
   const there = address(family, last - 9n)
-  const isReply = false
+  const shared = { family, isReply: false, mark: 'early' } as const
   return [
-    { direction: 'from', family, from: here, to: there, iif: bridge, oif: uplink, isReply },
-    { direction: 'to', family, from: there, to: here, iif: uplink, oif: bridge, isReply },
+    { ...shared, direction: 'from', from: here, to: there, iif: bridge, oif: uplink },
+    { ...shared, direction: 'to', from: there, to: here, iif: uplink, oif: bridge },
   ]
 }
 

@@ -26,7 +26,7 @@ const configOptionByModule = {
   nf_flow_table_inet: 'NF_FLOW_TABLE_INET',
   nft_flow_offload: 'NFT_FLOW_OFFLOAD',
   nft_compat: 'NFT_COMPAT',
-  xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
+  xt_mark: 'NETFILTER_XT_MARK',
   xt_conntrack: 'NETFILTER_XT_MATCH_CONNTRACK',
 } as const
 

@@ -7,7 +7,9 @@
 
 import { type Address, address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
-import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
+import { forwardMarks } from '../../core/kernel/tables/forward.ts'
+import type { FirewallVerdict, PacketPort } from '../../core/paths/explain/lookup.ts'
+import type { MarkUse } from './mark-use.ts'
 
 /**
  * A packet, or a class of packets, to evaluate against firewall rules. If a rule's condition matches only part of the
@@ -29,9 +31,12 @@ export interface FirewallFlow {
    */
   readonly destinationKind?: 'to this host' | 'any'
   /** TCP if absent. */
-  readonly protocol?: 'tcp' | 'udp'
+  readonly protocol?: 'tcp' | 'udp' | 'sctp'
   /** The destination port. */
-  readonly port?: number
+  readonly port?: PacketPort | undefined
+  readonly sourcePort?: PacketPort | undefined
+  /** The mark that starling's forward table gives to the packets. */
+  readonly mark?: 'early' | 'late' | undefined
 }
 
 export interface FirewallRule {
@@ -40,6 +45,7 @@ export interface FirewallRule {
   readonly matches: (packet: FirewallFlow) => boolean | undefined
   readonly action: RuleAction
   readonly readsConntrack: boolean
+  readonly markUse?: MarkUse
 }
 
 /** What a matching rule does. `pass-on` continues with the next rule, and `unknown` may have any effect. */
@@ -198,6 +204,48 @@ const unknownActionResult = (by: string) => ({
   ] as const,
   goesOn: true,
 })
+
+/** Returns the rules and the policy that may drop some packets of the flow. */
+export function findPossibleDrops(base: BaseChain, packet: FirewallFlow): string[] {
+  const { tableChains } = base
+  const evaluation = { tableChains, packet, assumed: undefined, outcomeCache: new Map() }
+  const found: string[] = []
+  const reached = new Set<FirewallChain | undefined>([base])
+  for (const chain of reached) {
+    for (const { text, matches, action } of chain?.rules ?? []) {
+      const isMet = matches(packet)
+      if (isMet === false) continue
+      if (action.type === 'drop') found.push(text)
+      if ('chain' in action) reached.add(tableChains.get(action.chain))
+      if (isMet && !evaluateAction(action, text, evaluation, 0).goesOn) break
+    }
+  }
+  const mayEnd = possibleOutcomesOf(base, evaluation).some(({ type }) => type === 'return')
+  return base.policy === 'drop' && mayEnd ? [...found, policyOutcomeOf(base).by] : found
+}
+
+/** Whether the flow has a packet mark. Only starling's own marks are known. */
+export function matchesMark(
+  { mark }: FirewallFlow,
+  { value, mask }: Record<'value' | 'mask', unknown>,
+): boolean | undefined {
+  const isOurs = value === forwardMarks.early || value === forwardMarks.late
+  if (mask !== forwardMarks.mask || !isOurs) return undefined
+  return mark !== undefined && value === forwardMarks[mark]
+}
+
+/** The default of `net.ipv4.ip_local_port_range`. */
+const ephemeralPorts = [32_768, 60_999] as const
+
+export function matchesPortRange(
+  port: PacketPort | undefined,
+  { first, last }: Record<'first' | 'last', number>,
+): boolean | undefined {
+  if (port === undefined) return undefined
+  const [low, high] = port === 'ephemeral' ? ephemeralPorts : [port, port]
+  if (first <= low && high <= last) return true
+  return first <= high && low <= last ? undefined : false
+}
 
 export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string {
   if (isUntracked) return 'untracked'

@@ -9,7 +9,11 @@ import type {
   FirewallSurveyRequest,
   ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
-import { dockerNetworksTable } from '../../core/kernel/tables/docker-networks.ts'
+import {
+  type ForwardTableState,
+  formerDockerTable,
+  forwardTable,
+} from '../../core/kernel/tables/forward.ts'
 import {
   isInterfaceNameUsableInRules,
   type NftTableDefinition,
@@ -19,12 +23,9 @@ import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
-import {
-  AcceptRuleInstaller,
-  type DockerNetworkSeparator,
-} from './accept-rules/accept-rule-installer.ts'
 import { ForwardPolicyInstaller } from './forward-policy/forward-policy-installer.ts'
 import { isDockerEnabledAtBoot } from './forward-policy/host-settings.ts'
+import { ForwardRuleInstaller } from './forward-rules/forward-rule-installer.ts'
 import { HostFirewallRulesCache } from './host-firewall-rules-cache.ts'
 import { findFirewallLeftovers, type LeftoverFirewallRules } from './leftovers.ts'
 import {
@@ -91,35 +92,37 @@ export function createFirewall({
       changed()
     },
   })
-  // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
-  const acceptRules = new AcceptRuleInstaller({
+  /** The tables that are known to be absent. An earlier run may have left the others behind. */
+  const absentTables = new Set<NftTableDefinition>()
+  let forwardState: ForwardTableState | undefined
+  const writeForwardTable = async (state: ForwardTableState | undefined) => {
+    const names = kernelTableNames(name, forwardTable)
+    forwardState = state
+    if (state) absentTables.delete(forwardTable)
+    else managedTables.forget(names)
+    const outcome = state && (await managedTables.reconcile(names, forwardTable.contents(state)))
+    for (const table of state ? [formerDockerTable] : [formerDockerTable, forwardTable]) {
+      if (!absentTables.has(table)) await removeTable(name, table, write)
+      absentTables.add(table)
+    }
+    // The rules that pass the policy of FORWARD are shorter with the table.
+    if (state?.announced.length && !tables.forward) changed()
+    tables = { ...tables, forward: state }
+    return outcome
+  }
+  const forwardRules = new ForwardRuleInstaller({
     name,
     ownTables,
+    writeTable: writeForwardTable,
+    // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
     write: (...args) => write(...args).finally(() => rules.markDirty()),
   })
-  /** True until we know that the table is absent, because an earlier run may have left it behind. */
-  let mayHaveDockerTable = true
-  const separateDockerNetworks: DockerNetworkSeparator = async (separation) => {
-    const names = kernelTableNames(name, dockerNetworksTable)
-    if (separation) {
-      mayHaveDockerTable = true
-      return managedTables.reconcile(names, dockerNetworksTable.contents(separation))
-    }
-    managedTables.forget(names)
-    if (mayHaveDockerTable) await removeTable(name, dockerNetworksTable, write)
-    mayHaveDockerTable = false
-  }
-  const removeAcceptRules = async (): Promise<void> => {
-    await acceptRules.remove()
-    mayHaveDockerTable = true
-    await separateDockerNetworks(undefined)
-  }
   const forwardPolicy = new ForwardPolicyInstaller({
     name,
     write: dryWrite,
     expectsDocker: isDockerEnabledAtBoot(),
   })
-  /** The names of the firewall resources (tables and accept rules) that this process may have written. */
+  /** The names of the firewall resources (tables and forward rules) that this process may have written. */
   const writtenResources = new Set<string>()
   let listing: Promise<LeftoverFirewallRules> | undefined
   let isSurveying = false
@@ -128,7 +131,7 @@ export function createFirewall({
     .filter(({ hasOwner }) => hasOwner)
     .flatMap((table) => kernelTableNames(name, table))
   const handleCommit = (changes: readonly NftChange[]): void => {
-    // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
+    // Ignore changes to set elements: the survey does not read named sets, so its verdicts cannot change.
     const others = managedTables
       .handleCommit(changes)
       .filter(({ objectKind }) => objectKind !== 'elements')
@@ -138,7 +141,8 @@ export function createFirewall({
     // Also watch for changes to any table with our name. Restoring a saved rule set can bring back a table that we
     // have deleted.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
-    if (isSurveyed || others.some((change) => isOurs(change) || acceptRules.isAffectedBy(change)))
+    if (others.some(isOurs)) absentTables.clear()
+    if (isSurveyed || others.some((change) => isOurs(change) || forwardRules.isAffectedBy(change)))
       changed()
   }
   const stopListening = async (): Promise<void> => {
@@ -189,9 +193,10 @@ export function createFirewall({
     const leftovers = await listing
     const isThere =
       writtenResources.has(resource) ||
-      (table ? leftovers.hasTable(table) : leftovers.mayHaveAcceptRules)
+      (table ? leftovers.hasTable(table) : leftovers.mayHaveForwardRules)
     if (table) managedTables.forget(kernelTableNames(name, table))
-    if (isThere) await (table ? removeTable(name, table, write) : removeAcceptRules())
+    else absentTables.clear()
+    if (isThere) await (table ? removeTable(name, table, write) : forwardRules.remove())
     writtenResources.delete(resource)
     await stopIfIdle()
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
@@ -206,7 +211,7 @@ export function createFirewall({
       return managedTables.reconcile(kernelTableNames(name, request.table), contents, request)
     }
     await catchUp()
-    return acceptRules.reconcile(validateBridgeName(request.desired), separateDockerNetworks)
+    return forwardRules.reconcile(validateBridgeName(request.desired))
   }
   return {
     async reconcile(request) {
@@ -219,9 +224,13 @@ export function createFirewall({
         if (outcome === 'removed') return { wasRemoved: true }
         return { restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {
-        const isProgramMissing = thrown instanceof ProgramError && thrown.isProgramMissing
-        const contents = () =>
-          request.desired ? request.table?.contents(request.desired) : undefined
+        const cause = thrown instanceof TableMissingError ? thrown.cause : thrown
+        const isProgramMissing = cause instanceof ProgramError && cause.isProgramMissing
+        const contents = () => {
+          if (request.resource === 'opening')
+            return forwardState && forwardTable.contents(forwardState)
+          return request.desired ? request.table?.contents(request.desired) : undefined
+        }
         return {
           error: await explainMissingModules(errorMessageOf(thrown), contents),
           isAbsent: thrown instanceof TableMissingError,

@@ -1,5 +1,5 @@
 /**
- * Determines from the output of nft and iptables what the host's firewall does with a forwarded TCP packet. Changes
+ * Determines from the output of nft and iptables what the host's firewall does with a forwarded packet. Changes
  * nothing.
  */
 

@@ -129,7 +129,9 @@ export class HostFirewallRulesCache {
 
 function runListCommand(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
-  return runProgram([program, ...args], '', maxRulesetDumpLength).catch(catchProgramError)
+  // Leave the elements of sets out, because the cache does not follow their changes.
+  const terse = program === 'nft' ? ['--terse'] : []
+  return runProgram([program, ...terse, ...args], '', maxRulesetDumpLength).catch(catchProgramError)
 }
 
 /**

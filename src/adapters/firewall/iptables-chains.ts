@@ -8,12 +8,15 @@ import {
   type FirewallRule,
   isOnForwardingPath,
   matchesKernelAddressType,
+  matchesMark,
+  matchesPortRange,
   matchesRuleAddress,
   type RuleAction,
   threeValuedAnd,
   threeValuedOr,
 } from './evaluate-chains.ts'
 import { parseIptablesTable } from './iptables-variants.ts'
+import { markUseInIptables } from './mark-use.ts'
 
 /** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
 const builtInChains = [
@@ -89,6 +92,9 @@ function createLazyRule(chain: string, text: string): FirewallRule {
     text: `iptables -A ${chain} ${text}`,
     matches: (packet) => threeValuedAnd(read().conditions.map((condition) => condition(packet))),
     readsConntrack: /-m (conn|state|helper)/.test(text),
+    get markUse() {
+      return markUseInIptables(text)
+    },
     get action() {
       return read().action
     },
@@ -136,7 +142,8 @@ function parseRule(chain: string, text: string): ParsedRule {
 /** The supported iptables options that take a value. Each is either evaluated or safe to ignore. */
 const optionsWithValue: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
-  ...['--dport', '--dports', '--src-type', '--dst-type', '--tcp-flags'],
+  ...['--dport', '--dports', '--sport', '--sports', '--mark'],
+  ...['--src-type', '--dst-type', '--tcp-flags'],
 ])
 
 /**
@@ -165,7 +172,14 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
       return ({ protocol = 'tcp' }) => value === protocol || value === 'all'
     case '--dport':
     case '--dports':
-      return ({ port }) => (port === undefined ? undefined : isPortInRanges(port, value))
+      return ({ port }) => isPortInRanges(port, value)
+    case '--sport':
+    case '--sports':
+      return ({ sourcePort }) => isPortInRanges(sourcePort, value)
+    case '--mark': {
+      const [mark, mask] = value.split('/').map(Number)
+      return (flow) => matchesMark(flow, { value: mark, mask })
+    }
     case '--src-type':
     case '--dst-type':
       // With `--limit-iface-in` or `--limit-iface-out`, the address type depends on the interface, so the result is
@@ -204,6 +218,8 @@ const supportedMatchModules: ReadonlySet<string> = new Set([
   'state',
   'tcp',
   'udp',
+  'sctp',
+  'mark',
   'multiport',
 ])
 
@@ -219,11 +235,13 @@ function matchesInterfaceName(name: string | undefined, wanted: string): boolean
   return wanted.endsWith('+') ? name.startsWith(wanted.slice(0, -1)) : name === wanted
 }
 
-const isPortInRanges = (port: number, ranges: string): boolean =>
-  ranges.split(',').some((range) => {
-    const [first = 0, last = first] = range.split(':').map(Number)
-    return first <= port && port <= last
-  })
+const isPortInRanges = (port: FirewallFlow['port'], ranges: string): boolean | undefined =>
+  threeValuedOr(
+    ranges.split(',').map((range) => {
+      const [first = 0, last = first] = range.split(':').map(Number)
+      return matchesPortRange(port, { first, last })
+    }),
+  )
 
 /** Non-terminating targets: evaluation continues with the next rule. */
 const nonTerminatingTargets: ReadonlySet<string> = new Set([

@@ -66,7 +66,7 @@ export async function dumpIptablesVariants(
     read = runProgram,
     readLoadedTables = readLegacyIptablesTableNames,
   }: {
-    readonly table?: 'filter' | 'raw'
+    readonly table?: 'filter' | 'raw' | 'mangle'
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly readLoadedTables?: (family: Family) => Promise<readonly string[]>
   } = {},

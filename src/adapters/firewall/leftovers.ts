@@ -1,23 +1,22 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
 import type { Family } from '../../core/ip/address.ts'
-import { dockerNetworksTable } from '../../core/kernel/tables/docker-networks.ts'
+import { formerDockerTable, forwardTable } from '../../core/kernel/tables/forward.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
-import { AcceptRuleInstaller } from './accept-rules/accept-rule-installer.ts'
-import { iptablesChainOfAgent } from './accept-rules/iptables-scripts.ts'
-import { nameOfAcceptChain } from './accept-rules/nft-accept-rule-installer.ts'
 import {
   didAgentSetIpv6DropPolicy,
   removeForwardPolicyRules,
 } from './forward-policy/forward-policy-installer.ts'
 import { starlingPassChainName } from './forward-policy/pass-chain.ts'
+import { ForwardRuleInstaller } from './forward-rules/forward-rule-installer.ts'
+import { iptablesChainNames, nftChainNames } from './forward-rules/own-chains.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { kernelTableNames, removeTable } from './managed-nft-table.ts'
 import { ignoreMissingProgram, runProgramAllowingNonzeroExit } from './program.ts'
 
 export interface LeftoverFirewallRules {
-  /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
-  readonly mayHaveAcceptRules: boolean
+  /** True if the rules of `openForward` or `allowFrom` may still be installed. */
+  readonly mayHaveForwardRules: boolean
   readonly hasAny: boolean
   /** True if any table left over from an earlier run filters traffic between the ports of the container bridge. */
   readonly filtersBridge: boolean
@@ -33,20 +32,22 @@ export async function findFirewallLeftovers(
   ownTables: readonly NftTableDefinition[],
 ): Promise<LeftoverFirewallRules> {
   const lines = await listChains()
-  const chains = [iptablesChainOfAgent(name).chain, nameOfAcceptChain(name)]
+  const chains = [iptablesChainNames(name), nftChainNames(name)].flatMap(Object.values)
   // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that
   // it does, because an earlier run may have added it through iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasTable = (table: NftTableDefinition): boolean =>
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
-  const mayHaveAcceptRules =
-    isInNftables || hasTable(dockerNetworksTable) || (await isLegacyFilterLoaded())
+  const mayHaveForwardRules =
+    isInNftables ||
+    [forwardTable, formerDockerTable].some(hasTable) ||
+    (await isLegacyFilterLoaded())
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
     lines?.has(`chain ${starlingPassChainName(name)} {`) || didAgentSetIpv6DropPolicy()
-  const hasAny = mayHaveAcceptRules || hasForwardPolicy || tables.length > 0
-  return { mayHaveAcceptRules, hasTable, filtersBridge, hasAny }
+  const hasAny = mayHaveForwardRules || hasForwardPolicy || tables.length > 0
+  return { mayHaveForwardRules, hasTable, filtersBridge, hasAny }
 }
 
 /**
@@ -58,7 +59,7 @@ export async function removeOwnFirewallRules(
   ownTables: readonly NftTableDefinition[],
 ): Promise<Family[]> {
   // The accept rules go first, because one of the tables limits them.
-  await new AcceptRuleInstaller({ name, ownTables }).remove()
+  await new ForwardRuleInstaller({ name, ownTables, writeTable: async () => undefined }).remove()
   for (const table of ownTables) await removeTable(name, table)
   return removeForwardPolicyRules(name)
 }

@@ -1,6 +1,7 @@
 /** Parses the output of `nft --json`, and extracts the chains that may drop packets. */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
+import { firewalldStandIns } from '../../core/kernel/tables/forward.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 import {
   type BaseChain,
@@ -12,6 +13,8 @@ import {
   isOnForwardingPath,
   matchesAddressRange,
   matchesKernelAddressType,
+  matchesMark,
+  matchesPortRange,
   matchesRuleAddress,
   type NetfilterHook,
   netfilterHooks,
@@ -20,7 +23,10 @@ import {
   threeValuedOr,
 } from './evaluate-chains.ts'
 import { isBuiltInIptablesChain } from './iptables-chains.ts'
+import { markUseInNftables } from './mark-use.ts'
 import { ProgramError } from './program.ts'
+
+export const firewalldTableName = 'firewalld'
 
 /** Identifies a base chain: a chain that is attached to a netfilter hook. */
 export interface NftBaseChainInfo {
@@ -49,14 +55,15 @@ export const parseBaseChains = (
     return base && isWanted(base) && nftFamilies[family].has(base.family) ? [base] : []
   })
 
-/** Returns the tables that contain a chain called `name`, given the output of `nft --json list chains`. */
+/** Returns the tables, such as `inet filter`, that contain a wanted chain, given the output of `nft --json list chains`. */
 export const tablesWithChain = (
   listing: string,
-  name: string,
-): Pick<NftBaseChainInfo, 'family' | 'table'>[] =>
-  parseListing(listing).flatMap(({ chain }) =>
-    chain?.name === name ? [{ family: `${chain.family}`, table: `${chain.table}` }] : [],
-  )
+  isWanted: (table: string, chain: string) => boolean,
+): string[] =>
+  parseListing(listing).flatMap(({ chain }) => {
+    const table = `${chain?.family} ${chain?.table}`
+    return chain && isWanted(table, String(chain.name)) ? table : []
+  })
 
 export interface NftRule extends FirewallRule {
   readonly handle: number
@@ -79,10 +86,14 @@ export function parseNftTable(
   isWanted = isOnForwardingPath,
 ): NftTable {
   const objects = parseListing(listing)
+  const sets = readNamedSets(objects)
   const rules = new Map<string, NftRule[]>()
   for (const { chain, rule } of objects) {
     if (chain) rules.set(String(chain.name), [])
-    if (rule) rules.get(String(rule.chain))?.push(...expandVerdictMap(rule).map(parseRule))
+    if (rule)
+      rules
+        .get(String(rule.chain))
+        ?.push(...expandVerdictMap(inlineSets(rule, sets)).map(parseRule))
   }
   const tableChains = new Map<string, FirewallChain>(
     [...rules].map(([name, of]) => [name, { name, rules: of }]),
@@ -118,7 +129,7 @@ export const evaluateNftChain = (
 const nftFamilies = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } as const
 
 type Fields = Readonly<Record<string, unknown>>
-type ListedObject = Readonly<Partial<Record<'table' | 'chain' | 'rule', Fields>>>
+type ListedObject = Readonly<Partial<Record<'table' | 'chain' | 'rule' | 'set' | 'map', Fields>>>
 
 function parseListing(listed: string): readonly ListedObject[] {
   try {
@@ -142,11 +153,39 @@ function parseBaseChainInfo(
   return iptablesTables.has(`${family} ${table}`) && isBuiltInIptablesChain(base) ? undefined : base
 }
 
-/** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */
+/** Larger sets count as unknown, because each evaluation would walk them. */
+const setElementsMax = 1_000
+
+/**
+ * Returns the elements of the table's sets and maps, by `@NAME`. An empty set is left out, because a terse listing
+ * shows every set like that.
+ */
+const readNamedSets = (objects: readonly ListedObject[]): ReadonlyMap<unknown, unknown[]> =>
+  new Map(
+    objects.flatMap(({ set, map }) => {
+      const { name, elem } = set ?? map ?? {}
+      if (!Array.isArray(elem) || elem.length > setElementsMax) return []
+      return [[`@${name}`, elem.map((each) => each.elem?.val ?? each)]]
+    }),
+  )
+
+/** Puts the elements of the known sets and maps in place of their names. */
+function inlineSets(rule: Fields, sets: ReadonlyMap<unknown, unknown[]>): Fields {
+  if (sets.size === 0 || !Array.isArray(rule.expr)) return rule
+  const inline = (name: unknown) => (sets.has(name) ? { set: sets.get(name), name } : name)
+  const expr = rule.expr.map((statement) => {
+    const { match, vmap } = statement
+    if (match) return { match: { ...match, right: inline(match.right) } }
+    return vmap ? { vmap: { ...vmap, data: inline(vmap.data) } } : statement
+  })
+  return { ...rule, expr }
+}
+
+/** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each key. */
 function expandVerdictMap(rule: Fields): Fields[] {
   const statements = Array.isArray(rule.expr) ? (rule.expr as readonly Fields[]) : []
   const { key: left, data } = (statements.at(-1)?.vmap ?? {}) as { key?: Fields; data?: Fields }
-  if (!left?.ct || !Array.isArray(data?.set)) return [rule]
+  if (!left || !Array.isArray(data?.set)) return [rule]
   return data.set.map(([right, verdict]) => ({
     ...rule,
     expr: [...statements.slice(0, -1), { match: { op: '==', left, right } }, verdict],
@@ -161,6 +200,9 @@ function parseRule({ expr, family, table, chain, handle }: Fields): NftRule {
     text: `nft ${family} ${table} ${chain}: ${statements.map(formatStatement).filter(Boolean).join(' ')}`,
     matches: (packet) => threeValuedAnd(statements.map((each) => matchesStatement(each, packet))),
     action: parseAction(last),
+    get markUse() {
+      return markUseInNftables(statements)
+    },
     // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
     readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
   }
@@ -172,6 +214,8 @@ const nonTerminatingStatements: ReadonlySet<string> = new Set([
   'mangle',
   'limit',
   'notrack',
+  'continue',
+  'flow',
 ])
 const verdictStatements: ReadonlySet<string> = new Set([
   ...['accept', 'drop', 'return', 'reject', 'jump', 'goto'],
@@ -183,7 +227,7 @@ function parseAction(statement: Fields): RuleAction {
   if (name === 'jump' || name === 'goto') return { type: name, chain: String(target) }
   if (name === 'reject') return { type: 'drop' }
   if (name === 'accept' || name === 'drop' || name === 'return') return { type: name }
-  return name === 'match' || nonTerminatingStatements.has(name)
+  return ['', 'match'].includes(name) || nonTerminatingStatements.has(name)
     ? { type: 'pass-on' }
     : { type: 'unknown' }
 }
@@ -209,6 +253,8 @@ function matchesAnyValue(left: Fields, right: unknown, packet: FirewallFlow): bo
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const { fib } = left
+  const [masked, mask] = (left['&'] ?? []) as [{ meta?: Fields }?, unknown?]
+  if (masked?.meta?.key === 'mark') return matchesMark(packet, { value: right, mask })
   return threeValuedOr(
     values.map((value) =>
       fib ? matchesFibType(fib as Fields, value, packet) : matchesValue(left, value, packet),
@@ -238,6 +284,11 @@ function matchesValue(
   const { key } = (meta ?? ct ?? {}) as Fields
   if (meta && (key === 'iifname' || key === 'iif')) return matchesInterfaceName(packet.iif, value)
   if (meta && (key === 'oifname' || key === 'oif')) return matchesInterfaceName(packet.oif, value)
+  if (meta && key === 'mark') {
+    // Some versions of nft list a mask as the length of a prefix.
+    const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
+    return matchesMark(packet, { value: addr, mask: 2 ** 32 - 2 ** (32 - Number(len)) })
+  }
   if (meta && key === 'l4proto') return matchesProtocol(value, packet)
   if (meta && (key === 'nfproto' || key === 'protocol')) {
     return isLiteral(value) ? value === familyKeywords[packet.family][key] : undefined
@@ -257,10 +308,13 @@ function matchesHeaderField(
   packet: FirewallFlow,
 ): boolean | undefined {
   if (protocol === (packet.protocol ?? 'tcp') || protocol === 'th') {
-    return field === 'dport' ? matchesPort(value, packet) : undefined
+    if (field === 'sport') return matchesPort(value, packet.sourcePort)
+    return field === 'dport' ? matchesPort(value, packet.port) : undefined
   }
   if (protocol !== 'ip' && protocol !== 'ip6') return undefined
   if (field === 'protocol' || field === 'nexthdr') return matchesProtocol(value, packet)
+  if (field === 'saddr' && value === firewalldStandIns[packet.family])
+    return packet.mark === 'early'
   if (field === 'saddr') return matchesAddress(value, packet.from)
   return field === 'daddr' ? matchesAddress(value, packet.to) : undefined
 }
@@ -272,14 +326,14 @@ const familyKeywords = {
 
 function matchesProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
   // nft prints the IP protocol as a number if the host has no name for that protocol.
-  if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
+  if (typeof value === 'number') return value === { tcp: 6, udp: 17, sctp: 132 }[protocol]
   return isLiteral(value) ? value === protocol : undefined
 }
 
-function matchesPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
+function matchesPort(value: unknown, port: FirewallFlow['port']): boolean | undefined {
   const [first, last] = (value as { range?: unknown[] } | null)?.range ?? [value, value]
-  if (port === undefined || typeof first !== 'number' || typeof last !== 'number') return undefined
-  return first <= port && port <= last
+  if (typeof first !== 'number' || typeof last !== 'number') return undefined
+  return matchesPortRange(port, { first, last })
 }
 
 /** True for a literal string, as opposed to a set reference such as `@name`. */
@@ -310,14 +364,16 @@ function formatStatement(statement: Fields): string {
     return target === undefined ? name : `${name} ${target}`
   }
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
-  const of = (left.meta ?? left.payload ?? left.ct ?? {}) as Fields
+  const [{ meta, payload, ct, fib } = {}] = (left['&'] ?? [left]) as Fields[]
+  const of = (meta ?? payload ?? ct ?? { key: fib && 'fib' }) as Fields
   const what = [of.protocol, of.field ?? of.key].filter(Boolean).join(' ')
   return `${what}${op === '!=' ? ' !=' : ''} ${formatValue(right)}`
 }
 
 /** Formats values such as `172.16.0.0/12` and `{ established, related }`. */
 function formatValue(value: unknown): string {
-  const { prefix, set } = (value ?? {}) as { prefix?: Fields; set?: unknown }
+  const { prefix, set, name } = (value ?? {}) as { prefix?: Fields; set?: unknown; name?: string }
+  if (name) return name
   if (prefix) return `${prefix.addr}/${prefix.len}`
   const many = set ?? value
   if (Array.isArray(many)) return `{ ${many.map(formatValue).join(', ')} }`

@@ -1,7 +1,8 @@
 /** Finds the chains of the host's firewall that refuse traffic which starling needs. */
 
+import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import type { Prefix } from '../../core/ip/prefix.ts'
+import { overlaps, type Prefix } from '../../core/ip/prefix.ts'
 import type { FirewallNeed, FirewallSite } from '../../core/kernel/firewall-needs.ts'
 import {
   type BaseChain,
@@ -12,6 +13,7 @@ import {
   type NetfilterHook,
   sampleFlowOfStranger,
 } from './evaluate-chains.ts'
+import { firewalldTableName } from './nft-chains.ts'
 
 export interface ChainRefusal {
   readonly need: FirewallNeed
@@ -33,44 +35,65 @@ export const findRefusals = (
       chains.flatMap((chain) =>
         flowsOf(need, site, chain.hook)
           .filter((flow) => flow.family === family)
-          .flatMap((flow) => refusalOf({ need, flow, chain }, site) ?? []),
+          .flatMap((flow) => refusalsOf({ need, flow, chain }, site)),
       ),
     ),
   )
 
-function refusalOf(
-  candidate: Pick<ChainRefusal, 'need' | 'flow' | 'chain'>,
+function refusalsOf(
+  { need, flow, chain }: Pick<ChainRefusal, 'need' | 'flow' | 'chain'>,
   { opens, peers, uplink }: FirewallSite,
-): ChainRefusal | undefined {
-  const { need, chain } = candidate
-  if (opens && chain.hook === 'forward' && chain.isOpenable) return undefined
-  const droppingRule = (flow: FirewallFlow) => {
-    const { type, by } = evaluateIgnoringUnknownRules(chain, flow)
+): ChainRefusal[] {
+  if (opens && chain.hook === 'forward' && chain.isOpenable) return []
+  const droppingRule = (each: FirewallFlow) => {
+    const { type, by } = evaluateIgnoringUnknownRules(chain, each)
     return type === 'drop' ? by : undefined
   }
-  let flow: FirewallFlow | undefined = candidate.flow
-  const rule = droppingRule(flow)
-  if (rule === undefined) return undefined
-  // The operator may have opened the port only for the cluster. Without peers, our own address stands for the LAN.
-  if (need.kind === 'port' && uplink) {
-    const sources = peers.filter(({ family }) => family === uplink.address.family)
-    flow = (sources.length > 0 ? sources : [uplink.address])
-      .map((from) => ({ ...candidate.flow, from }))
-      .find(droppingRule)
+  let flows = [flow]
+  const isToHosts = need.kind === 'outgoing' && !need.group && !need.isInPool
+  if ((need.kind === 'port' || isToHosts) && uplink) {
+    // The operator may have opened the port only for the cluster. Without peers, our own address stands for the LAN.
+    const withPeer = (peer: Address) => ({ ...flow, [isToHosts ? 'to' : 'from']: peer })
+    const others = peers.filter(({ family }) => family === uplink.address.family)
+    flows = (others.length > 0 ? others : [uplink.address]).map(withPeer)
+    // A rule for single hosts is a ban and no closed port, whereas a zone of firewalld has ports of its own.
+    const isClosed = [flow, withPeer(uplink.address)].some(droppingRule)
+    if (!isClosed && chain.origin.table !== firewalldTableName) return []
   }
-  // If the same rule drops the flow without DNAT, another need covers it.
-  if (!flow || (need.kind === 'dnat' && rule === droppingRule({ ...flow, isDnat: false })))
-    return undefined
-  return { need, flow, chain, rule, isCertain: evaluateChains([chain], flow).verdict === 'drop' }
+  return flows.flatMap((each) => {
+    const rule = droppingRule(each)
+    // If the same rule drops the flow without DNAT, another need covers it.
+    if (!rule || (need.kind === 'dnat' && rule === droppingRule({ ...each, isDnat: false })))
+      return []
+    const isCertain = evaluateChains([chain], each).verdict === 'drop'
+    return { need, flow: each, chain, rule, isCertain }
+  })
 }
 
 /** Returns the first packets of a need's connections, if they pass `hook`. */
-function flowsOf(need: FirewallNeed, site: FirewallSite, hook: NetfilterHook): FirewallFlow[] {
-  const { bridge, subnets, uplink } = site
+export function flowsOf(
+  need: FirewallNeed,
+  site: FirewallSite,
+  hook: NetfilterHook,
+): FirewallFlow[] {
+  const { bridge, pools, subnets, uplink, opens, networks = [] } = site
+  const linkOf = (from: Prefix) =>
+    networks.find(
+      ({ link, prefix }) => link !== bridge && from.length > 0 && overlaps(prefix, from),
+    )?.link ??
+    uplink?.name ??
+    ''
   const arriving = (flows: FirewallFlow[]) => (hook === 'input' ? flows : [])
   const forwarded = (flows: FirewallFlow[]) => (hook === 'forward' ? flows : [])
   const between = (iif: string, oif: string) =>
-    subnets.map((subnet): FirewallFlow => ({ ...flowWithin(subnet), iif, oif }))
+    subnets.map(
+      (subnet): FirewallFlow => ({
+        ...flowWithin(subnet),
+        iif,
+        oif,
+        mark: opens ? 'early' : undefined,
+      }),
+    )
   const toGateway = (iif: string, subnet: Prefix): FirewallFlow => ({
     ...flowWithin(subnet),
     to: gatewayOf(subnet),
@@ -84,10 +107,25 @@ function flowsOf(need: FirewallNeed, site: FirewallSite, hook: NetfilterHook): F
       const flow = { ...sampleFlowOfStranger(to.family), to, iif: uplink.name, protocol, port }
       return arriving([{ ...flow, destinationKind: 'to this host' }])
     }
+    case 'outgoing': {
+      if (!uplink || hook !== 'output') return []
+      const { protocol, port, group, isInPool } = need
+      const sent = { iif: '', protocol, port, destinationKind: 'any' } as const
+      if (isInPool)
+        return pools.map((pool) => ({
+          ...flowWithin(pool),
+          ...sent,
+          sourcePort: port,
+          oif: uplink.name,
+        }))
+      const flow = sampleFlowOfStranger((group ?? uplink.address).family)
+      return [{ ...flow, ...sent, from: uplink.address, to: group ?? flow.to, oif: uplink.name }]
+    }
     case 'gateway-port': {
+      const iif = need.bridge || (need.from ? linkOf(need.from) : '')
       const flows = subnets
         .filter(({ family }) => family === (need.from?.family ?? family))
-        .map((subnet) => ({ ...toGateway(need.bridge, subnet), from: need.from ?? subnet }))
+        .map((subnet) => ({ ...toGateway(iif, subnet), from: need.from ?? subnet }))
         .flatMap((flow) => protocols.map((protocol) => ({ ...flow, protocol, port: need.port })))
       return hook === 'prerouting' ? flows : arriving(flows)
     }
@@ -95,7 +133,26 @@ function flowsOf(need: FirewallNeed, site: FirewallSite, hook: NetfilterHook): F
       return forwarded([
         ...between(bridge, uplink?.name ?? ''),
         ...between(uplink?.name ?? '', bridge),
+        ...between(bridge, uplink?.name ?? '').flatMap((flow) =>
+          opens ? { ...flow, to: sampleFlowOfStranger(flow.family).to, mark: undefined } : [],
+        ),
       ])
+    case 'listed':
+      return forwarded(
+        [bridge, uplink?.name ?? '']
+          .flatMap((oif) => between(linkOf(need.from), oif))
+          .filter(({ family }) => family === need.from.family)
+          .flatMap((flow) =>
+            pools
+              .filter(({ family }) => family === flow.family)
+              .map((pool) => ({
+                ...flow,
+                from: need.from,
+                to: flow.oif === bridge ? flow.to : pool,
+                mark: 'early' as const,
+              })),
+          ),
+      )
     case 'relay':
       return forwarded(between(need.device, need.device))
     case 'dnat':

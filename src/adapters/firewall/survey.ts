@@ -20,6 +20,7 @@ import {
   type FirewallFlow,
   isOnForwardingPath,
 } from './evaluate-chains.ts'
+import { findFilteringRules } from './filtering-rules.ts'
 import { formatStep, planOpenings } from './frontends/plan-openings.ts'
 import type { HostFirewallRulesCache } from './host-firewall-rules-cache.ts'
 import { findRefusals } from './refusals.ts'
@@ -65,6 +66,9 @@ export function analyseFirewall(
       return chains && !isConntrackNeededForTunnel(chains, family, port)
     }),
     refusals: findCertainRefusals(chainsByFamily, request),
+    filteringRules: findFilteringRules(chainsByFamily, request).filter(
+      (rule) => rule !== blockage?.rule,
+    ),
     dockerRules: subnets.flatMap((subnet) =>
       findProtectingRules(chainsByFamily.get(subnet.family) ?? [], { bridge, subnet }),
     ),
@@ -108,7 +112,7 @@ export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],
   { pool, bridge, link, isAlone }: Passage,
 ): BlockingFirewallRule | undefined {
-  const flow = { family: pool.family, from: pool, to: pool, isReply: false }
+  const flow = { family: pool.family, from: pool, to: pool, isReply: false, mark: 'early' } as const
   const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
     const tcp = evaluateChains([chain], { ...flow, ...links })
     const udp = evaluateChains([chain], { ...flow, ...links, protocol: 'udp' })

@@ -95,7 +95,11 @@ export const firewallChecks: readonly DoctorCheck[] = [
     fix: 'Run the commands in the line, or `starling up --open-firewall`.',
     evaluate: ({ firewall }) =>
       evaluateFactIfKnown(firewall, "the agent's ports", ({ refusals }) => {
-        const findings = [refusals.port ?? [], refusals['gateway-port'] ?? []]
+        const findings = [
+          refusals.port ?? [],
+          refusals.outgoing ?? [],
+          refusals['gateway-port'] ?? [],
+        ]
           .flat()
           .map(({ needs, rule, commands }) =>
             failureFinding(
@@ -112,7 +116,7 @@ export const firewallChecks: readonly DoctorCheck[] = [
     group: 'firewall',
     failureDescription:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
-    fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
+    fix: 'Run `starling set allowFrom=none`, or list the machines that may reach containers.',
     // Never report `ok`. When `starling doctor` runs in a container it cannot detect this problem, so finding nothing
     // proves nothing.
     evaluate: ({ unlimited }) =>

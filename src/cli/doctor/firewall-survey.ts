@@ -2,7 +2,11 @@
 
 import { networkInterfaces } from 'node:os'
 import { type HostFact, knownFact } from '../../adapters/doctor/fact.ts'
-import { findUplinkAmong, readFirewallChains } from '../../adapters/doctor/firewall.ts'
+import {
+  findUplinkAmong,
+  readFirewallChains,
+  readHostNetworks,
+} from '../../adapters/doctor/firewall.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { analyseFirewall } from '../../adapters/firewall/survey.ts'
 import { listFirewallNeeds } from '../../config/firewall-needs.ts'
@@ -41,6 +45,7 @@ export async function surveyFirewall(
         subnets: bridge === '' ? [] : subnets,
         opens: opensForwarding,
         uplink: findUplinkAmong(ownAddresses),
+        networks: readHostNetworks(),
         peers: peerAddresses.flatMap((text) => parseAddress(text) ?? []),
       },
       needs: listFirewallNeeds(settings, features),

@@ -125,7 +125,9 @@ export async function gatherFacts(
       seedAddresses,
     }),
     seeds,
-    unlimited: await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
+    unlimited: setup.valuesByKey.get('allowFrom')?.length
+      ? []
+      : await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
     reachability:
       runningAgent && typeof reachability === 'object'
         ? await dismissFalseProbeFailures(reachability, runningAgent, () =>

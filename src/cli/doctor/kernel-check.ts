@@ -60,9 +60,13 @@ function moduleRequirementsOf({
     // A host may work without these modules. Legacy iptables does not need nft_compat. If the firewall already
     // passes container traffic, none of them is needed.
     opensForwarding && {
-      modules: ['nft_compat', 'xt_comment', 'xt_conntrack'],
+      modules: ['nft_compat', 'xt_mark', 'xt_conntrack', 'nft_ct'],
       consequence: consequencesOfMissingModules.opening,
       isOptional: true,
+    },
+    Boolean(valuesByKey.get('allowFrom')?.length) && {
+      modules: tunnelFilterModules,
+      consequence: 'containers get no addresses, because allowFrom cannot be enforced',
     },
     isTunnelEnabled && {
       modules: ['vxlan', ...tunnelFilterModules],

@@ -1,6 +1,10 @@
 /** Tells the operator of `starling up` and `starling set` what the host's firewall refuses, or opens it on request. */
 
-import { findUplinkAmong, readFirewallChains } from '../../adapters/doctor/firewall.ts'
+import {
+  findUplinkAmong,
+  readFirewallChains,
+  readHostNetworks,
+} from '../../adapters/doctor/firewall.ts'
 import type { FirewallStep } from '../../adapters/firewall/frontends/frontend.ts'
 import {
   type FirewallOpening,
@@ -45,6 +49,7 @@ export async function adviseOnFirewall(
     subnets: pools,
     opens: config.firewall?.opensForwarding === true,
     uplink: findUplinkAmong(await guessHostAddresses(config)),
+    networks: readHostNetworks(),
     peers: config.seeds.flatMap((seed) => parseAddress(parseSeedEndpoint(seed)?.host ?? '') ?? []),
   }
   const findOpenings = async (): Promise<FirewallOpening[]> => {

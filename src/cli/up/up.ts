@@ -2,7 +2,10 @@
 
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
+import {
+  doStrangersReachContainers,
+  findFamiliesWithOpenForwarding,
+} from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
@@ -11,6 +14,7 @@ import { invitationEnvVarName } from '../../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
+import { parsePrefix } from '../../core/ip/prefix.ts'
 import { toPrintable } from '../../core/text/printable.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
@@ -186,14 +190,7 @@ async function bringUp(
   // Wait until this host has reached its cluster before setting up the container runtimes. Until then, the host's
   // container subnet may still change.
   const status = await waitForWorkingNetwork(plan, options, steps)
-  const unrestrictedFamilies = await findFamiliesWithOpenForwarding(
-    listOwnNftTables(options.features),
-  )
-  if (unrestrictedFamilies.length > 0)
-    steps.print(
-      'firewall',
-      `${unrestrictedForwardingWarning(unrestrictedFamilies)} -> ${unrestrictedForwardingAdvice}`,
-    )
+  if (!plan.config.firewall?.allowFrom) await warnOfOpenHost(status, options.features, steps)
   const { nextHops, natAddress } = status
   const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
   const runtimes = await findRuntimes(plan.config, options.features)
@@ -211,6 +208,26 @@ async function bringUp(
     dockerDns: connected.flatMap(({ runtime }) => runtime.manualInstructions?.(status) ?? []),
     code: await setUpDetectedRuntimes(runtimes, plan, steps),
   }
+}
+
+async function warnOfOpenHost(
+  { claims, bridge, uplink }: StatusResponse,
+  features: CliFeatures,
+  steps: StepReporter,
+): Promise<void> {
+  const ownTables = listOwnNftTables(features)
+  const subnets = claims.flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
+  if (await doStrangersReachContainers({ subnets, bridge, uplink }, ownTables))
+    steps.print(
+      'firewall',
+      'any machine that routes to this host can reach its containers -> --allow-from none closes them, or now: starling set allowFrom=none',
+    )
+  const unrestricted = await findFamiliesWithOpenForwarding(ownTables)
+  if (unrestricted.length > 0)
+    steps.print(
+      'firewall',
+      `${unrestrictedForwardingWarning(unrestricted)} -> ${unrestrictedForwardingAdvice}`,
+    )
 }
 
 async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<void> {

@@ -1,6 +1,7 @@
 /** Chooses IP addresses for new container leases from this node's subnets. */
 
 import type { Address, Family } from '../ip/address.ts'
+import { entryAddressOf } from '../ip/pool.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { type CommandRefusal, refusalResult } from '../vocabulary/effect.ts'
@@ -209,7 +210,11 @@ export class AddressAllocator {
     const { family } = subnet
     const former = this.#freeByFamily.get(family)
     const { config, rng } = this.#context
-    const free = new FreeAddresses(subnet, config.reserve, rng)
+    // With IPv4, the entry address is the broadcast address, which no container gets anyway.
+    const { value } = entryAddressOf(subnet)
+    const entry = { type: 'addresses', family, first: value, last: value } as const
+    const reserved = config.firewall?.allowFrom ? [...config.reserve, entry] : config.reserve
+    const free = new FreeAddresses(subnet, reserved, rng)
     this.#freeByFamily.set(family, free)
     this.#context.reportProblems(exhaustedProblemKey(family))
     free.excludeFromAllocation(addressesWithin(subnet, this.#usedOnOtherNodes))

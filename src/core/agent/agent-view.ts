@@ -40,6 +40,9 @@ export function createAgentView(
     get staged() {
       return own.staged.map(({ setting }) => setting)
     },
+    get filteringRules() {
+      return dataplane.resources.survey.filteringRules
+    },
     get uplink() {
       return own.uplink.name
     },

@@ -30,6 +30,16 @@ export const causalLinksBetweenProblems: readonly {
   { cause: 'store-unwritable', consequences: ['leases-unwritable'] },
   { cause: 'leases-slow', consequences: ['leases-unwritable', 'store-unwritable'] },
   {
+    cause: 'outgoing-closed',
+    consequences: [
+      'seed-unreachable',
+      'probes-blocked',
+      'route-off-link',
+      'path-silent',
+      'encrypted-path-silent',
+    ],
+  },
+  {
     cause: 'node-down',
     consequences: [
       'seed-unreachable',

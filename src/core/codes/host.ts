@@ -179,7 +179,7 @@ export const hostEventDefinitions = {
   }),
   'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule & FirewallCommands>({
     meaning:
-      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../reference/firewall.md#dropped-forwarding).",
+      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [no problem](../reference/firewall.md#dropped-forwarding).",
     examples: [
       {
         family: 4,
@@ -227,6 +227,36 @@ export const hostEventDefinitions = {
         commandsOr(commands, 'remove that rule, or accept these ports before it'),
       ),
     check: '`ufw status`; `firewall-cmd --list-all`; `nft list ruleset`',
+    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md).',
+  }),
+  'outgoing-closed': defineProblem<{ ports: readonly string[]; rule: string } & FirewallCommands>({
+    meaning:
+      "The host's firewall refuses the agent's own packets to other hosts, as after `ufw default deny outgoing`.",
+    examples: [
+      {
+        ports: ['outgoing TCP port 7871'],
+        rule: 'policy drop of OUTPUT (iptables, table filter)',
+        commands: ['ufw allow out 7871/tcp comment starling'],
+      },
+    ],
+    describe: ({ ports, rule, commands }) =>
+      warningMessage(
+        `this host's firewall refuses ${ports.join(' and ')}: ${rule}`,
+        commandsOr(commands, 'remove that rule, or accept these ports before it'),
+      ),
+    check: '`ufw status verbose`; `nft list ruleset`',
+    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md).',
+  }),
+  'listed-dropped': defineProblem<{ rule: string } & FirewallCommands>({
+    meaning:
+      'The firewall keeps the machines of `allowFrom` from the containers, and the agent may not open it.',
+    examples: [{ rule: 'policy drop of FORWARD (iptables, table mangle)', commands: [] }],
+    describe: ({ rule, commands }) =>
+      warningMessage(
+        `the firewall drops packets from the machines in allowFrom: ${rule}`,
+        commandsOr(commands, 'remove that rule, or accept their packets to the pool before it'),
+      ),
+    check: '`starling explain FROM TO`',
     fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md).',
   }),
   'dnat-dropped': defineProblem<{ rule: string } & FirewallCommands>({
@@ -331,7 +361,7 @@ export const describeDropPolicy = (family: 4 | 6): string =>
  */
 const ruleGroupDescriptions: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
-  opening: 'the rule that opens the firewall',
+  opening: 'the rules for forwarded packets',
   transit: "the rules that let the cluster's packets pass Docker's policy",
   tunnel: 'the rules that keep strangers out of the tunnel',
   'kill-switch': 'the rules that drop plaintext',
@@ -362,7 +392,7 @@ const installNftAdvice = 'apt-get install nftables brings nft, and the agent tri
 const missingProgramAdvice: Readonly<Record<string, string>> = {
   masquerade: `${installNftAdvice}; or start without --masquerade`,
   opening:
-    'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
+    'apt-get install nftables iptables brings both, and the agent tries again; or start without --open-forward and --allow-from',
   transit: 'apt-get install iptables brings iptables, and the agent tries again',
   tunnel: `${installNftAdvice}; or start with --tunnel never`,
   'kill-switch': `${installNftAdvice}; with encrypt: required, containers get no address until then`,

@@ -1,7 +1,7 @@
 /** Checks whether other programs' firewall rules block our traffic, without changing them. */
 
 import type { Family } from '../ip/address.ts'
-import type { Prefix } from '../ip/prefix.ts'
+import { type Prefix, prefix } from '../ip/prefix.ts'
 import {
   describeFirewallNeed,
   type FirewallNeed,
@@ -60,6 +60,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   inboundCheck: InboundFirewallCheck | undefined
   /** True if traffic between containers on this host's bridge passes through the host's firewall. */
   isBridgeFiltered = false
+  filteringRules: readonly string[] = []
   readonly #context: AgentContext
   readonly #deps: FirewallSurveyDeps
   readonly #throttledCache: ReturnType<
@@ -94,7 +95,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       ...(this.#context.config.firewallNeeds ?? []),
       ...(this.inboundCheck?.furtherNeeds() ?? []),
     ].filter((need) => need.kind !== 'dnat' || hasTable(need.table))
-    const localState = [forwardingInterfaces, needs, subnets(), own.uplink]
+    const localState = [forwardingInterfaces, needs, subnets(), own.uplink, this.#networks()]
     const survey = this.#throttledCache({ localState, revision }, () =>
       this.#buildSurveyRequest(forwardingInterfaces, needs),
     )
@@ -108,7 +109,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     const { untracked = [], refusals = {} } = findings ?? {}
     this.#untrackedPorts = untracked
     this.inboundCheck?.reportRefusal(refusals['gateway-port'])
-    const { port, dnat } = refusals
+    const { port, outgoing, dnat, listed } = refusals
+    this.filteringRules = findings?.filteringRules ?? []
     this.#context.reportProblems(
       'firewall',
       port && {
@@ -117,6 +119,13 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
         rule: port.rule,
         commands: port.commands,
       },
+      outgoing && {
+        code: 'outgoing-closed',
+        ports: outgoing.needs.map(describeFirewallNeed),
+        rule: outgoing.rule,
+        commands: outgoing.commands,
+      },
+      listed && { code: 'listed-dropped', rule: listed.rule, commands: listed.commands },
       dnat && { code: 'dnat-dropped', rule: dnat.rule, commands: dnat.commands },
     )
     this.#context.reportProblems('forward', findings && this.#forwardingProblem(findings))
@@ -194,6 +203,16 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
         .filter(({ origin }) => origin !== self)
         .slice(0, peersCheckedMax)
         .flatMap(({ nextHops }) => mainAddressOf(nextHops) ?? []),
+      networks: this.#networks(),
     }
+  }
+
+  #networks(): NonNullable<FirewallSite['networks']> {
+    const { host } = this.#deps.router
+    if (!this.#context.config.firewall?.allowFrom) return []
+    return host.routableAddresses().map(({ ifindex, address, length }) => ({
+      link: host.nameOf(ifindex),
+      prefix: prefix(address.family, address.value, length),
+    }))
   }
 }

@@ -25,10 +25,9 @@ export function createForwardPolicyResource(
   }: FirewallDeps & { readonly records: RecordMap },
   forwarding: IpForwardingResource,
 ): KernelResource<DesiredForwardPolicy> {
-  const { self, bridge, firewall } = context.config
+  const { self, bridge } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
   const relay = relayInterfaceNameOf(context)
-  const opens = firewall?.opensForwarding === true
   const throttledCache = createThrottledCache<Prefix[]>(context, recheck)
   const clusterSourcePrefixes = (): Prefix[] => {
     const { isInSync } = context
@@ -48,7 +47,7 @@ export function createForwardPolicyResource(
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }
     const announced = extraPrefixes()
     const cluster = announced.length > 0 ? clusterSourcePrefixes() : []
-    const traffic = { bridge, relay, opens, subnets: subnets(), announced, cluster }
+    const traffic = { bridge, relay, subnets: subnets(), announced, cluster }
     return { pools, switchedOn, traffic, links: router.host.namesOfAddressedLinks() }
   })
   return {

@@ -13,11 +13,11 @@ import type { Router, RouterDeps } from '../routing/router.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { AgentEvent } from '../vocabulary/event.ts'
-import { createAcceptRulesResource } from './accept-rules.ts'
 import { BridgeResource } from './bridge-resource.ts'
 import { nftTableResource } from './firewall-resource.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { createForwardPolicyResource } from './forward-policy.ts'
+import { createForwardRulesResource } from './forward-rules.ts'
 import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
 import { createMasqueradeResource } from './masquerade.ts'
@@ -94,7 +94,7 @@ export class HostResources {
       transit: createForwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: createMasqueradeResource(context, shared),
-      opening: createAcceptRulesResource(context, shared),
+      opening: createForwardRulesResource(context, shared),
       guard: createTunnelGuardResource(context, shared),
       tunnel: createTunnelResource(context, shared),
       killSwitch: createKillSwitchResource(context, shared),

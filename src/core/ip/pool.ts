@@ -31,6 +31,16 @@ export const isSubnetOfPool = (pool: Pool, candidate: Prefix): boolean =>
 export const gatewayOf = (subnet: Prefix): Address => address(subnet.family, subnet.first + 1n)
 
 /**
+ * Returns the source that a machine in `allowFrom` has on other hosts, if it enters the cluster by this subnet's host.
+ * It is the subnet's last address, which belongs neither to the host nor to a container.
+ */
+export const entryAddressOf = (subnet: Prefix): Address => address(subnet.family, subnet.last)
+
+/** Returns a mask of the bits that differ between the addresses of one subnet. */
+export const hostBitsOf = ({ prefix: { family }, subnetLength }: Pool): bigint =>
+  (1n << BigInt(addressBitLength(family) - subnetLength)) - 1n
+
+/**
  * Counts the addresses that the gateway and containers can have: all but the network address and, for IPv4, the
  * broadcast address.
  */

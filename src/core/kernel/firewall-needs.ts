@@ -12,7 +12,18 @@ export type FirewallNeed =
       readonly port: number
       readonly group?: Address
     }
-  /** TCP and UDP from the containers on `bridge` to starling's gateway address. `from` defaults to its subnet. */
+  /** New connections from this host to other hosts, to `group`, or with `isInPool` to their gateway addresses. */
+  | {
+      readonly kind: 'outgoing'
+      readonly protocol: 'tcp' | 'udp'
+      readonly port: number
+      readonly group?: Address
+      readonly isInPool?: true
+    }
+  /**
+   * TCP and UDP from the containers on `bridge` to starling's gateway address. `from` defaults to its subnet. If
+   * `bridge` is empty, `from` is a prefix of `allowFrom`.
+   */
   | {
       readonly kind: 'gateway-port'
       readonly port: number
@@ -21,6 +32,8 @@ export type FirewallNeed =
     }
   /** Forwarding to and from the container bridge. */
   | { readonly kind: 'forwarding' }
+  /** Forwarding from the machines of `allowFrom` to the containers of all hosts. */
+  | { readonly kind: 'listed'; readonly from: Prefix }
   /** Forwarding between other hosts, in and out of the WireGuard device. */
   | { readonly kind: 'relay'; readonly device: string }
   /** Connections that `table` redirects by DNAT. The agent checks this only while the table exists. */
@@ -38,6 +51,8 @@ export interface FirewallSite {
   readonly uplink: { readonly name: string; readonly address: Address } | undefined
   /** The addresses of some other hosts. */
   readonly peers: readonly Address[]
+  /** The host's networks, which show on which interface a listed machine arrives. The default is the uplink. */
+  readonly networks?: readonly { readonly link: string; readonly prefix: Prefix }[]
 }
 
 /** The needs of one kind that the firewall refuses. */
@@ -61,8 +76,12 @@ export function describeFirewallNeed(need: FirewallNeed): string {
   switch (need.kind) {
     case 'port':
       return `${need.protocol.toUpperCase()} port ${need.port}`
+    case 'outgoing':
+      return `outgoing ${need.protocol.toUpperCase()} port ${need.port}`
     case 'gateway-port':
-      return `port ${need.port} from ${need.bridge}`
+      return `port ${need.port} from ${need.bridge || need.from?.text}`
+    case 'listed':
+      return `packets from ${need.from.text}`
     case 'forwarding':
       return "containers' packets"
     case 'relay':

@@ -1,6 +1,7 @@
 /** Types for the kernel state that the reconciler manages. The core and the adapters exchange them. */
 
 import type { Address } from '../ip/address.ts'
+import type { Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { FirewallNeed, FirewallRefusalsByKind, FirewallSite } from './firewall-needs.ts'
 import type { HostAddress, IpAddressOnInterface, NeighbourProxyConfig } from './route.ts'
@@ -10,7 +11,7 @@ import type { NftTableDefinition } from './tables/table.ts'
 export interface DesiredResources {
   readonly bridge: DesiredBridgeState
   readonly forwarding: DesiredForwardingState
-  readonly opening: RulesToAcceptForwardedTraffic | undefined
+  readonly opening: DesiredForwardRules | undefined
   readonly survey: FirewallSurveyRequest | undefined
   /** The policy of FORWARD. Problems report the name of a resource, so this released name stays. */
   readonly transit: DesiredForwardPolicy
@@ -122,8 +123,6 @@ export interface ForwardedClusterTraffic {
   readonly bridge: string
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay: string | undefined
-  /** True if the `openForward` setting is on. */
-  readonly opens: boolean
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
   /** The other nodes' prefixes. Traffic from these prefixes may reach the networks in `announced`. */
@@ -184,6 +183,8 @@ export interface FirewallSurveyFindings {
   readonly refusals: FirewallRefusalsByKind
   /** The rules by which Docker drops packets from other hosts to the containers. */
   readonly dockerRules: readonly string[]
+  /** The rules that may drop some of the cluster's packets, or all that containers send to the outside. */
+  readonly filteringRules: readonly string[]
 }
 
 /**
@@ -200,27 +201,29 @@ export interface BlockingFirewallRule {
   readonly isOpenable: boolean
 }
 
-/**
- * Firewall rules that accept packets to and from the container bridge. They are needed on hosts where other programs'
- * rules would drop those packets.
- */
-export interface RulesToAcceptForwardedTraffic {
-  /**
-   * The name of the WireGuard device, set if this host relays traffic for other nodes. The rules then also accept
-   * relayed packets, which enter and leave through this device.
-   */
-  readonly relay?: string
+/** Who may send forwarded packets to whom. The prefixes of each list are disjoint. */
+export interface DesiredForwardRules {
+  /** True if rules may be added to other programs' chains, as the setting `openForward` allows. */
+  readonly opens: boolean
+  /** The machines outside the cluster that may reach containers. Undefined leaves that to the host's firewall. */
+  readonly allowFrom: readonly Prefix[] | undefined
   readonly bridge: string
-  /**
-   * Limits the accept rules to traffic of these address pools. Set only for a bridge that the operator created, which
-   * may also carry other traffic.
-   */
-  readonly pools?: readonly Prefix[]
-  readonly families: readonly (4 | 6)[]
+  /** The WireGuard device, if this host relays traffic for other nodes. */
+  readonly relay: string | undefined
+  readonly pools: readonly Pool[]
+  /** The pools, without the host's own networks. */
+  readonly poolRanges: readonly Prefix[]
   /** The subnets in which this host's containers have addresses. */
   readonly subnets: readonly Prefix[]
-  /** The sources that may reach the containers even if the operator's firewall denies routing. */
+  /** The subnets that other hosts route to this one, at most one for each family. */
+  readonly activeSubnets: readonly Prefix[]
+  readonly announced: readonly Prefix[]
+  /** Where the containers of other hosts have their addresses. */
+  readonly remoteSubnets: readonly Prefix[]
+  /** The other hosts' addresses, subnets and announced prefixes. */
   readonly cluster: readonly Prefix[]
-  /** The names of the host's interfaces that have an address or lead to other hosts. */
+  /** The interfaces that lead to other hosts, tunnels included. */
+  readonly uplinks: readonly string[]
+  /** The interfaces that have an address. */
   readonly links: readonly string[]
 }

@@ -15,4 +15,8 @@ export const firewallTableName = (protocol: number): string =>
 /** True if the name marks the bridge as starling's. Any other bridge may belong to the operator. */
 export const isStarlingBridgeName = (bridge: string): boolean => bridge.startsWith('starling')
 
+/** True for the names that container runtimes give to the bridges of their own networks. */
+export const isRuntimeBridgeName = (link: string): boolean =>
+  /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/.test(link)
+
 const protocolSuffix = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

@@ -124,10 +124,10 @@ export interface FirewallConfig {
    * this host's networks.
    */
   readonly accepted: readonly Prefix[]
-  /**
-   * If true, packets to and from the bridge are let through even where other programs' firewall rules would drop them.
-   */
+  /** If true, the cluster's packets are let through where other programs' firewall rules would drop them. */
   readonly opensForwarding: boolean
+  /** The machines outside the cluster that may reach containers. If absent, the host's firewall decides. */
+  readonly allowFrom?: readonly Prefix[]
 }
 
 /** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */

@@ -24,6 +24,8 @@ export interface AgentView {
   readonly keyIds: readonly string[]
   /** The settings that are not enforced yet, because some nodes are not ready for them. */
   readonly staged: readonly string[]
+  /** The rules of the host's firewall that may drop some of the containers' packets. */
+  readonly filteringRules: readonly string[]
   /** The name of the container bridge. Empty if the agent manages no bridge. */
   readonly bridge: string
   /** The interface that leads to other hosts. Empty until one is found. */

@@ -34,7 +34,14 @@ export async function start(
       : undefined
   const forwarder = new DnsForwarder(clock, 53)
   const resolvers = new HostResolvers(forwarder, chosen, deliver)
-  const responder = new NameResponder({ names, clock, docker, view, forwarder })
+  const responder = new NameResponder({
+    names,
+    clock,
+    docker,
+    view,
+    forwarder,
+    allowFrom: config.firewall?.allowFrom,
+  })
   const report = createProblemReporter(reportProblem, {
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,

@@ -51,10 +51,13 @@ export const namesFeature = defineFeature({
   },
   codes: dnsMessages,
   tables: [dnsRedirectTable],
-  firewallNeeds: (setting) =>
+  firewallNeeds: (setting, allowFrom) =>
     setting('dns') === 'true'
       ? [
           { kind: 'gateway-port', port: 53, bridge: setting('bridge') },
+          ...allowFrom.map(
+            (from) => ({ kind: 'gateway-port', port: 53, bridge: '', from }) as const,
+          ),
           { kind: 'dnat', table: dnsRedirectTable },
         ]
       : [],

@@ -2,6 +2,7 @@
 
 import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddressFast } from '../../core/ip/fast-parser.ts'
+import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/vocabulary/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
@@ -27,6 +28,7 @@ export interface NameResponderDeps {
   readonly forwarder: Pick<DnsForwarder, 'forward'>
   readonly clock: Clock
   readonly docker: DockerContainersView | undefined
+  readonly allowFrom?: readonly Prefix[] | undefined
 }
 
 interface Client {
@@ -34,6 +36,8 @@ interface Client {
   /** True for a Compose container, whose queries come through Docker's embedded resolver. */
   readonly isComposeContainer: boolean
   readonly container: DockerContainerView | undefined
+  /** True for a machine of `allowFrom`. It gets only the cluster's names, so that the host is no open resolver. */
+  readonly isListed?: true
 }
 
 const clientWithoutProject: Client = {
@@ -105,13 +109,14 @@ export class NameResponder implements DnsResponder {
       hasStarlingAddress: ({ text }) => this.#deps.docker?.containerAt(text)?.leased !== undefined,
       resolvesToOtherProject: (name) => known.isComposeContainer && this.#isComposeAlias(name),
     })
+    if (!found && known.isListed) return encodeFailure(query, rcode.refused)
     if (!found) return this.#forward(query, client, transport)
     return encodeLookupResult(query, found, transport)
   }
 
   /**
-   * Identifies a DNS client by its source address. Returns undefined if it is neither this host nor one of its
-   * containers.
+   * Identifies a DNS client by its source address. Returns undefined if it is not this host, one of its
+   * containers, or a listed machine.
    */
   #identifyClient(client: string): Client | undefined {
     const { view, names, docker } = this.#deps
@@ -127,8 +132,11 @@ export class NameResponder implements DnsResponder {
     if (!address) return undefined
     const container = docker?.containerAt(client)
     const lease = view.ipam.at(container?.leased ?? address)
-    if (!lease && !container && names.ownerOf(address) !== view.self)
-      return names.isLocalClient(address) ? clientWithoutProject : undefined
+    if (!lease && !container && names.ownerOf(address) !== view.self) {
+      if (names.isLocalClient(address)) return clientWithoutProject
+      const isListed = this.#deps.allowFrom?.some((each) => containsAddress(each, address))
+      return isListed ? { ...clientWithoutProject, isListed } : undefined
+    }
     const { project = '' } = lease?.naming ?? {}
     const found = {
       project,

@@ -71,6 +71,7 @@ export interface StatusResponse {
   readonly natAddress: string
   readonly keyIds: readonly string[]
   readonly staged: readonly string[]
+  readonly filteringRules: readonly string[]
 }
 
 export type ClusterHealthRequest = Readonly<Record<never, never>>

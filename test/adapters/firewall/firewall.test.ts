@@ -30,6 +30,7 @@ import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
 import { starlingNftTables } from '../../all-features.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow, realClock } from '../../cli/fake-agent.ts'
+import { usualRules } from '../../e2e/drawn-firewalls/agent.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 type HostFirewall = LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>>
@@ -73,11 +74,8 @@ const masquerade = (
 const opening = (...families: readonly (4 | 6)[]): HostFirewall => ({
   ...nothing,
   opening: {
-    bridge: 'starling0',
-    families,
-    subnets: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(parsePrefixOrThrow),
-    cluster: ['10.0.1.71/32', ...pools].map(parsePrefixOrThrow),
-    links: ['eth0', 'starling0'],
+    ...usualRules,
+    pools: usualRules.pools.filter(({ prefix }) => families.includes(prefix.family)),
   },
 })
 
@@ -371,22 +369,23 @@ function rule(): void {
   })
 
   const forward = (program = 'iptables-nft') => sh(`${program} -S FORWARD`)
-  const jump = '-m comment --comment starling -j STARLING'
+  const jump = '-j STARLING'
+  const late = '-A FORWARD -j STARLING-LATE\n'
 
   test('is added if a policy drops forwarded packets, and removed later', async () => {
     for (const program of ['iptables-nft', 'ip6tables-nft']) sh(`${program} -P FORWARD DROP`)
     sh('iptables-nft -A FORWARD -i eth9 -j ACCEPT')
     const before = sh('iptables-nft-save -t filter | grep -v "^#"')
     assert.deepEqual(await configure(opening(4, 6)), fine)
-    assert.equal(forward(), `-P FORWARD DROP\n-A FORWARD ${jump}\n-A FORWARD -i eth9 -j ACCEPT\n`)
-    assert.equal(forward('ip6tables-nft'), `-P FORWARD DROP\n-A FORWARD ${jump}\n`)
+    assert.equal(
+      forward(),
+      `-P FORWARD DROP\n-A FORWARD ${jump}\n-A FORWARD -i eth9 -j ACCEPT\n${late}`,
+    )
+    assert.equal(forward('ip6tables-nft'), `-P FORWARD DROP\n-A FORWARD ${jump}\n${late}`)
     assert.equal(
       sh('iptables-nft -S STARLING'),
       `-N STARLING
--A STARLING -i starling0 -j ACCEPT
--A STARLING -o starling0 -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT
--A STARLING -s 10.0.1.71/32 -o starling0 -j ACCEPT
--A STARLING -s 172.16.0.0/12 -o starling0 -j ACCEPT
+-A STARLING -m mark --mark 0x53000000/0xff000000 -j ACCEPT
 `,
     )
     const written = sh('nft -a list ruleset')
@@ -438,7 +437,7 @@ function rule(): void {
       sh('iptables-nft -S DOCKER-USER'),
       `-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER ${jump}\n-A DOCKER-USER -j RETURN\n`,
     )
-    assert.equal(forward(), '-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n')
+    assert.equal(forward(), `-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n${late}`)
     await configure(nothing)
     assert.doesNotMatch(sh('iptables-nft -S'), /starling/i)
   })
@@ -457,7 +456,8 @@ function rule(): void {
         return ['DOCKER-USER', 'FORWARD'].map((chain) =>
           sh(`${program} -S ${chain}`)
             .match(/(?<=-j )\S+/g)
-            ?.join(' '),
+            ?.filter((target) => !target.endsWith('-LATE'))
+            .join(' '),
         )
       }
       sh(`${program} -P FORWARD DROP; ${program} -N DOCKER-USER; ${program} -A FORWARD -j LOG`)
@@ -496,11 +496,11 @@ function rule(): void {
       await configure(opening(4))
       const opened = rules()
       sh(`cd ${directory}; ${restore}`)
-      // nft brings our conntrack match back in a form that iptables cannot read, so the chain is written again.
+      // nft also brings a copy of our own table back, which is then written again.
       const restored = restore.startsWith('nft') ? ['opening'] : []
       assert.deepEqual(await configure(opening(4)), { restored, failed: [] }, restore)
       assert.deepEqual(rules(), opened, restore)
-      assert.equal(sh('iptables-nft -S | grep -c -- "-j STARLING"'), '1\n')
+      assert.equal(sh('iptables-nft -S | grep -c -- "-j STARLING$"'), '1\n')
       sh(`cd ${directory}; ${restore}`)
       assert.deepEqual(await configure(nothing), fine, restore)
       assert.deepEqual(rules(), before, restore)
@@ -520,7 +520,7 @@ function rule(): void {
     for (const place of ['ip filter forward', 'inet wall f']) {
       assert.match(sh(`nft list chain ${place}`), /policy [a-z]+;\n\s+jump starling-opening\n/)
     }
-    assert.match(opened, /chain starling-opening {\n\s+iifname "starling0" accept\n\s+oifname "st/)
+    assert.match(opened, /chain starling-opening {\n\s+meta mark .* accept\n\s+}/)
     assert.doesNotMatch(sh('nft list table inet calm'), /starling/)
     const written = sh('nft -a list ruleset')
     assert.deepEqual(await configure(opening(4, 6)), fine)
@@ -530,7 +530,7 @@ function rule(): void {
       ['nft flush chain inet wall f; nft add rule inet wall f drop', true],
       ['nft insert rule ip filter forward drop', false],
       ['nft flush chain inet wall starling-opening', false],
-      [`nft list ruleset > ${directory}/saved; nft -f ${directory}/saved`, false],
+      [`nft list ruleset > ${directory}/saved; nft -f ${directory}/saved`, true],
     ] as const) {
       sh(harm)
       const answer = await configure(opening(4, 6))
@@ -582,8 +582,8 @@ function rule(): void {
   test('goes into the flavour of iptables that restricts', async () => {
     sh('iptables-legacy -P FORWARD DROP')
     assert.deepEqual(await configure(opening(4, 6)), fine)
-    assert.equal(forward('iptables-legacy'), `-P FORWARD DROP\n-A FORWARD ${jump}\n`)
-    assert.equal(sh('nft list ruleset'), '')
+    assert.equal(forward('iptables-legacy'), `-P FORWARD DROP\n-A FORWARD ${jump}\n${late}`)
+    assert.equal(sh('nft list tables'), 'table inet starling-forward\n')
     sh(`iptables-legacy -D FORWARD 1`)
     assert.deepEqual((await configure(opening(4))).restored, ['opening'])
     await configure(nothing)

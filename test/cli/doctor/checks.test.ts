@@ -125,12 +125,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     /vxlan, so hosts behind/,
     kernel({ vxlan: 'not-installed' }, { isTunnelEnabled: true }),
   ],
-  [
-    'kernel',
-    'warn',
-    /xt_comment/,
-    kernel({ xt_comment: 'not-installed' }, { opensForwarding: true }),
-  ],
+  ['kernel', 'warn', /xt_mark/, kernel({ xt_mark: 'not-installed' }, { opensForwarding: true })],
   [
     'state-space',
     'fail',

@@ -78,7 +78,7 @@ describe('masquerading', () => {
     })
     const before = '10.8.0.0/16, 172.16.0.0/22, 172.16.4.0/22, 192.168.1.0/24'
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
-    assert.equal(wantedBy(first).opening, undefined)
+    assert.partialDeepStrictEqual(wantedBy(first).opening, { opens: false })
     second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}, 192.168.7.0/24`)
@@ -277,18 +277,18 @@ describe('masquerading', () => {
 })
 
 describe('opening the firewall', () => {
-  it('covers the bridge and the families of the pools, for the pool and the other hosts', () => {
+  it('admits the other hosts and their subnets, but not the rest of the pool', () => {
     const { first } = pair({ firewall: opening })
-    assert.deepEqual(wantedBy(first), {
-      masquerade: undefined,
-      opening: {
-        bridge: 'starling0',
-        families: [4],
-        subnets: [parsePrefixOrThrow('172.16.0.0/22')],
-        cluster: ['10.0.1.1/32', '172.16.0.0/12'].map(parsePrefixOrThrow),
-        links: ['eth0', 'starling0'],
-      },
+    const { masquerade, opening: rules } = wantedBy(first)
+    assert.equal(masquerade, undefined)
+    assert.partialDeepStrictEqual(rules, {
+      opens: true,
+      bridge: 'starling0',
+      subnets: [parsePrefixOrThrow('172.16.0.0/22')],
+      uplinks: ['eth0'],
+      links: ['eth0', 'starling0'],
     })
+    assert.deepEqual(rules?.cluster, ['10.0.1.1/32', '172.16.4.0/22'].map(parsePrefixOrThrow))
   })
 
   it('does nothing without a bridge', () => {

@@ -39,6 +39,26 @@ export function dockerBridgesInIptables({ rules }: IptablesTable): DockerBridge[
   }))
 }
 
+/** An operator's own chain may have a name such as DOCKER-BLOCK, so only Docker's real names count. */
+export const isJumpToDocker = (rule: string): boolean =>
+  /-[jg] DOCKER(-(USER|FORWARD|BRIDGE|CT|INTERNAL|INGRESS|ISOLATION(-STAGE-\d)?))?$/.test(rule)
+
+/** Returns a test for the rules that Docker has put into FORWARD. Before Docker 28, each network has some there. */
+export function isDockersForwardRule(filter: IptablesTable): (rule: string) => boolean {
+  const established = '-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT'
+  const ofNetworks = new Set(
+    dockerBridgesInIptables(filter).flatMap(({ name }) => [
+      `-o ${name} ${established}`,
+      `-i ${name} -j ACCEPT`,
+      `-i ${name} ! -o ${name} -j ACCEPT`,
+      `-i ${name} -o ${name} -j ACCEPT`,
+      `-i ${name} -o ${name} -j DROP`,
+    ]),
+  )
+  return (rule) =>
+    ofNetworks.has(rule) || isJumpToDocker(rule) || rule.includes('--match-set docker-ext-bridges')
+}
+
 /** Finds the bridges of Docker's networks among the chains of its nftables table. */
 export const dockerBridgesInNftables = (
   chains: ReadonlyMap<string, readonly FirewallRule[]>,

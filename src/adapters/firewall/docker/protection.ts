@@ -27,10 +27,11 @@ export function findProtectingRules(
     iif: '',
     oif: bridge,
     isReply: false,
-  }
+    mark: 'early',
+  } as const
   const isDockers = (rule: string) =>
     rule.endsWith(` DOCKER ${filterRuleOf(bridge)}`) ||
-    (/ -d \S+\/(32|128) /.test(rule) && isDropOfDirectAccess(rule, bridge)) ||
+    isDropOfDirectAccess(rule, bridge) ||
     (rule.includes(` ${dockerNftTableName} `) && rule.includes(bridge))
   return chains.filter(isOnForwardingPath).flatMap((base) => {
     // Docker's table reaches the network's chain through a map, which the evaluator cannot follow.
@@ -52,7 +53,7 @@ export const isProtectedInIptables = (filter: IptablesTable, bridge: string): bo
 
 /** True for the rule that Docker adds to the table `raw` for each container of a protected network. */
 export const isDropOfDirectAccess = (rule: string, bridge: string): boolean =>
-  rule.includes(` ! -i ${bridge} `) && rule.endsWith('-j DROP')
+  /-d \S+\/(32|128) /.test(rule) && rule.includes(` ! -i ${bridge} `) && rule.endsWith('-j DROP')
 
 /** Returns the chains of Docker's nftables table that protect the bridge's network. Empty if it is not protected. */
 export function protectingNftChains(
@@ -65,4 +66,4 @@ export function protectingNftChains(
 
 const filterRuleOf = (bridge: string): string => `! -i ${bridge} -o ${bridge} -j DROP`
 
-const forwardChainOf = (bridge: string): string => `filter-forward-in__${bridge}`
+export const forwardChainOf = (bridge: string): string => `filter-forward-in__${bridge}`

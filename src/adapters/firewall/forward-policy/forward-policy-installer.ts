@@ -7,10 +7,11 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../../../core/kernel/resources.ts'
-import { hasOperatorsFirewall } from '../accept-rules/operators-firewall.ts'
 import { dockerBridgesInIptables, hasDockerChains } from '../docker/bridges.ts'
 import { doesUfwDenyRouting } from '../frontends/ufw.ts'
+import { areForwardedPacketsMarked } from '../own-tables.ts'
 import { type FirewallCommandRunner, runProgram } from '../program.ts'
 import { applyFilterTableChanges, type FilterTable, readFilterTables } from './filter-table.ts'
 import {
@@ -22,7 +23,7 @@ import {
   recordThatGuestsCameFirst,
   switchForwardingOff,
 } from './forwarding-change.ts'
-import { findGuestBridges, isOlderThanDocker } from './guest-bridges.ts'
+import { findGuestBridges, isOlderThanDocker, listBridges } from './guest-bridges.ts'
 import {
   isBridgeNetfilterLoaded,
   isConfiguredAsRouter,
@@ -31,6 +32,7 @@ import {
   linksWithGlobalIpv6Address,
   wouldDockerSetDropPolicy,
 } from './host-settings.ts'
+import { hasOperatorsFirewall } from './operators-firewall.ts'
 import {
   commandsToUpdatePassChain,
   emptyPassChainRules,
@@ -82,10 +84,7 @@ export class ForwardPolicyInstaller {
     const isLimited = didAgentSetAnyDropPolicy()
     if (!isLimited && !this.#options.expectsDocker && !isDockerPossiblyRunning()) return []
     const isNeeded =
-      isLimited ||
-      this.hasChain ||
-      mustAcceptAnnounced(forwardPolicy) ||
-      undecidedFamilies.some((family) => !this.#isReadOnly(family))
+      isLimited || this.hasChain || undecidedFamilies.some((family) => !this.#isReadOnly(family))
     if (isNeeded) return this.#update(forwardPolicy, undecidedFamilies)
     if (this.#hasChain !== 'unknown') return []
     this.#hasChain = false
@@ -106,6 +105,7 @@ export class ForwardPolicyInstaller {
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = dockerBridgesIn(filters).filter((link) => link !== traffic?.bridge)
+    const hasMarks = Boolean(traffic?.announced.length) && (await areForwardedPacketsMarked(name))
     let guestBridges: string[] | undefined
     const dropPoliciesSet: Family[] = []
     let hasChain = false
@@ -127,14 +127,16 @@ export class ForwardPolicyInstaller {
           : readSavedForwardingChange(family) === 'limited'
       // Once ufw denies routing, the policy is the operator's, and we make no exceptions from it.
       const isOurPolicy = isLimited && !doesUfwDenyRouting(filter)
-      const passes = traffic && (isOurPolicy || (hasDocker && mustAcceptAnnounced(forwardPolicy)))
-      const own = passes
-        ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
-        : emptyPassChainRules
+      const own =
+        traffic && isOurPolicy
+          ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges, hasMarks })
+          : emptyPassChainRules
       if (isOurPolicy)
         guestBridges ??= await this.#findGuestBridges(filters, dockerBridges, traffic?.bridge ?? '')
       const pass = [
-        ...(isOurPolicy ? rulesForUnrelatedTraffic(filter, dockerBridges, guestBridges ?? []) : []),
+        ...(isOurPolicy
+          ? await rulesForUnrelatedTraffic(filter, { pools, dockerBridges, guestBridges })
+          : []),
         ...own.pass,
       ]
       const changes =
@@ -301,10 +303,6 @@ function isPolicyUndecided(
   )
 }
 
-/** True if we must add accept rules for the networks that this host announces, because `openForward` is on. */
-const mustAcceptAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
-  traffic?.opens === true && traffic.announced.length > 0
-
 /**
  * True if starling should set the FORWARD chain's policy to DROP. The answer depends on the current policy:
  * - ACCEPT: true if Docker would have set DROP, had starling not enabled forwarding first. False on a router.
@@ -324,18 +322,26 @@ const hasAcceptPolicy = ({ chains }: FilterTable): boolean =>
  * With IPv4, Docker would have set the same policy, unless a program with guests switched forwarding on first. With
  * IPv6, the rules also accept bridged frames, and the traffic of Docker networks that have no ip6tables rules.
  */
-function rulesForUnrelatedTraffic(
+async function rulesForUnrelatedTraffic(
   filter: FilterTable,
-  dockerBridges: readonly string[],
-  guestBridges: readonly string[],
-): string[] {
+  {
+    pools,
+    dockerBridges,
+    guestBridges = [],
+  }: {
+    readonly pools: readonly Prefix[]
+    readonly dockerBridges: readonly string[]
+    readonly guestBridges: readonly string[] | undefined
+  },
+): Promise<string[]> {
   const guests = guestBridges.flatMap((link) => rulesAcceptingBridgeTraffic(link))
   if (filter.family === 4) return didGuestsComeFirst() ? guests : []
+  const pool = pools.find(({ family }) => family === 6)
+  const bridges = isBridgeNetfilterLoaded() ? await listBridges() : []
   return [
     ...guests,
-    // Add this rule only if br_netfilter is already loaded, because `-m physdev` would load that module as a side
-    // effect.
-    ...(isBridgeNetfilterLoaded() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
+    // `-m physdev` would match bridged frames exactly, but nft cannot load a saved ruleset that has it.
+    ...bridges.map((link) => `${pool ? `! -d ${pool.text} ` : ''}-i ${link} -o ${link} -j ACCEPT`),
     ...(hasDockerChains(filter)
       ? []
       : dockerBridges.toSorted().flatMap((link) => rulesAcceptingBridgeTraffic(link))),

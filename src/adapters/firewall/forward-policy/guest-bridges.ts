@@ -16,13 +16,9 @@ export async function findGuestBridges(
   excluded: readonly string[],
   iptables: string,
 ): Promise<string[]> {
-  const candidates = (await readdir('/sys/class/net').catch(() => []))
-    .filter((link) => existsSync(`/sys/class/net/${link}/bridge`))
-    .filter(
-      (link) => !excluded.includes(link) && !isNamedByDocker(link) && !isStarlingBridgeName(link),
-    )
-    .filter((link) => /^[\w.-]+$/.test(link))
-    .sort()
+  const candidates = (await listBridges()).filter(
+    (link) => !excluded.includes(link) && !isNamedByDocker(link) && !isStarlingBridgeName(link),
+  )
   // Incus and LXD switch forwarding on for any bridge. For another program, NAT shows that it needs forwarding.
   const hasUsualName = (link: string) => /^(incus|lxd)br/.test(link)
   if (candidates.every(hasUsualName)) return candidates
@@ -31,6 +27,11 @@ export async function findGuestBridges(
     networksOf(link).some((network) => natRules.some((rule) => rule.includes(` ${network} `)))
   return candidates.filter((link) => hasUsualName(link) || isTranslated(link))
 }
+
+export const listBridges = async (): Promise<string[]> =>
+  (await readdir('/sys/class/net').catch(() => []))
+    .filter((link) => /^[\w.-]+$/.test(link) && existsSync(`/sys/class/net/${link}/bridge`))
+    .sort()
 
 /** True if the bridge is older than Docker's default bridge. The kernel numbers interfaces as it creates them. */
 export const isOlderThanDocker = (bridge: string): boolean =>

@@ -8,6 +8,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ForwardedClusterTraffic } from '../../../core/kernel/resources.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
 import type { IptablesTable } from '../iptables-variants.ts'
+import { formatIptablesRules, prefixesForIptables } from '../packet-match.ts'
 
 export const starlingPassChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 
@@ -22,6 +23,8 @@ interface PassChainContext {
   readonly pools: readonly Prefix[]
   /** Docker's bridges, excluding starling's own bridge. */
   readonly dockerBridges: readonly string[]
+  /** True if starling's forward table marks the cluster's packets. Otherwise each host needs a rule. */
+  readonly hasMarks: boolean
 }
 
 /**
@@ -42,21 +45,25 @@ export function rulesAcceptingClusterTraffic(
   context: PassChainContext,
 ): PassChainRules {
   const { bridge, relay } = traffic
-  const { chain, family, dockerBridges } = context
+  const { chain, family, dockerBridges, hasMarks } = context
   const inFamily = (prefixes: readonly Prefix[]) => prefixesForIptables(prefixes, family)
   const pools = inFamily(context.pools)
-  const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
+  const sources = hasMarks ? pools : inFamily(traffic.cluster)
+  const cluster = inFamily(traffic.announced).length > 0 ? sources : []
   const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
   // Without a container bridge, the containers can be behind any interface, so match their traffic by subnet.
   const unbridged = bridge === '' ? inFamily(traffic.subnets) : []
   const pass = [
-    ...rulesFor('-d', announced, `${chain}-FROM`),
-    ...rulesFor('-d', unbridged),
+    ...(['early', 'late'] as const).flatMap((mark) =>
+      formatIptablesRules({ mark }, family, 'ACCEPT'),
+    ),
+    ...rulesFor('to', announced, `${chain}-FROM`),
+    ...rulesFor('to', unbridged),
     // Do not accept traffic to Docker's own bridges, even if their subnets lie inside the cluster's address pool.
     // Docker's rules decide what may reach them.
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
-    ...rulesFor('-s', announced, `${chain}-TO`),
-    ...rulesFor('-s', unbridged),
+    ...rulesFor('from', announced, `${chain}-TO`),
+    ...rulesFor('from', unbridged),
     ...(bridge === ''
       ? []
       : rulesAcceptingBridgeTraffic(bridge, isStarlingBridgeName(bridge) ? undefined : pools)),
@@ -64,11 +71,11 @@ export function rulesAcceptingClusterTraffic(
     // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
       ['-d', '-s'].map(
-        (end) => `${formatAddressMatch(end, pool)}-m conntrack --ctstate RELATED,DNAT -j ACCEPT`,
+        (end) => `${end} ${pool.text} -m conntrack --ctstate RELATED,DNAT -j ACCEPT`,
       ),
     ),
   ]
-  return { pass, from: rulesFor('-s', cluster), to: rulesFor('-d', cluster) }
+  return { pass, from: rulesFor('from', cluster), to: rulesFor('to', cluster) }
 }
 
 /**
@@ -78,8 +85,8 @@ export function rulesAcceptingClusterTraffic(
 export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   return pools.flatMap((pool) => [
-    `${formatAddressMatch('-s', pool)}-i ${bridge} -j ACCEPT`,
-    `${formatAddressMatch('-d', pool)}-o ${bridge} -j ACCEPT`,
+    `-s ${pool.text} -i ${bridge} -j ACCEPT`,
+    `-d ${pool.text} -o ${bridge} -j ACCEPT`,
   ])
 }
 
@@ -120,18 +127,5 @@ export function commandsToUpdatePassChain(
   ]
 }
 
-/**
- * Returns the prefixes of one family, without IPv4-mapped and IPv4-compatible ones. No real packet has such an address,
- * and iptables prints it in a different notation, which would look like a changed rule.
- */
-export const prefixesForIptables = (prefixes: readonly Prefix[], wanted: Family): Prefix[] =>
-  prefixes.filter(
-    ({ family, first }) => family === wanted && !(family === 6 && first > 0n && first < 1n << 48n),
-  )
-
-const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
-  prefixes.map((prefix) => `${formatAddressMatch(option, prefix)}-j ${target}`)
-
-/** Formats an address match. A /0 prefix is omitted, as it is in the output of `iptables-save`. */
-export const formatAddressMatch = (option: string, { length, text }: Prefix): string =>
-  length === 0 ? '' : `${option} ${text} `
+const rulesFor = (end: 'from' | 'to', prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
+  prefixes.flatMap((prefix) => formatIptablesRules({ [end]: [prefix] }, prefix.family, target))

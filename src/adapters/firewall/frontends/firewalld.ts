@@ -1,18 +1,18 @@
 /** Opens firewalld. */
 
-import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { BaseChain } from '../evaluate-chains.ts'
+import { firewalldStandIns } from '../../../core/kernel/tables/forward.ts'
+import { families } from '../../../core/kernel/tables/table.ts'
+import type { BaseChain, FirewallFlow } from '../evaluate-chains.ts'
 import type { CommandLine } from '../nft.ts'
+import { firewalldTableName } from '../nft-chains.ts'
 import { runProgram } from '../program.ts'
 import type { ChainRefusal } from '../refusals.ts'
-import type { FirewallFrontend, FirewallStep, FrontendSite } from './frontend.ts'
+import { type FirewallFrontend, type FirewallStep, type FrontendSite, poolOf } from './frontend.ts'
 
-export const firewalldTableName = 'firewalld'
+/** The policy that accepts the packets which starling's table vouches for. Without that table it accepts nothing. */
+export const clusterPolicyName = 'starling-cluster'
 
-/** The chains of the policies that let any machine reach the bridge. */
-export const policiesThatAdmitAnybody: readonly string[] = ['docker-forwarding', 'starling-in'].map(
-  (policy) => `filter_FWD_policy_${policy}`,
-)
+export const chainOfPolicy = (name: string): string => `filter_FWD_policy_${name}`
 
 export const firewalldReload: CommandLine = ['firewall-cmd', '--reload']
 
@@ -81,35 +81,51 @@ const stepToAllowDnat: FirewallStep = {
   remark: "StrictForwardPorts=no also admits Docker's published ports.",
 }
 
-function changesFor({ need, flow, chain }: ChainRefusal, site: FrontendSite): Change[] {
+function changesFor(refusal: ChainRefusal, site: FrontendSite): Change[] {
+  const { need, flow, chain } = refusal
   const { bridge, pools, opens, hasDocker } = site
   const boundZone = zoneOfInterface(chain, bridge)
   // Docker refuses a bridge that is in another zone than its own.
   const zone = boundZone ?? (hasDocker ? 'docker' : 'starling')
   const binding = boundZone ? [] : changesToBind(chain, zone, bridge)
   const isDockersZone = zone === 'docker'
+  const inPools = (...ends: readonly string[]) =>
+    pools.map(({ family, text }) =>
+      [`family=ipv${family}`, ...ends.map((end) => `${end} address=${text}`)].join(' '),
+    )
+  const fromListed = (from: string) =>
+    `family=ipv${flow.family} source address=${from} destination address=${poolOf(refusal, site)}`
+  const onPort = (port: number) => `port port=${port} protocol=${flow.protocol}`
   switch (need.kind) {
     case 'port':
-      return [addPort(zoneOfInterface(chain, flow.iif ?? ''), `${need.port}/${need.protocol}`)]
+      return [addPort(zoneOfSender(chain, flow), `${need.port}/${need.protocol}`)]
+    case 'outgoing':
+      return addPolicy('starling-agent', ['HOST', 'ANY'], [onPort(need.port)], 'first')
     case 'gateway-port': {
+      if (need.bridge === '' && need.from) {
+        const match = `${fromListed(need.from.text)} ${onPort(need.port)}`
+        return addPolicy('starling-names', ['ANY', 'HOST'], [match])
+      }
       if (need.bridge !== bridge) return []
       const ports = ['tcp', 'udp'].map((protocol) => addPort(zone, `${need.port}/${protocol}`))
       return [...binding, ...(isDockersZone ? [] : ports)]
     }
     case 'forwarding':
+      if (flow.mark) return [...binding, ...clusterPolicy]
       if (flow.iif === bridge) {
-        const policy = addPolicy('starling-out', [zone, 'ANY'], pools, ['source'])
+        const policy = addPolicy('starling-out', [zone, 'ANY'], inPools('source'), 'last')
         return [...binding, ...(isDockersZone ? [] : policy)]
       }
-      if (isDockersZone && chain.tableChains.has('filter_FWD_policy_docker-forwarding'))
-        return binding
-      // Other hosts call containers from their own addresses, which only `openForward` can tell from a stranger's.
-      return [
-        ...binding,
-        ...addPolicy('starling-in', ['ANY', zone], pools, [opens ? 'destination' : 'source']),
-      ]
+      if (isDockersZone && chain.tableChains.has(chainOfPolicy('docker-forwarding'))) return binding
+      return [...binding, ...addPolicy('starling-in', ['ANY', zone], inPools('source'))]
+    case 'listed':
+      return opens
+        ? clusterPolicy
+        : addPolicy('starling-listed', ['ANY', 'ANY'], [fromListed(need.from.text)])
     case 'relay':
-      return addPolicy('starling-relay', ['ANY', 'ANY'], pools, ['source', 'destination'])
+      return opens
+        ? clusterPolicy
+        : addPolicy('starling-relay', ['ANY', 'ANY'], inPools('source', 'destination'))
     case 'dnat':
       return []
     default:
@@ -137,34 +153,53 @@ function addPort(zone: string | undefined, port: string): Change {
   return { options: [...inZone, `--add-port=${port}`], undo: [...inZone, `--remove-port=${port}`] }
 }
 
-/** Adds a policy between two zones that accepts the packets whose `ends` lie in a pool. */
+/** The priorities that put a policy before or after those of the operator. */
+const policyPriorities = { first: -32_768, last: 32_767 } as const
+
+/** Adds a policy between two zones that accepts the packets of `matches`, which are parts of rich rules. */
 function addPolicy(
   name: string,
   [ingress, egress]: readonly [string, string],
-  pools: readonly Prefix[],
-  ends: readonly ('source' | 'destination')[],
+  matches: readonly string[],
+  order?: keyof typeof policyPriorities,
 ): Change[] {
-  const rules = pools.map(({ family, text }) =>
-    [`rule family=ipv${family}`, ...ends.map((end) => `${end} address=${text}`), 'accept'].join(
-      ' ',
-    ),
-  )
   return [
     { options: [`--new-policy=${name}`], undo: [`--delete-policy=${name}`] },
     // firewall-cmd takes only one kind of change at a time.
     ...[
+      ...(order ? [[`--set-priority=${policyPriorities[order]}`]] : []),
       [`--add-ingress-zone=${ingress}`],
       [`--add-egress-zone=${egress}`],
-      rules.map((rule) => `--add-rich-rule=${rule}`),
+      matches.map((match) => `--add-rich-rule=rule ${match} accept`),
     ].map((options) => ({ options: [`--policy=${name}`, ...options] })),
   ]
 }
+
+const clusterPolicy: Change[] = addPolicy(
+  clusterPolicyName,
+  ['ANY', 'ANY'],
+  families.map((v) => `family=ipv${v} source address=${firewalldStandIns[v]}`),
+  'first',
+)
+
+/** Returns the zone that a source or an interface assigns to the flow, or undefined if the default zone applies. */
+function zoneOfSender({ tableChains }: BaseChain, flow: FirewallFlow): string | undefined {
+  return [...tableChains.values()]
+    .filter(({ name }) => name.startsWith('filter_INPUT_'))
+    .flatMap(({ rules }) => rules)
+    .filter(({ text, matches }) => / (saddr|iifname) /.test(text) && matches(flow))
+    .map(({ text }) => zoneInRule(text))
+    .find((zone) => zone !== undefined)
+}
+
+const zoneInRule = (text: string): string | undefined =>
+  / (?:jump|goto) filter_IN_(?!policy_)(\S+?)(?:_to_HOST)?$/.exec(text)?.[1]
 
 /** Returns the zone to which an interface is bound, or undefined if the default zone applies. */
 function zoneOfInterface({ tableChains }: BaseChain, link: string): string | undefined {
   const texts = [...tableChains.values()].flatMap(({ rules }) => rules).map(({ text }) => text)
   return texts
     .filter((text) => text.includes(`: iifname ${link} `))
-    .map((text) => / (?:jump|goto) filter_IN_(\S+?)(?:_to_HOST)?$/.exec(text)?.[1])
+    .map(zoneInRule)
     .find((zone) => zone !== undefined)
 }

@@ -25,21 +25,25 @@ export type FirewallStep =
   | { readonly type: 'manual'; readonly line: string; readonly remark?: string }
 
 /**
- * Returns the bridges and destinations for which to open a port of the gateway. A container with several networks
+ * Returns the sources and destinations for which to open a port of the gateway. A container with several networks
  * sends through its default route, so Docker's bridges are included. `wildcard` matches the rest of a name.
  */
 export function gatewayOpenings(
-  { flow, chain }: ChainRefusal,
+  { need, flow, chain }: ChainRefusal,
   { bridge, pools, hasDocker }: FrontendSite,
   wildcard: string,
-): { readonly link: string; readonly pool: Prefix }[] {
+): ({ readonly pool: Prefix } & ({ readonly link: string } | { readonly from: Prefix }))[] {
+  const own = pools.filter(({ family }) => family === flow.family)
+  const from = need.kind === 'gateway-port' && need.bridge === '' && need.from
+  if (from) return own.map((pool) => ({ from, pool }))
   const others = (flow.iif === bridge && hasDocker ? ['docker0', `br-${wildcard}`] : []).filter(
     (iif) => evaluateIgnoringUnknownRules(chain, { ...flow, iif }).type === 'drop',
   )
-  return pools
-    .filter(({ family }) => family === flow.family)
-    .flatMap((pool) => [flow.iif ?? bridge, ...others].map((link) => ({ link, pool })))
+  return own.flatMap((pool) => [flow.iif ?? bridge, ...others].map((link) => ({ link, pool })))
 }
 
 /** True if the chain drops the flow only by its policy, so that a rule at its end admits it. */
 export const isRefusedByPolicy = ({ rule }: ChainRefusal): boolean => rule.startsWith('policy ')
+
+export const poolOf = ({ flow }: ChainRefusal, { pools }: FrontendSite): string =>
+  pools.find(({ family }) => family === flow.family)?.text ?? ''

@@ -10,6 +10,7 @@ import {
   type FrontendSite,
   gatewayOpenings,
   isRefusedByPolicy,
+  poolOf,
 } from './frontend.ts'
 
 /** The files from which Debian and Red Hat load the rules at boot. */
@@ -47,10 +48,17 @@ function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
   const { need, flow } = refusal
   switch (need.kind) {
     case 'port':
+    case 'outgoing':
       return [`-p ${need.protocol} --dport ${need.port}`]
+    case 'listed':
+      return [
+        `-s ${need.from.text} -d ${poolOf(refusal, site)}`,
+        `-s ${poolOf(refusal, site)} -d ${need.from.text} -m conntrack --ctstate RELATED,ESTABLISHED`,
+      ]
     case 'gateway-port':
       return gatewayOpenings(refusal, site, '+').map(
-        ({ link, pool }) => `-i ${link} -d ${pool.text} -p ${flow.protocol} --dport ${need.port}`,
+        (each) =>
+          `${'link' in each ? `-i ${each.link}` : `-s ${each.from.text}`} -d ${each.pool.text} -p ${flow.protocol} --dport ${need.port}`,
       )
     case 'forwarding':
       return flow.iif === site.bridge

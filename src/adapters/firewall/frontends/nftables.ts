@@ -11,6 +11,7 @@ import {
   type FrontendSite,
   gatewayOpenings,
   isRefusedByPolicy,
+  poolOf,
 } from './frontend.ts'
 
 /** The file from which the host loads its rules at boot. */
@@ -53,11 +54,17 @@ function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
   const ip = nftKeywordByFamily[flow.family]
   switch (need.kind) {
     case 'port':
+    case 'outgoing':
       return [`${need.protocol} dport ${need.port}`]
+    case 'listed':
+      return [
+        `${ip} saddr ${need.from.text} ${ip} daddr ${poolOf(refusal, site)}`,
+        `${ip} saddr ${poolOf(refusal, site)} ${ip} daddr ${need.from.text} ct state established,related`,
+      ]
     case 'gateway-port':
       return gatewayOpenings(refusal, site, '*').map(
-        ({ link, pool }) =>
-          `iifname "${link}" ${ip} daddr ${pool.text} meta l4proto { tcp, udp } th dport ${need.port}`,
+        (each) =>
+          `${'link' in each ? `iifname "${each.link}"` : `${ip} saddr ${each.from.text}`} ${ip} daddr ${each.pool.text} meta l4proto { tcp, udp } th dport ${need.port}`,
       )
     case 'forwarding':
       return flow.iif === site.bridge

@@ -24,13 +24,14 @@ export interface FirewallOpening {
 export function planOpenings(
   refusals: readonly ChainRefusal[],
   site: FirewallSite,
+  host = { hasDocker: hasDocker() },
 ): FirewallOpening[] {
   const byFrontend = Map.groupBy(
     refusals,
     (refusal) => frontends.find((each) => each.manages(refusal)) ?? iptables,
   )
   return [...byFrontend].map(([frontend, own]) => {
-    const steps = frontend.stepsToOpen(own, { ...site, hasDocker: hasDocker() })
+    const steps = frontend.stepsToOpen(own, { ...site, ...host })
     const unique = new Map(steps.map((step) => [formatStep(step), step]))
     return { firewall: frontend.name, refusals: own, steps: [...unique.values()] }
   })

@@ -7,6 +7,7 @@ import {
   type FrontendSite,
   gatewayOpenings,
   isRefusedByPolicy,
+  poolOf,
 } from './frontend.ts'
 
 export const ufw: FirewallFrontend = {
@@ -44,9 +45,14 @@ function rulesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
   switch (need.kind) {
     case 'port':
       return [`allow ${need.port}/${need.protocol}`]
+    case 'outgoing':
+      return [`allow out ${need.port}/${need.protocol}`]
+    case 'listed':
+      return [`route allow from ${need.from.text} to ${poolOf(refusal, site)}`]
     case 'gateway-port':
       return gatewayOpenings(refusal, site, '+').map(
-        ({ link, pool }) => `allow in on ${link} to ${pool.text} port ${need.port}`,
+        (each) =>
+          `allow ${'link' in each ? `in on ${each.link}` : `from ${each.from.text}`} to ${each.pool.text} port ${need.port}`,
       )
     case 'forwarding':
       return flow.iif === site.bridge

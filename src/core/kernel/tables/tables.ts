@@ -1,7 +1,7 @@
 /** The core agent's nftables tables. Tables that belong to optional features are not included. */
 
 import { trafficActivityTable } from './activity.ts'
-import { dockerNetworksTable } from './docker-networks.ts'
+import { type ForwardTableState, formerDockerTable, forwardTable } from './forward.ts'
 import { type DesiredKillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
@@ -12,7 +12,8 @@ export const baseNftTables: readonly NftTableDefinition[] = [
   tunnelGuardTable,
   killSwitchTable,
   trafficActivityTable,
-  dockerNetworksTable,
+  forwardTable,
+  formerDockerTable,
 ]
 
 /**
@@ -20,6 +21,7 @@ export const baseNftTables: readonly NftTableDefinition[] = [
  */
 export interface LastWrittenNftTables {
   readonly masquerade?: DesiredMasqueradeState | undefined
+  readonly forward?: ForwardTableState | undefined
   readonly guard?: TunnelGuardConfig | undefined
   readonly killSwitch?: DesiredKillSwitchState | undefined
 }

@@ -10,7 +10,15 @@ export interface Packet {
   readonly iif: string
   readonly oif: string
   readonly isReply: boolean
+  readonly protocol?: 'tcp' | 'udp' | 'sctp'
+  readonly port?: PacketPort
+  readonly sourcePort?: PacketPort
+  /** The mark that starling's forward table gives to the packet. */
+  readonly mark?: 'early' | 'late' | undefined
 }
+
+/** `ephemeral` stands for whichever port the kernel chooses for a client. */
+export type PacketPort = number | 'ephemeral'
 
 export interface RouteLookup {
   /**
@@ -48,6 +56,8 @@ export interface FirewallVerdict {
   readonly by: string
   /** True if enabling `--open-forward` would let the packet through. */
   readonly isOpenable?: boolean
+  /** How to let the packet through, if starling's own rules drop it. */
+  readonly fix?: string
 }
 
 /** Whether the kernel accepts a packet that arrives on an interface. */

@@ -220,7 +220,7 @@ function firewallStep({ firewall }: PacketTraceContext): TraceStep {
         `the firewall drops it: ${firewall.by}`,
         firewall.isOpenable
           ? 'start the agent there with --open-forward, or accept packets from and to the bridge'
-          : 'let it pass there: docs/guides/firewall.md',
+          : (firewall.fix ?? 'let it pass there: docs/guides/firewall.md'),
       )
     default:
       return makeTraceStep(

@@ -1,7 +1,7 @@
 /** Builds the nftables rules that choose which connections enter the flowtable. */
 
 import { type Address, address, addressBitLength, type Family } from '../../../core/ip/address.ts'
-import type { Pool } from '../../../core/ip/pool.ts'
+import { hostBitsOf, type Pool } from '../../../core/ip/pool.ts'
 import { comparePrefixes, type Prefix } from '../../../core/ip/prefix.ts'
 import { type NftTableContents, nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 
@@ -87,9 +87,10 @@ function rulesFor(link: string, pool: Pool, { bridge }: OffloadScope): string[] 
 }
 
 /** `containerMask` has all host bits but the last. */
-function masksOf({ prefix, subnetLength }: Pool): Record<'containerMask' | 'subnetMask', Address> {
+function masksOf(pool: Pool): Record<'containerMask' | 'subnetMask', Address> {
+  const { prefix } = pool
   const bits = addressBitLength(prefix.family)
-  const hostMask = (1n << BigInt(bits - subnetLength)) - 1n
+  const hostMask = hostBitsOf(pool)
   return {
     containerMask: address(prefix.family, hostMask - 1n),
     subnetMask: address(prefix.family, ((1n << BigInt(bits)) - 1n) ^ hostMask),

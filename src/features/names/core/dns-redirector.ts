@@ -70,7 +70,7 @@ export class DnsRedirector {
         const { family, rule, commands } = refusal
         context.reportProblems('dns', {
           code: 'dns-dropped',
-          bridge: need.bridge,
+          bridge: need.bridge || (need.from?.text ?? ''),
           family,
           rule,
           commands,

@@ -8,6 +8,7 @@ import type { Address } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix, prefix } from '../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
+import { isRuntimeBridgeName } from '../../../core/text/device-names.ts'
 
 export interface NetworkOfDnsClients {
   readonly bridge: string
@@ -15,15 +16,12 @@ export interface NetworkOfDnsClients {
 }
 
 /**
- * Matches the names of bridges that container runtimes create. A container's DNS queries follow its default route, so
- * they may arrive on any of these bridges.
+ * True for the host's own addresses, and for addresses on a container runtime's bridge. A container's DNS queries follow
+ * its default route, so they may arrive on any of these bridges.
  */
-const runtimeBridgePattern = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
-
-/** True for the host's own addresses, and for addresses on a container runtime's bridge. */
 export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
   host.hasAddress(client) ||
-  networksContainingClients(host, [client]).some(({ bridge }) => runtimeBridgePattern.test(bridge))
+  networksContainingClients(host, [client]).some(({ bridge }) => isRuntimeBridgeName(bridge))
 
 /**
  * Returns this host's directly connected networks that contain at least one of the DNS client addresses in `clients`.

@@ -230,7 +230,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   /** The other hosts' addresses on their container bridges. The same array is returned until its contents change. */
   get gateways(): readonly GatewayAndNodeAddress[] {
     const { all, isStale } = this.#gateways
-    const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all
+    const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config) : all
     this.#gateways = { all: isDeepEqual(all, fresh) ? all : fresh, isStale: false }
     return this.#gateways.all
   }

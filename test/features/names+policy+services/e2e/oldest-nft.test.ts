@@ -18,6 +18,7 @@ import {
   scriptToRewriteTableInPlace,
 } from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
+import { formerDockerTable } from '../../../../src/core/kernel/tables/forward.ts'
 import { features } from '../../../../src/features/features.ts'
 import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import {
@@ -41,7 +42,7 @@ import {
 } from '../../services/containers.ts'
 import { PeerForServiceTests } from '../../services/peer.ts'
 
-const commonOptions = `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --open-forward`
+const commonOptions = `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --open-forward --allow-from 10.9.0.0/24,fd00:9::/64`
 const featuresThatNeedBridge = '--dns --dns-resolver none --isolate projects'
 const optionsByHost = new Map([
   ['h1', featuresThatNeedBridge],
@@ -69,7 +70,7 @@ test('with the oldest nft', (t) =>
     }
     await h2.ip('link add operator0 up type bridge')
     for (const host of hosts) {
-      // By this chain the agent recognises a host with Docker, which gets one more table.
+      // By this chain the agent recognises a host with Docker, which gets more rules.
       await runShellCommand(host, 'iptables -N DOCKER')
       await start(host, '--tunnel always')
     }
@@ -174,11 +175,12 @@ test('with the oldest nft', (t) =>
       // This nft cannot make a table with an owner, which only the fast path needs.
       const all = listOwnNftTables(features)
         .filter(({ hasOwner }) => !hasOwner)
+        .filter((table) => table !== formerDockerTable)
         .flatMap((table) => kernelTableNames('starling', table))
       const waitForTablesExcept = async (absent: RegExp) => {
         for (const host of everyHost) {
           let missing = all.filter(
-            (name) => !absent.test(name) && !(host === bare && /-(dns|docker|policy)$/.test(name)),
+            (name) => !absent.test(name) && !(host === bare && /-(dns|policy)$/.test(name)),
           )
           await until(
             () => `${host.name} has ${missing}`,

@@ -7,6 +7,7 @@
 import { formatPortRange } from '../../../../core/addresses/label-text.ts'
 import { address, type Family } from '../../../../core/ip/address.ts'
 import { nftKeywordByFamily } from '../../../../core/kernel/tables/table.ts'
+import { isDeepEqual } from '../../../../core/step/equal.ts'
 import {
   type Interval,
   type IpBlock,
@@ -51,8 +52,9 @@ export function compileAllowRules(
 ): string[][] {
   const linesByRule = new Map<AllowRule, readonly string[]>()
   const usersByLine = new Map<string, number[]>()
+  const hasEntryAddresses = scope.gateways.some(({ listed }) => listed)
   for (const [user, rules] of containers.entries()) {
-    for (const rule of rules) {
+    for (const rule of hasEntryAddresses ? [...rules, ...joinBlocks(rules)] : rules) {
       const lines = linesByRule.get(rule) ?? compileRule(rule, scope)
       linesByRule.set(rule, lines)
       for (const line of lines) {
@@ -71,6 +73,21 @@ export function compileAllowRules(
     for (const user of users) chains[user]?.push(...own)
   }
   return chains
+}
+
+/** Joins the IP blocks that may use the same ports, because only together may they cover all of `allowFrom`. */
+function joinBlocks(rules: readonly AllowRule[]): AllowRule[] {
+  const blocksOf = ({ peers }: AllowRule) =>
+    peers.flatMap((peer) => (peer.kind === 'blocks' ? peer.blocks : []))
+  const withBlocks = rules.filter(({ peers }) => peers.some(({ kind }) => kind === 'blocks'))
+  return withBlocks.flatMap((rule): AllowRule[] => {
+    const hasSamePorts = ({ ports }: AllowRule) => isDeepEqual(ports, rule.ports)
+    if (withBlocks.find(hasSamePorts) !== rule) return []
+    const all = withBlocks.filter((each) => each.ports === 'all' || hasSamePorts(each))
+    return all.length > 1
+      ? [{ ...rule, peers: [{ kind: 'blocks', blocks: all.flatMap(blocksOf) }] }]
+      : []
+  })
 }
 
 function compileRule({ peers, ports }: AllowRule, scope: PolicyToNftContext): string[] {
@@ -169,9 +186,12 @@ function evaluateGateways(
   const { family, intervals, singleAddresses } = networks
   const admitted: string[] = []
   let hasMismatch = false
-  for (const { gateway, node } of gateways) {
+  for (const { gateway, node, listed } of gateways) {
     if (gateway.family !== family) continue
-    const isAdmitted = isWithin(intervals, node.value) || singleAddresses.has(gateway.value)
+    const isCovered =
+      listed?.every(({ first, last }) => isWithin(intervals, first, last)) ??
+      isWithin(intervals, node.value)
+    const isAdmitted = isCovered || singleAddresses.has(gateway.value)
     if (isAdmitted) admitted.push(gateway.text)
     hasMismatch ||= isAdmitted !== isWithin(intervals, gateway.value)
   }
@@ -180,7 +200,8 @@ function evaluateGateways(
   return networks.evaluation
 }
 
-function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolean {
+/** True if one interval has all values from `value` to `last`. */
+function isWithin(intervals: readonly Interval<bigint>[], value: bigint, last = value): boolean {
   let low = 0
   let high = intervals.length
   while (low < high) {
@@ -189,7 +210,7 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
     else high = middle
   }
   const found = intervals[low]
-  return found !== undefined && found.first <= value
+  return found !== undefined && found.first <= value && last <= found.last
 }
 
 /**

@@ -1,0 +1,67 @@
+/** Computes the changes that give a table of iptables the planned chains of starling. */
+
+import type { IptablesTable } from '../iptables-variants.ts'
+import {
+  isChainOfAnyAgent,
+  isIptablesChainOf,
+  type Jump,
+  type OwnChains,
+  targetOf,
+} from './own-chains.ts'
+
+/** Returns the lines for `iptables-restore --noflush`. Empty if nothing has to change. */
+export function iptablesScriptFor(table: IptablesTable, name: string, wanted: OwnChains): string[] {
+  const outdated = [...wanted.chains].filter(
+    ([chain, rules]) =>
+      !table.chains.has(chain) || rulesIn(table, chain).join('\n') !== rules.join('\n'),
+  )
+  const obsolete = [...table.chains.keys()].filter(
+    (chain) => isIptablesChainOf(name, chain) && !wanted.chains.has(chain),
+  )
+  const existing = findJumpsInIptables(table, name)
+  const keyOf = (jumps: readonly Jump[]) =>
+    jumps
+      .map(({ chain, index, rule }) => `${chain} ${index} ${rule}`)
+      .sort()
+      .join('\n')
+  // Insert from the bottom up, so that one jump does not move the place of the next.
+  const insertions = wanted.jumps
+    .toSorted((a, b) => a.index - b.index)
+    .toReversed()
+    .map((jump) => `-I ${jump.chain} ${ruleNumberOf(jump, table, name)} ${jump.rule}`)
+  const deletions = existing.map(({ chain, rule }) => `-D ${chain} ${rule}`)
+  return [
+    // With `--noflush` this line creates or empties a chain.
+    ...outdated.map(([chain]) => `:${chain} - [0:0]`),
+    ...outdated.flatMap(([chain, rules]) => rules.map((rule) => `-A ${chain} ${rule}`)),
+    ...(keyOf(existing) === keyOf(wanted.jumps) ? [] : [...deletions, ...insertions]),
+    ...['-F', '-X'].flatMap((option) => obsolete.map((chain) => `${option} ${chain}`)),
+  ]
+}
+
+/** Returns the rules of other programs' chains that lead to a chain of the agent called `name`. */
+export const findJumpsInIptables = (table: IptablesTable, name: string): Jump[] =>
+  [...table.rules]
+    .filter(([chain]) => !isIptablesChainOf(name, chain))
+    .flatMap(([chain, rules]) =>
+      rules.flatMap((rule, at) =>
+        !isForeign(rule) && isIptablesChainOf(name, targetOf(rule))
+          ? { chain, index: rules.slice(0, at).filter(isForeign).length, rule }
+          : [],
+      ),
+    )
+
+export const foreignRulesIn = (table: IptablesTable, chain: string): string[] =>
+  rulesIn(table, chain).filter(isForeign)
+
+/** Returns the number that `-I` needs once the agent's old jumps are deleted. */
+function ruleNumberOf({ chain, index }: Jump, table: IptablesTable, name: string): number {
+  const remaining = rulesIn(table, chain).filter((rule) => !isIptablesChainOf(name, targetOf(rule)))
+  const foreignNumbers = remaining.flatMap((rule, at) => (isForeign(rule) ? at + 1 : []))
+  return (foreignNumbers[index - 1] ?? 0) + 1
+}
+
+const isForeign = (rule: string): boolean => !isChainOfAnyAgent(targetOf(rule))
+
+const rulesIn = ({ rules }: IptablesTable, chain: string): readonly string[] =>
+  rules.get(chain) ?? []

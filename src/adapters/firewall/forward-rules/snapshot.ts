@@ -1,0 +1,156 @@
+/** Reads all that the plan for the forward rules depends on. */
+
+import type { Family } from '../../../core/ip/address.ts'
+import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
+import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
+import { hasDockerChains } from '../docker/bridges.ts'
+import {
+  type ForwardingChangeByAgent,
+  isForwardingOff,
+  readFileOrEmpty,
+  readSavedForwardingChange,
+} from '../forward-policy/forwarding-change.ts'
+import { listBridges } from '../forward-policy/guest-bridges.ts'
+import { isConfiguredAsRouter } from '../forward-policy/host-settings.ts'
+import {
+  dumpIptablesVariants,
+  type IptablesTable,
+  type IptablesVariantDump,
+  isUnreadableForIptables,
+  parseIptablesTable,
+  tablesManagedByIptables,
+} from '../iptables-variants.ts'
+import { type NftTable, parseBaseChains, parseNftTable, tablesWithChain } from '../nft-chains.ts'
+import { isStarlingTable } from '../own-tables.ts'
+import {
+  ignoreMissingProgram,
+  ProgramError,
+  runProgram,
+  runProgramAllowingNonzeroExit,
+} from '../program.ts'
+import { isManagedThroughNft } from './own-chains.ts'
+
+export interface FirewallSnapshot {
+  readonly iptables: readonly IptablesSnapshot[]
+  readonly mangle: readonly IptablesVariantDump[]
+  /** The nftables tables that may mark or filter forwarded packets or have chains of ours, by family and name. */
+  readonly nftTables: ReadonlyMap<string, NftTable>
+  /** The nftables tables that iptables can read, such as `ip filter`. */
+  readonly managedByIptables: ReadonlySet<string>
+  readonly hasNft: boolean
+  /** What the agent has done about forwarding since the boot, or is about to do. */
+  readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
+  readonly defaultRouteLinks: readonly string[]
+  /** The families in which the operator has made the host a router. Read only for `allowFrom`, like `macsByBridge`. */
+  readonly routerFamilies: readonly Family[]
+  readonly macsByBridge: ReadonlyMap<string, string>
+  /** Why some rules are missing from the snapshot. */
+  readonly failures: readonly ProgramError[]
+}
+
+/** One variant of iptables in one family. `saveOutput` has the table `filter`. */
+export interface IptablesSnapshot extends IptablesVariantDump {
+  readonly filter: IptablesTable
+  readonly raw: IptablesTable
+}
+
+interface SnapshotScope {
+  readonly name: string
+  readonly ownTables: readonly NftTableDefinition[]
+  /** Undefined reads all that may have chains of ours, in order to remove them. */
+  readonly desired: DesiredForwardRules | undefined
+}
+
+export async function readFirewallSnapshot(scope: SnapshotScope): Promise<FirewallSnapshot> {
+  const { name, ownTables, desired } = scope
+  const poolFamilies = desired?.pools.map(({ prefix }) => prefix.family)
+  const failures: ProgramError[] = []
+  const noteFailure = (thrown: unknown): [] => {
+    if (!(thrown instanceof ProgramError)) throw thrown
+    failures.push(thrown)
+    return []
+  }
+  // The table `raw` is read only beside Docker. Otherwise our chain in it stays until all rules are removed.
+  const managed = new Set(poolFamilies ? ['ip raw', 'ip6 raw'] : [])
+  const iptables: IptablesSnapshot[] = []
+  const mangle: IptablesVariantDump[] = []
+  for (const family of poolFamilies ?? families) {
+    const dump = async (table: 'filter' | 'raw' | 'mangle') => {
+      const variants = await dumpIptablesVariants(family, { table }).then(
+        ({ found }) => found.filter(({ saveOutput }) => !isUnreadableForIptables(saveOutput)),
+        (thrown) => {
+          // The table may well be readable later, so it must not get rules in nft's language.
+          managed.add(`${family === 4 ? 'ip' : 'ip6'} ${table}`)
+          return noteFailure(thrown)
+        },
+      )
+      for (const each of tablesManagedByIptables(variants)) managed.add(each)
+      return variants
+    }
+    if (poolFamilies) mangle.push(...(await dump('mangle')))
+    for (const variant of await dump('filter')) {
+      const filter = parseIptablesTable(variant.saveOutput, 'filter')
+      const raws = !poolFamilies || hasDockerChains(filter) ? await dump('raw') : []
+      const { saveOutput = '' } = raws.find(({ program }) => program === variant.program) ?? {}
+      iptables.push({ ...variant, filter, raw: parseIptablesTable(saveOutput, 'raw') })
+    }
+  }
+  const listed = await listChains().catch((thrown) => {
+    noteFailure(thrown)
+    return '{}'
+  })
+  // A drop in iptables' other tables is deliberate. So are kube-proxy's, and its table can take megabytes.
+  const known = new Set([...managed, 'ip mangle', 'ip6 mangle', 'ip security', 'ip6 security'])
+  const filtering = (poolFamilies ?? [])
+    .flatMap((family) => parseBaseChains(listed ?? '{}', family, known))
+    .filter(({ hook, table }) => hook !== 'postrouting' && table !== 'kube-proxy')
+    .filter(({ table }) => !isStarlingTable(table, ownTables))
+  const opened = tablesWithChain(listed ?? '{}', (table, chain) =>
+    isManagedThroughNft(name, chain, { isManaged: managed.has(table) }),
+  )
+  const nftTables = new Map<string, NftTable>()
+  for (const table of new Set([
+    ...filtering.map((each) => `${each.family} ${each.table}`),
+    ...opened,
+  ]))
+    await runProgram(['nft', '--json', 'list', 'table', ...table.split(' ')])
+      .then((listing) => nftTables.set(table, parseNftTable(listing, known)))
+      .catch((thrown) => noteFailure(namingTable(table, thrown)))
+  return {
+    iptables,
+    mangle,
+    nftTables,
+    managedByIptables: managed,
+    hasNft: listed !== undefined,
+    forwarding: { 4: readForwardingChange(4), 6: readForwardingChange(6) },
+    defaultRouteLinks: readFileOrEmpty('/proc/net/route').match(/^\S+(?=\t00000000\t)/gm) ?? [],
+    routerFamilies: families.filter((v) => desired?.allowFrom && isConfiguredAsRouter(v)),
+    macsByBridge: new Map(
+      (desired?.allowFrom ? await listBridges() : []).map((link) => [
+        link,
+        readFileOrEmpty(`/sys/class/net/${link}/address`),
+      ]),
+    ),
+    failures,
+  }
+}
+
+/** Says in which table an error occurred. A write fails, for example, if only the table's creator may change it. */
+export const namingTable = (name: string, thrown: unknown): unknown =>
+  thrown instanceof ProgramError
+    ? new ProgramError(
+        `table ${name} stays as it is (docs/reference/firewall.md): ${thrown.message}`,
+      )
+    : thrown
+
+function readForwardingChange(family: Family): ForwardingChangeByAgent {
+  const saved = readSavedForwardingChange(family)
+  return saved === 'none' && isForwardingOff(family) ? 'switched-on' : saved
+}
+
+/** Lists all chains as JSON. Returns undefined if the host lacks nft, or its kernel lacks nftables. */
+async function listChains(): Promise<string | undefined> {
+  const words = ['nft', '--json', 'list', 'chains'] as const
+  const result = await runProgramAllowingNonzeroExit(words).catch(ignoreMissingProgram)
+  return result?.exitCode === 0 ? result.stdout : undefined
+}

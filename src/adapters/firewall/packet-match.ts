@@ -1,0 +1,81 @@
+/** Describes packets once, and writes that description as rules of iptables or nftables. */
+
+import type { Family } from '../../core/ip/address.ts'
+import type { Prefix } from '../../core/ip/prefix.ts'
+import { formatMark, forwardMarks, nftMatchForMark } from '../../core/kernel/tables/forward.ts'
+import { nftKeywordByFamily } from '../../core/kernel/tables/table.ts'
+
+/** A field that is absent matches all packets. An empty `from` or `to` matches none. */
+export interface PacketMatch {
+  readonly from?: readonly Prefix[]
+  readonly to?: readonly Prefix[]
+  readonly iif?: string | undefined
+  readonly oif?: string
+  readonly mark?: 'early' | 'late'
+  readonly states?: 'RELATED,ESTABLISHED' | 'DNAT'
+  /** The destinations that the connection must not have had before DNAT. */
+  readonly notOriginallyTo?: readonly Prefix[]
+}
+
+/** Returns the rules exactly as `iptables-save` prints them, so that the two can be compared. */
+export function formatIptablesRules(match: PacketMatch, family: Family, target: string): string[] {
+  const { from, to, iif, oif, mark, states, notOriginallyTo = [] } = match
+  const options = (name: string, prefixes: readonly Prefix[] | undefined) =>
+    prefixes
+      ? prefixesForIptables(prefixes, family).map(({ length, text }) =>
+          length ? `${name} ${text}` : '',
+        )
+      : ['']
+  const rest = [
+    iif && `-i ${iif}`,
+    oif && `-o ${oif}`,
+    mark && `-m mark --mark ${formatMark(forwardMarks[mark])}/${formatMark(forwardMarks.mask)}`,
+    states && `-m conntrack --ctstate ${states}`,
+    ...prefixesForIptables(notOriginallyTo, family).map(
+      ({ first, last, text }) =>
+        `-m conntrack ! --ctorigdst ${first === last ? text.split('/')[0] : text}`,
+    ),
+    `-j ${target}`,
+  ]
+  return options('-s', from).flatMap((source) =>
+    options('-d', to).map((destination) =>
+      [source, destination, ...rest].filter(Boolean).join(' '),
+    ),
+  )
+}
+
+export function formatNftRules(
+  match: PacketMatch,
+  families: readonly Family[],
+  verdict: string,
+): string[] {
+  const { from, to, iif, oif, mark, states, notOriginallyTo } = match
+  const rules = families.flatMap((v) => {
+    const ip = nftKeywordByFamily[v]
+    const [sources, destinations, originals] = [from, to, notOriginallyTo].map((prefixes) =>
+      prefixes?.flatMap(({ family, text }) => (family === v ? text : [])).join(', '),
+    )
+    if (sources === '' || destinations === '') return []
+    const parts = [
+      iif && `iifname "${iif}"`,
+      oif && `oifname "${oif}"`,
+      sources && `${ip} saddr { ${sources} }`,
+      destinations && `${ip} daddr { ${destinations} }`,
+      mark && nftMatchForMark(mark),
+      states && (states === 'DNAT' ? 'ct status dnat' : 'ct state related,established'),
+      originals && `ct original ${ip} daddr != { ${originals} }`,
+      verdict,
+    ]
+    return parts.filter(Boolean).join(' ')
+  })
+  return [...new Set(rules)]
+}
+
+/**
+ * Returns the prefixes of one family, without IPv4-mapped and IPv4-compatible ones. No real packet has such an address,
+ * and iptables prints it in a different notation, which would look like a changed rule.
+ */
+export const prefixesForIptables = (prefixes: readonly Prefix[], wanted: Family): Prefix[] =>
+  prefixes.filter(
+    ({ family, first }) => family === wanted && !(family === 6 && first > 0n && first < 1n << 48n),
+  )
