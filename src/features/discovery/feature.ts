@@ -33,10 +33,13 @@ export const discoveryFeature = defineFeature({
   settings,
   codes: discoveryMessages,
   // With `auto`, an invitation's seeds find the cluster, so nothing depends on discovery.
-  firewallNeeds: (setting) =>
-    setting('discover') === 'on'
-      ? [{ kind: 'port', protocol: 'udp', port: 5353, group: address(4, 0xe000_00fbn) }]
-      : [],
+  firewallNeeds(setting) {
+    const mdns = { protocol: 'udp', port: 5353, group: address(4, 0xe000_00fbn) } as const
+    if (setting('discover') === 'on') return [{ kind: 'port', ...mdns }]
+    // With `auto`, hearing nobody is harmless, but a refused query is reported.
+    const hasKey = setting('clusterKey') !== '' || setting('clusterKeyFile') !== ''
+    return setting('discover') === 'auto' && hasKey ? [{ kind: 'outgoing', ...mdns }] : []
+  },
   isEnabled: ({ discover, clusterKey }) =>
     discover === 'on' || (discover === 'auto' && clusterKey !== undefined),
   agent: () => import('./agent.ts'),
