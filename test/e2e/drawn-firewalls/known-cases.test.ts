@@ -30,19 +30,6 @@ const rulesets: Readonly<Record<string, Ruleset>> = {
   },
   'iptables rejects a destination': { ...open, rules: toOffice },
   'nftables rejects a destination': { firewall: 'nftables', refusal: 'policy', rules: toOffice },
-  'nftables drops new connections from the uplink': {
-    ...open,
-    firewall: 'nftables',
-    rules: [
-      {
-        matches: [
-          { field: 'iif', value: 'eth0' },
-          { field: 'state', value: 'new' },
-        ],
-        verdict: 'drop',
-      },
-    ],
-  },
   'nft saves the rules of a host with Docker': { ...open, docker: '28' },
   'DOCKER-USER lets private sources return, as many users of ufw write it': {
     firewall: 'ufw',
@@ -116,6 +103,20 @@ if (await rerunInNamespace(import.meta.url))
       await runAgent(usualRules)
       assert.deepEqual(await answered(['peer', 'neighbour'], 'container'), ['peer'])
     })
+
+    await t.test(
+      'a chain of nftables that drops new connections from the uplink is opened',
+      async () => {
+        await start(
+          { ...open, firewall: 'nftables' },
+          'nft add rule inet own routed iifname eth0 ct state new drop',
+        )
+        assert.deepEqual(await answered(['peer', 'direct', 'neighbour'], 'container'), [
+          'peer',
+          'direct',
+        ])
+      },
+    )
 
     await t.test('a host without nft names the cluster in iptables', async () => {
       host.load({ ...open, refusal: 'policy', rules: toOffice })
@@ -232,7 +233,7 @@ if (await rerunInNamespace(import.meta.url))
     })
 
     await t.test('among 1,024 hosts the rules are the same', async () => {
-      await start({ ...open, refusal: 'policy', docker: '28' }, '', { allowFrom: [] })
+      await start({ ...open, refusal: 'drop', docker: '28' }, '', { allowFrom: [] })
       const rules = () => sh('nft --terse --stateless list ruleset')
       const few = rules()
       const hosts = Array.from(
