@@ -95,6 +95,7 @@ function startOfRefusal(steps: readonly Step[], refusal: number): number {
 
 function listSteps(base: BaseChain, packets: PacketClass): Step[] {
   const flows = flowsOf(packets)
+  const onAnyLink = flowsOf({ family: packets.family })
   const references = Map.groupBy(
     [...base.tableChains.values()].flatMap(({ rules }) => rules),
     ({ action }) => ('chain' in action ? action.chain : ''),
@@ -123,7 +124,10 @@ function listSteps(base: BaseChain, packets: PacketClass): Step[] {
           isLast: isLast && action.type === 'goto',
         })
       mayReturn ||= goesOn && (action.type === 'return' || action.type === 'goto')
-      if (isCertain && (!goesOn || action.type === 'goto')) return mayReturn
+      // The rules behind a refusal that exempts an interface are in use, so the packets must not skip them.
+      const isForAllLinks = onAnyLink.every(rule.matches)
+      const isFinal = action.type === 'accept' ? isCertain : isForAllLinks
+      if (isFinal && (!goesOn || action.type === 'goto')) return mayReturn
     }
     if (isLast && base.policy === 'drop')
       steps.push({ chain, index: end, kind: 'refusal', isShared, mayDrop: true })

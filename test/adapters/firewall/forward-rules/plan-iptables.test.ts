@@ -64,6 +64,11 @@ for (const [where, rules, places] of [
   ['after a rule that names something', [office], ['FORWARD 2']],
   ['before the log of a refusal', [office, '-j other', '-A other -j LOG'], ['FORWARD 2']],
   ['after a rule that clamps the MSS', ['-p tcp -j TCPMSS --clamp-mss-to-pmtu'], ['FORWARD 2']],
+  [
+    'after a rule that follows a refusal with an exception',
+    ['! -i eth1 -j DROP', office],
+    ['FORWARD 3'],
+  ],
   ['after an intrusion detector', ['-j NFQUEUE', '-j DROP'], ['FORWARD 2']],
   ['after a rule that names our bridge', ['-i starling0 -j DROP'], ['FORWARD 2']],
   [
