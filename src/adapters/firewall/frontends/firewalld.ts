@@ -89,6 +89,8 @@ function changesFor(refusal: ChainRefusal, site: FrontendSite): Change[] {
   const zone = boundZone ?? (hasDocker ? 'docker' : 'starling')
   const binding = boundZone ? [] : changesToBind(chain, zone, bridge)
   const isDockersZone = zone === 'docker'
+  const hasDockersPolicy =
+    isDockersZone && chain.tableChains.has(chainOfPolicy('docker-forwarding'))
   const inPools = (...ends: readonly string[]) =>
     pools.map(({ family, text }) =>
       [`family=ipv${family}`, ...ends.map((end) => `${end} address=${text}`)].join(' '),
@@ -111,12 +113,14 @@ function changesFor(refusal: ChainRefusal, site: FrontendSite): Change[] {
       return [...binding, ...(isDockersZone ? [] : ports)]
     }
     case 'forwarding':
+      // The binding alone may be enough, and needs no reload.
+      if (!boundZone && hasDockersPolicy) return binding
       if (flow.mark) return [...binding, ...clusterPolicy]
       if (flow.iif === bridge) {
         const policy = addPolicy('starling-out', [zone, 'ANY'], inPools('source'), 'last')
         return [...binding, ...(isDockersZone ? [] : policy)]
       }
-      if (isDockersZone && chain.tableChains.has(chainOfPolicy('docker-forwarding'))) return binding
+      if (hasDockersPolicy) return binding
       return [...binding, ...addPolicy('starling-in', ['ANY', zone], inPools('source'))]
     case 'listed':
       return opens
