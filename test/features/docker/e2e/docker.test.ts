@@ -197,14 +197,14 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       await until('all is well', async () => (await isHealthy(h1)) && isHealthy(h2))
       await transferBulkData(here, there, there.address)
       await until('the rule is there', async () =>
-        (await runShellCommand(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
+        (await runShellCommand(h1, 'iptables -S DOCKER-USER')).includes('-j STARLING\n'),
       )
       assert.equal((await here.ping(there)).received, 3)
       assert.equal((await there.ping(here)).received, 3)
       // The usual rules for ufw let private sources leave the chain early.
       await runShellCommand(h1, 'iptables -I DOCKER-USER -s 172.16.0.0/12 -j RETURN')
       await until('FORWARD has the rule too', async () =>
-        (await runShellCommand(h1, 'iptables -S FORWARD')).includes('--comment starling'),
+        (await runShellCommand(h1, 'iptables -S FORWARD')).includes('-j STARLING\n'),
       )
       assert.equal((await there.ping(here)).received, 3)
       await runShellCommand(h1, `iptables -I DOCKER-USER -s ${there.address} -j DROP`)
@@ -214,7 +214,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       await d1.start()
       assert.equal((await there.ping(here)).received, 3)
       assert.equal((await h1.cli('purge')).exitCode, 0)
-      assert.doesNotMatch(await runShellCommand(h1, 'iptables -S'), /comment starling|STARLING/)
+      assert.doesNotMatch(await runShellCommand(h1, 'iptables -S'), /STARLING/)
     },
     'dockerd first',
   ))
