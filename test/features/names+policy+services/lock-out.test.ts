@@ -83,7 +83,7 @@ function assertLockedOut(layout: Layout, recentChange: AgentCommand, seed: numbe
   }
   const leases = stolen.agent?.view().ipam.leases() ?? []
   const traces = [cluster.subnetOf(stolen) ?? '', ...leases.map(({ address }) => address.text)]
-  const everywhere = [...layout.tables, 'masquerade', 'policy', 'routes', 'services']
+  const everywhere = [...layout.tables, 'masquerade', 'opening', 'policy', 'routes', 'services']
   assert.deepEqual(placesWith(host, traces), everywhere)
 
   const { firewall } = host.kernel
