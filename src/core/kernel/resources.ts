@@ -201,7 +201,7 @@ export interface BlockingFirewallRule {
   readonly isOpenable: boolean
 }
 
-/** Who may send forwarded packets to whom. The prefixes of each list are disjoint. */
+/** The settings and addresses from which the forward rules are built. The prefixes of each list are disjoint. */
 export interface DesiredForwardRules {
   /** True if rules may be added to other programs' chains, as the setting `openForward` allows. */
   readonly opens: boolean

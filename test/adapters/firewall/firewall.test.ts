@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
@@ -15,6 +15,7 @@ import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/managed-nft-table.ts'
 import {
+  environmentForChildPrograms,
   type FirewallCommandRunner,
   ProgramError,
   runProgram,
@@ -550,6 +551,18 @@ function rule(): void {
     sh(`nft flush ruleset; nft -f ${directory}/saved`)
     assert.deepEqual(await configure(nothing), fine)
     assert.equal(sh('nft -s list ruleset'), before, 'restored, it goes again')
+  })
+
+  test('keeps its table if nft fails to list the chains', async () => {
+    sh(`nft 'table inet own { chain f { type filter hook forward priority 0; policy drop; }; }'`)
+    await configure(opening(4))
+    const before = sh('nft list table inet starling-forward')
+    const script = `#!/bin/sh\n[ "$*" != "--json list chains" ] && exec ${sh('command -v nft').trim()} "$@"\n`
+    writeFileSync(join(directory, 'nft'), script, { mode: 0o755 })
+    const { PATH } = environmentForChildPrograms
+    environmentForChildPrograms.PATH = `${directory}:${PATH}`
+    await configure(opening(4)).finally(() => Object.assign(environmentForChildPrograms, { PATH }))
+    assert.equal(sh('nft list table inet starling-forward'), before)
   })
 
   test('is removed once iptables no longer sees its own chain', async () => {

@@ -58,7 +58,7 @@ const allCalls = Object.values(calls).flat()
 
 type Outcomes = (call: Call) => Outcome & { readonly arrives: boolean }
 
-/** What the kernel does without starling. */
+/** The kernel's verdicts without starling's rules. */
 interface References {
   readonly ruleset: Ruleset
   readonly allowFrom: readonly Prefix[] | undefined

@@ -38,7 +38,7 @@ interface TableChange {
 
 export class ForwardRuleInstaller {
   readonly #options: Required<ForwardRuleInstallerOptions>
-  /** What each table had of ours after the last run. */
+  /** The chains and jumps that the last run left in each table. */
   #written: ReadonlyMap<string, OwnChains> = new Map()
   #state: ForwardTableState | undefined
 
@@ -56,7 +56,7 @@ export class ForwardRuleInstaller {
     const closes = Boolean(state.allowFrom ?? state.docker ?? state.firewalld)
     const needsTable =
       closes ||
-      failures.length > 0 ||
+      isIncomplete(snapshot) ||
       changes.some(({ wanted }) => wanted.jumps.length > 0) ||
       (state.announced.length > 0 && mayGetDropPolicy(snapshot))
     let ofTable: TableWriteOutcome | undefined
@@ -98,8 +98,7 @@ export class ForwardRuleInstaller {
     const planned = planTable(desired, snapshot)
     // Rules that we could not read may still be there, and those of a firewalld that reloads will be back in a moment.
     const isPartial =
-      snapshot.failures.length > 0 ||
-      snapshot.nftTables.has(`inet ${firewalldTableName}_policy_drop`)
+      isIncomplete(snapshot) || snapshot.nftTables.has(`inet ${firewalldTableName}_policy_drop`)
     const before = isPartial ? this.#state : undefined
     this.#state = {
       ...planned,
@@ -170,6 +169,10 @@ export class ForwardRuleInstaller {
     return outcomes
   }
 }
+
+/** True if the host may have rules that the snapshot lacks. */
+const isIncomplete = ({ failures, hasNft }: FirewallSnapshot): boolean =>
+  failures.length > 0 || !hasNft
 
 /** True if starling has set the policy of FORWARD to DROP, or will do so if Docker starts. */
 const mayGetDropPolicy = ({ forwarding }: FirewallSnapshot): boolean =>

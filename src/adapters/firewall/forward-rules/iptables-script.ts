@@ -24,7 +24,7 @@ export function iptablesScriptFor(table: IptablesTable, name: string, wanted: Ow
       .map(({ chain, index, rule }) => `${chain} ${index} ${rule}`)
       .sort()
       .join('\n')
-  // Insert from the bottom up, so that one jump does not move the place of the next.
+  // Insert from the bottom up, because each insertion renumbers the rules below it.
   const insertions = wanted.jumps
     .toSorted((a, b) => a.index - b.index)
     .toReversed()

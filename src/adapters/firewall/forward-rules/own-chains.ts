@@ -2,7 +2,7 @@
 
 import type { BaseChain, FirewallChain } from '../evaluate-chains.ts'
 
-/** What one table of another program should contain of ours. */
+/** The chains and jumps that starling wants in another program's table. */
 export interface OwnChains {
   /** The rules of each chain, in the language of the table. */
   readonly chains: ReadonlyMap<string, readonly string[]>

@@ -38,7 +38,7 @@ export interface FirewallSnapshot {
   /** The nftables tables that iptables can read, such as `ip filter`. */
   readonly managedByIptables: ReadonlySet<string>
   readonly hasNft: boolean
-  /** What the agent has done about forwarding since the boot, or is about to do. */
+  /** The agent's change to IP forwarding since the boot. Forwarding that is still off counts as `switched-on`. */
   readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
   readonly defaultRouteLinks: readonly string[]
   /** The families in which the operator has made the host a router. Read only for `allowFrom`, like `macsByBridge`. */
@@ -148,7 +148,7 @@ function readForwardingChange(family: Family): ForwardingChangeByAgent {
   return saved === 'none' && isForwardingOff(family) ? 'switched-on' : saved
 }
 
-/** Lists all chains as JSON. Returns undefined if the host lacks nft, or its kernel lacks nftables. */
+/** Lists all chains as JSON. Returns undefined if nft is missing or fails, as on a kernel without nftables. */
 async function listChains(): Promise<string | undefined> {
   const words = ['nft', '--json', 'list', 'chains'] as const
   const result = await runProgramAllowingNonzeroExit(words).catch(ignoreMissingProgram)

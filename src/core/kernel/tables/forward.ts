@@ -10,7 +10,6 @@ import { isStarlingBridgeName } from '../../text/device-names.ts'
 import type { DesiredForwardRules } from '../resources.ts'
 import {
   buildNftPrefixSets,
-  isInterfaceNameUsableInRules,
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
@@ -285,9 +284,7 @@ function routerChains({ closedFamilies, uplinks, uplinkMacs }: ForwardTableState
     'ct status dnat return',
     // The bridge of another agent on this host.
     'meta oifkind "bridge" oifname "starling*" return',
-    ...uplinks
-      .filter(isInterfaceNameUsableInRules)
-      .map((link) => `iifname "${link}" oifname != "${link}" counter drop`),
+    ...uplinks.map((link) => `iifname "${link}" oifname != "${link}" counter drop`),
     // On an uplink that is a bridge, only the frame's destination tells a routed packet from a bridged one.
     ...uplinkMacs.map((mac) => `ether daddr ${mac} counter drop`),
     'meta iifkind "bridge" return',
