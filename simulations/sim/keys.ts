@@ -7,13 +7,16 @@ import {
   createKeyring,
 } from '../../src/wire/cluster-key.ts'
 import {
+  applyInvitation,
   applyKeyChange,
-  classifyKeyChange,
+  classifyKey,
   createKeyChange,
-  type KeyChangeClassification,
+  isTaken,
+  type KeyClassification,
   type KeyHistory,
-  keyRotationsInProgress,
-  succeedsKey,
+  type KeyOffer,
+  offerOfInvitation,
+  offerOfLine,
 } from '../../src/wire/key-history.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
@@ -53,14 +56,11 @@ export function rotateClusterKey(
   return change
 }
 
-export function switchClusterKey(
-  host: SimulatedHost,
-  change: ClusterKeyChange,
-): KeyChangeClassification {
+export function switchClusterKey(host: SimulatedHost, change: ClusterKeyChange): KeyClassification {
   const { keyHistory, agent } = host
   invariant(keyHistory !== undefined, 'the host has a key')
-  const classification = classifyKeyChange(change, keyHistory, host.config.self)
-  if (!['next', 'later', 'winning-rival'].includes(classification)) return classification
+  const classification = classifyKey(offerOfLine(change), keyHistory, host.config.self)
+  if (!isTaken(classification)) return classification
   // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
   // the agent to load the key.)
   const keyIds = agent?.view().keyIds
@@ -78,9 +78,13 @@ export function copyKeyFile(key: string, host: SimulatedHost): void {
 export function joinWithInvitation(source: SimulatedHost, host: SimulatedHost): void {
   const { keyHistory, agent } = source
   invariant(keyHistory !== undefined && agent !== undefined, 'a running host with a key invites')
-  const changes = keyRotationsInProgress(keyHistory.changes, agent.view().keyIds)
-  const invitation = { key: keyHistory.key, changes }
-  if (succeedsKey(invitation, host.keyHistory?.key ?? '')) writeKeyFile(host, invitation)
+  joinWithKey(offerOfInvitation(keyHistory, agent.view().keyIds), host)
+}
+
+export function joinWithKey(offer: KeyOffer, host: SimulatedHost): void {
+  const { keyHistory } = host
+  if (keyHistory && isTaken(classifyKey(offer, keyHistory)))
+    writeKeyFile(host, applyInvitation(keyHistory, offer))
 }
 
 function writeKeyFile(host: SimulatedHost, history: KeyHistory): void {

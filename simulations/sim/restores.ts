@@ -5,6 +5,7 @@
 
 import type { StoredState } from '../../src/core/vocabulary/effect.ts'
 import { type ClusterKeyChange, clusterKeyFromHex } from '../../src/wire/cluster-key.ts'
+import { applyKeyChange, createKeyChange, offerOfInvitation } from '../../src/wire/key-history.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { DecisionChecker } from './decision-checker.ts'
 import { startStoppedHosts } from './faults.ts'
@@ -14,6 +15,7 @@ import {
   distributeClusterKey,
   evictGoneNodes,
   joinWithInvitation,
+  joinWithKey,
   rotateClusterKey,
   switchClusterKey,
 } from './keys.ts'
@@ -184,9 +186,16 @@ class Restores implements FaultStormHooks {
     const stolen = this.#pickVictim(host)
     if (!host || !stolen) return
     cluster.markStolen(stolen)
+    const staleKey = host.keyHistory?.key ?? ''
     const line = rotateClusterKey(cluster, host, [stolen])
     this.#distribute(line)
     this.#isLastLineRoutine = false
+    for (const each of cluster.hosts)
+      this.#later(each, scriptMs / 2, () => {
+        const hasLockOut =
+          this.#keys.indexOf(each.keyHistory?.key ?? '') >= this.#keys.indexOf(line.key)
+        if (hasLockOut) this.#offerStaleLockOut(each, staleKey, stolen)
+      })
     const addThief = this.#checker.recordLockOut(line.key)
     const rejoin = (thief: SimulatedHost, identitiesLeft: number) => {
       addThief(thief)
@@ -199,12 +208,42 @@ class Restores implements FaultStormHooks {
     rejoin(stolen, this.#random.below(3))
   }
 
-  /** Runs the line on most hosts. The operator forgets the others until the storm is over. */
+  /** Gives `host` the line or invitation of a host that still has `staleKey`, and locks out others than `stolen`. */
+  #offerStaleLockOut(host: SimulatedHost, staleKey: string, stolen: SimulatedHost): void {
+    const { hosts, violations } = this.#cluster
+    const random = this.#random
+    const others = hosts.filter((each) => each !== host).map(({ config }) => config.self)
+    const leaving = random.sample(others, 1 + random.below(others.length))
+    const stale = { key: staleKey, changes: [] }
+    const keyIds = [clusterKeyFromHex(staleKey).id]
+    const line = createKeyChange(stale, {
+      random: Buffer.from(random.bytes(32)).toString('hex'),
+      keyIds,
+      staying: [stolen, ...hosts]
+        .map(({ config }) => config.self)
+        .filter((node) => !leaving.includes(node)),
+      leaving,
+    })
+    const way = random.chance(0.3) ? 'line' : 'invitation'
+    const stillAccepted = random.chance(0.5) ? keyIds : []
+    if (way === 'line') switchClusterKey(host, line)
+    else joinWithKey(offerOfInvitation(applyKeyChange(stale, line, keyIds), stillAccepted), host)
+    if (host.keyHistory?.key === line.key)
+      violations.push({
+        checker: 'locked-out',
+        host: host.name,
+        message: `it takes a stale ${way}`,
+      })
+  }
+
+  /** Gives most hosts the line, or some host's invitation. The operator forgets the others until the storm is over. */
   #distribute(line: ClusterKeyChange): void {
     this.#lines.push(line)
     this.#keys.push(line.key)
     this.#checker.recordRotation(line.key)
     this.#onEachHost((host) => {
+      const [source] = this.#random.sample(this.#cluster.running, 1)
+      if (source && this.#random.chance(0.3)) joinWithInvitation(source, host)
       if (this.#random.chance(0.9)) switchClusterKey(host, line)
     })
   }

@@ -96,6 +96,7 @@ export function toStatusResponse(
     encryption: toEncryptionInfo(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
     keyIds: view.keyIds,
+    lockedOut: view.lockedOut,
     staged: view.staged,
     filteringRules: view.filteringRules,
   }

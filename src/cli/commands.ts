@@ -142,7 +142,14 @@ function addKeyCommands({
   program,
   run,
 }: Pick<CommandRegistrationContext, 'program' | 'run'>): void {
-  const key = program.command('key').description('Change the cluster key.').helpGroup('Change:')
+  const key = program
+    .command('key')
+    .description('Change the cluster key, or see who is locked out.')
+    .helpGroup('Change:')
+  withSocketAndJsonOptions(
+    key.command('status', { isDefault: true }),
+    "Show the key's fingerprint, and the nodes that are locked out.",
+  ).action(run(() => import('./key/status.ts'), 'showKeyStatus'))
   withSocketAndJsonOptions(
     key.command('rotate'),
     'Make a new key, and print the line for the other hosts.',

@@ -89,6 +89,9 @@ set
   starling set encrypt=required
   # Go back to the default:
   starling set --unset mtu
+key status
+  # See who is locked out:
+  starling key status
 key rotate
   # Change the key, and print the line for the other hosts:
   starling key rotate

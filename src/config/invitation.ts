@@ -4,8 +4,11 @@
  */
 
 import { crc32 } from 'node:zlib'
+import { parseKeyChange } from '../wire/cluster-key.ts'
 import { parseJson } from '../wire/files/json.ts'
 import { unquote } from '../wire/files/text.ts'
+import type { KeyOffer } from '../wire/key-history.ts'
+import { parseKeyChanges } from './key-changes.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
 
@@ -21,12 +24,27 @@ export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] 
  */
 export const keyChangesFieldName = 'keyChanges'
 
+/** Holds the line of the key's rotation, if that has finished. */
+export const keyLineFieldName = 'keyLine'
+
 const invitationPrefix = 'starling-invitation:'
 
-/** Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. */
+/**
+ * Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. The key's line follows a second
+ * prefix, where older versions stop reading. They would refuse an unknown field.
+ */
 export function encodeInvitation(values: RawSettingValues): string {
-  const body = Buffer.from(JSON.stringify(Object.fromEntries(values))).toString('base64url')
-  return `${invitationPrefix}${body}${checksumOf(body)}`
+  const { [keyLineFieldName]: line = [], ...fields } = Object.fromEntries(values)
+  const body = Buffer.from(JSON.stringify(fields)).toString('base64url')
+  return [body + checksumOf(body), ...line].map((part) => invitationPrefix + part).join('')
+}
+
+/** Returns undefined if the invitation has no key, or if this version cannot read its rotations. */
+export function keyOfferIn(invitation: RawSettingValues): KeyOffer | undefined {
+  const [key] = invitation.get('clusterKey') ?? []
+  const changes = parseKeyChanges(invitation.get(keyChangesFieldName) ?? [])
+  const [line] = invitation.get(keyLineFieldName)?.map(parseKeyChange) ?? []
+  return key && changes && typeof line !== 'string' ? { key, changes, line } : undefined
 }
 
 /**
@@ -42,10 +60,12 @@ export function parseInvitation(schema: SettingsSchema, input: string): RawSetti
       'this is a join token of signed admission, not an invitation',
       'write --join INVITATION --join-token TOKEN',
     )
-  const [, payload] = text.split(invitationPrefix)
+  const [, payload, line] = text.split(invitationPrefix)
   if (payload === undefined) return refuse(`an invitation starts with "${invitationPrefix}"`)
   const body = payload.slice(0, -8)
-  if (payload.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
+  const isLineDamaged = line !== undefined && typeof parseKeyChange(line) === 'string'
+  if (payload.slice(-8) !== checksumOf(body) || isLineDamaged)
+    return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
   if (!hasOnlySharedSettings(data, clusterWideSettingKeys(schema)))
@@ -53,7 +73,7 @@ export function parseInvitation(schema: SettingsSchema, input: string): RawSetti
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
     )
-  return new Map(Object.entries(data))
+  return new Map(Object.entries({ ...data, ...(line && { [keyLineFieldName]: [line] }) }))
 }
 
 const hasOnlySharedSettings = (

@@ -7,7 +7,7 @@ import { readKeyHistory } from '../config/key-changes.ts'
 import { formatConfigProblem } from '../config/source.ts'
 import type { Keyring } from '../core/admission/keyring.ts'
 import { clusterKeyFromHex, createKeyring } from '../wire/cluster-key.ts'
-import { type KeyHistory, succeedsKey } from '../wire/key-history.ts'
+import { classifyKey, isTaken, type KeyHistory } from '../wire/key-history.ts'
 
 export class ClusterKeys {
   /** The keyring at start-up. Undefined without a cluster key. */
@@ -31,19 +31,20 @@ export class ClusterKeys {
     if (this.#keyFile === undefined) return 'this agent has no clusterKeyFile to read'
     const history = readKeyHistory(this.#keyFile, 'clusterKeyFile')
     if ('mend' in history) return formatConfigProblem(history)
-    if (this.#isOlder(history)) return `${this.#keyFile} has an older key than the agent`
+    // An unrelated key has been put there by hand. Another key of this cluster may undo a lock-out.
+    const fault = this.#findFault(history)
+    if (fault && (this.#isOlder(history) || this.#isOfOwnLineage(history)))
+      return `${this.#keyFile} ${fault}`
     return this.#use(history.key === this.#history?.key ? this.#history : history)
   }
 
   /** Says what keeps the key file from giving the agent its key at the next start. Undefined if nothing does. */
   findKeyFileFault(): string | undefined {
-    const key = this.#history?.key
-    if (this.#keyFile === undefined || key === undefined) return undefined
+    if (this.#keyFile === undefined) return undefined
     const history = readKeyHistory(this.#keyFile, 'clusterKeyFile')
     if ('mend' in history) return `is unusable (${history.where}: ${history.message})`
     // `starling key` writes a newer key just before it tells the agent.
-    if (history.key === key || succeedsKey(history, key)) return undefined
-    return `has ${this.#isOlder(history) ? 'an older' : 'another'} key than the agent`
+    return this.#findFault(history)
   }
 
   /** Returns the keys with these ids, followed by the additional keys from `clusterKeyAccept`. */
@@ -51,10 +52,19 @@ export class ClusterKeys {
     return [...ids.flatMap((id) => this.#secretsById.get(id) ?? []), ...this.#additionalSecrets]
   }
 
+  /** Returns undefined if the agent has this key, or would take it. */
+  #findFault(history: KeyHistory): string | undefined {
+    const own = this.#history
+    if (!own || history.key === own.key || isTaken(classifyKey(history, own))) return undefined
+    return `has ${this.#isOlder(history) ? 'an older' : 'another'} key than the agent`
+  }
+
   #isOlder(history: KeyHistory): boolean {
-    const current = this.#history
-    if (!current || succeedsKey(history, current.key)) return false
-    return succeedsKey(current, history.key)
+    return this.#history !== undefined && isTaken(classifyKey(this.#history, history))
+  }
+
+  #isOfOwnLineage({ key }: KeyHistory): boolean {
+    return clusterKeyFromHex(key).lineage === clusterKeyFromHex(this.#history?.key ?? '').lineage
   }
 
   #use(history: KeyHistory): Keyring {

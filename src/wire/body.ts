@@ -178,6 +178,7 @@ const packTombstone = (tombstone: Tombstone) => ({
   kind: 'tombstone',
   reason: tombstone.reason,
   ended: tombstone.ended.envelope,
+  ...(tombstone.byOperator && { byOperator: true }),
   ...(tombstone.certificate ? { certificate: tombstone.certificate } : {}),
 })
 
@@ -306,7 +307,12 @@ function decodeTombstone(
   )
   if (reason === 'left' && ended.body.origin !== author)
     return throwMalformed('a leave that another node wrote')
-  return createTombstoneFor(ended, { reason, author, ...extractCertificate(fields) })
+  return createTombstoneFor(ended, {
+    reason,
+    author,
+    ...(fields.byOperator === true && { byOperator: true }),
+    ...extractCertificate(fields),
+  })
 }
 
 /**

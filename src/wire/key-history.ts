@@ -20,11 +20,36 @@ export interface KeyHistory {
  * Returns the key rotations that are still in progress, meaning that their previous key is still accepted. `keyIds`
  * lists the keys that the running agent accepts.
  */
-export const keyRotationsInProgress = (
+const keyRotationsInProgress = (
   changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
 ): AppliedKeyChange[] =>
   changes.filter(({ former }) => keyIds.includes(clusterKeyFromHex(former).id))
+
+/** A key that reaches a host: in the line of a rotation, in an invitation, or in its key file. */
+export interface KeyOffer extends KeyHistory {
+  /** The change that has introduced the key, if `changes` lacks it. */
+  readonly line?: ClusterKeyChange | undefined
+}
+
+export const offerOfLine = (line: ClusterKeyChange): KeyOffer => ({
+  key: line.key,
+  changes: [],
+  line,
+})
+
+/**
+ * Returns what an invitation says about the key. A finished rotation comes without its old key, and only in a cluster
+ * that has locked a host out. Elsewhere the key's serial is enough to judge it.
+ */
+export function offerOfInvitation(
+  { key, changes }: KeyHistory,
+  keyIds: readonly string[] | undefined,
+): KeyOffer {
+  const unfinished = keyIds ? keyRotationsInProgress(changes, keyIds) : changes
+  const needsLine = unfinished.length === 0 && serialOf({ key, changes }) >= serialSteps.lockOutMin
+  return { key, changes: unfinished, line: needsLine ? changes.at(-1) : undefined }
+}
 
 export interface KeyRotationRequest {
   /** 32 random bytes in hex. */
@@ -77,7 +102,7 @@ const serialOf = ({ key, changes }: KeyHistory): number =>
   changes.at(-1)?.serial ?? clusterKeyFromHex(key).serial
 
 /**
- * How a key change fits into a host's key history:
+ * How a key fits into a host's key history:
  * - `next`: it replaces the host's current key.
  * - `later`: it comes after rotations that the host has missed.
  * - `applied`: it is the host's latest change.
@@ -86,7 +111,7 @@ const serialOf = ({ key, changes }: KeyHistory): number =>
  * - `conflicting-rival`: it is concurrent with the host's latest change, and the two lock out different nodes.
  * - `foreign`: it belongs to another cluster, is older than the host's key, or has missed a lock-out.
  */
-export type KeyChangeClassification =
+export type KeyClassification =
   | 'next'
   | 'later'
   | 'applied'
@@ -96,21 +121,45 @@ export type KeyChangeClassification =
   | 'conflicting-rival'
   | 'foreign'
 
-/** `self` is the host's node id, or undefined if the host must not rely on the change's roster. */
-export function classifyKeyChange(
+export const isTaken = (classification: KeyClassification): boolean =>
+  ['next', 'later', 'winning-rival'].includes(classification)
+
+/**
+ * Decides about every key that a host is offered. `self` is the host's node id, or undefined if the host must not rely
+ * on a roster.
+ */
+export function classifyKey(
+  offer: KeyOffer,
+  history: KeyHistory,
+  self?: NodeId,
+): KeyClassification {
+  if (offer.key === history.key) return 'applied'
+  if (offer.changes.some(({ former }) => former === history.key)) return 'next'
+  if (history.changes.some(({ former }) => former === offer.key)) return 'earlier'
+  const line = lineOf(offer)
+  if (line) return classifyLine(line, history, self)
+  // A bare key has no roster, so it admits only the hosts to which the operator has given it.
+  return isNewerKey(clusterKeyFromHex(offer.key), clusterKeyFromHex(history.key))
+    ? 'later'
+    : 'foreign'
+}
+
+export const lineOf = ({ line, changes }: KeyOffer): ClusterKeyChange | undefined =>
+  line ?? changes.at(-1)
+
+function classifyLine(
   change: ClusterKeyChange,
   history: KeyHistory,
   self: NodeId | undefined,
-): KeyChangeClassification {
+): KeyClassification {
   const { key, changes } = history
-  if (change.key === key) return 'applied'
-  if (changes.some(({ former }) => former === change.key)) return 'earlier'
   if (replaces(change, key)) return 'next'
   const latest = changes.at(-1)
   if (latest && changes.some(({ former }) => replaces(change, former))) {
     const isWeaker = readmitsNode(change, history)
     const isStronger = change.lockedOut.some((node) => keeps(latest, node))
     if (isWeaker) return isStronger ? 'conflicting-rival' : 'losing-rival'
+    if (missesSkippedLockOut(change, history)) return 'foreign'
     const order = change.serial - latest.serial || (change.key > key ? 1 : -1)
     return isStronger || order > 0 ? 'winning-rival' : 'losing-rival'
   }
@@ -118,12 +167,25 @@ export function classifyKeyChange(
   // out meanwhile. So no lock-out may lie between the key that the line has replaced and this host's key.
   const serial = serialOf(history)
   const isLater =
-    change.serial > serial && (change.base ?? change.serial) + serialSteps.perLockedOutNode > serial
+    change.serial > serial &&
+    !hasLockOutBetween(change.base ?? change.serial, serial) &&
+    !readmitsNode(change, history)
   const isSameCluster =
     clusterKeyFromHex(change.key).lineage === clusterKeyFromHex(key).lineage ||
     (self !== undefined && keeps(change, self))
   return isLater && isSameCluster ? 'later' : 'foreign'
 }
+
+const hasLockOutBetween = (earlierSerial: number, laterSerial: number): boolean =>
+  laterSerial - earlierSerial >= serialSteps.perLockedOutNode
+
+/** True if the change predates a lock-out whose line this host has skipped. The host may not know whom that names. */
+const missesSkippedLockOut = (change: ClusterKeyChange, { changes }: KeyHistory): boolean =>
+  changes.some(
+    ({ former, base = 0 }) =>
+      hasLockOutBetween(clusterKeyFromHex(former).serial, base) &&
+      hasLockOutBetween(change.base ?? change.serial, base),
+  )
 
 /** True if the change would admit a node that this host has locked out. */
 function readmitsNode(change: ClusterKeyChange, { changes }: KeyHistory): boolean {
@@ -139,10 +201,14 @@ const replaces = (change: ClusterKeyChange, key: string): boolean =>
 const keeps = ({ key, roster }: ClusterKeyChange, node: NodeId): boolean =>
   roster.includes(keyedHashOfNodeId(clusterKeyFromHex(key), node))
 
-/** True if rotations have led from the key `former` to the key of the history. */
-export const succeedsKey = ({ key, changes }: KeyHistory, former: string): boolean =>
-  changes.some((change) => change.former === former) ||
-  isNewerKey(clusterKeyFromHex(key), clusterKeyFromHex(former))
+/** Returns the history of a host that takes an invitation's key. */
+export function applyInvitation(history: KeyHistory, offer: KeyOffer): KeyHistory {
+  const line = lineOf(offer)
+  // Other hosts may have the key of the rotation that loses, which the inviting host does not know.
+  if (line && classifyKey(offer, history) === 'winning-rival')
+    return applyKeyChange(history, line, undefined)
+  return { key: offer.key, changes: offer.changes }
+}
 
 /**
  * Adds a key change to the history, and drops finished rotations. A rotation is finished when its old key is no longer

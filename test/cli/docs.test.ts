@@ -113,6 +113,7 @@ const lines: Readonly<
   down: ['down', '--dry-run'],
   'agent --dry-run': ['agent', '--dry-run', ...alone, ...state],
   config: ['config'],
+  'key status': ['key'],
   status: ['status'],
   'status --cluster': ['status', '--cluster'],
   claims: ['claims'],

@@ -22,6 +22,7 @@ export const jsonOutputShapes = {
   'agent --dry-run': shapeOfJsonPrintedBy('src/daemon/dry-run/dry-run.ts', 'dryRun'),
   config: shapeOfJsonPrintedBy('src/cli/config.ts', 'showConfig'),
   set: shapeOfJsonPrintedBy('src/cli/set/set.ts', 'changeSettings'),
+  'key status': shapeOfJsonPrintedBy('src/cli/key/status.ts', 'showKeyStatus'),
   'key rotate': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'rotateKey'),
   'key switch': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'switchToNewClusterKey'),
   'key show': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'printCommandToSwitchKey'),

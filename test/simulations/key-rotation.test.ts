@@ -186,6 +186,34 @@ for (const [when, awayMs] of [
   )
 }
 
+for (const where of ['the same host', 'another host'])
+  story(
+    `a rotation right after an eviction on ${where} ends when the eviction takes effect`,
+    (cluster, [a, b, c, d]) => {
+      cluster.powerOff(d)
+      cluster.monitor.runUnmeasured(10_000)
+      cluster.command(where === 'the same host' ? a : b, { type: 'evict', node: d.name })
+      const change = rotateClusterKey(cluster, a)
+      assert.equal(change.roster.length, 4)
+      for (const host of [b, c]) switchClusterKey(host, change)
+      cluster.monitor.runUnmeasured(60_000)
+      assertFinished(cluster, change)
+      for (const host of [a, b, c])
+        assert.deepEqual(host.agent?.view().lockedOut, [{ node: d.config.self, name: d.name }])
+    },
+  )
+
+story('a locked-out host stays listed until it gets the key again', (cluster, [a, b, , d]) => {
+  lockOutLongAgo(cluster, d)
+  crashAndRestart(cluster, b)
+  cluster.monitor.runUnmeasured(5_000)
+  assert.deepEqual(b.agent?.view().lockedOut, [{ node: d.config.self, name: d.name }])
+  joinWithInvitation(a, d)
+  cluster.monitor.runUnmeasured(60_000)
+  assert.ok(nodeAsSeenBy(b, d))
+  assert.deepEqual(b.agent?.view().lockedOut, [])
+})
+
 story(
   'a finished rotation stays finished, also for a host that has lost its state',
   (cluster, [a, b, c, d]) => {

@@ -12,10 +12,13 @@ import {
 } from '../../src/wire/cluster-key.ts'
 import {
   applyKeyChange,
-  classifyKeyChange,
+  classifyKey,
   createKeyChange,
+  isTaken,
+  type KeyClassification,
   type KeyHistory,
-  succeedsKey,
+  offerOfInvitation,
+  offerOfLine,
 } from '../../src/wire/key-history.ts'
 
 const [a, b, c, d] = ['a', 'b', 'c', 'd'] as [NodeId, NodeId, NodeId, NodeId]
@@ -45,10 +48,20 @@ function rotate(
 }
 
 function rotateOften(before: KeyHistory, times: number, isWaiting = false): Rotation {
-  let last = rotate(before, { isWaiting })
-  for (let done = 1; done < times; done += 1) last = rotate(last.history, { isWaiting })
+  const members = [a, b, c, d].filter((node) => !before.changes.at(-1)?.lockedOut.includes(node))
+  let last = rotate(before, { members, isWaiting })
+  for (let done = 1; done < times; done += 1) last = rotate(last.history, { members, isWaiting })
   return last
 }
+
+const classifyKeyChange = (
+  line: ClusterKeyChange,
+  history: KeyHistory,
+  self?: NodeId,
+): KeyClassification => classifyKey(offerOfLine(line), history, self)
+
+const succeedsKey = (history: KeyHistory, key: string): boolean =>
+  isTaken(classifyKey(history, { key, changes: [] }))
 
 const withoutHistory = ({ key }: KeyHistory): KeyHistory => ({ key, changes: [] })
 
@@ -126,6 +139,29 @@ test('a line from a host that has missed a lock-out is refused', () => {
   assert.ok(stale.line.serial > later.line.serial)
   for (const current of [later.history, withoutHistory(later.history)])
     assert.equal(classifyKeyChange(stale.line, current, a), 'foreign')
+})
+
+test('a key that would bring a node back is refused, whichever way it comes', () => {
+  const locked = rotate(first, { leaving: [d] })
+  const later = rotate(locked.history, { members: [a, b, c] })
+  const skipped = applyKeyChange(first, later.line, undefined)
+  const rival = rotate(first, { leaving: [c, 'e' as NodeId] })
+  const cases = [
+    [rival, locked.history],
+    [rival, later.history],
+    [rival, skipped],
+    [rotate(rival.history, { members: [a, b, d] }), locked.history],
+  ] as const
+  for (const [{ line, history }, own] of cases) {
+    const verdict = classifyKeyChange(line, own)
+    assert.ok(!isTaken(verdict), verdict)
+    for (const offer of [
+      history,
+      offerOfInvitation(history, undefined),
+      offerOfInvitation(history, []),
+    ])
+      assert.equal(classifyKey(offer, own), verdict)
+  }
 })
 
 test('history and line stay small while a host never switches, whose key stays accepted', () => {

@@ -156,9 +156,15 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
 }
 
 function decodeKeyRotation(value: unknown): KeyRotationProgress {
-  const { keyId, sharedKeyId, awaited, newest } = expectMap(value, 'the rotation')
+  const { keyId, sharedKeyId, awaited, newest, lockedOut } = expectMap(value, 'the rotation')
   return {
     ...(newest !== undefined && { newest: decodeKeyLineage(newest) }),
+    ...(lockedOut !== undefined && {
+      lockedOut: expectList(lockedOut, maxCachedNodeEntries, 'locked-out nodes', (each) => {
+        const { node, name } = expectMap(each, 'a locked-out node')
+        return { node: expectShortString(node), name: expectShortString(name) }
+      }),
+    }),
     keyId: expectShortString(keyId),
     sharedKeyId: expectShortString(sharedKeyId),
     awaited: expectList(awaited, maxCachedNodeEntries, 'awaited nodes', (each) => {

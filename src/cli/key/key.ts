@@ -16,9 +16,10 @@ import {
 import { decodeText } from '../../wire/files/text.ts'
 import {
   applyKeyChange,
-  classifyKeyChange,
+  classifyKey,
   createKeyChange,
-  type KeyChangeClassification,
+  type KeyClassification,
+  offerOfLine,
 } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
@@ -32,6 +33,7 @@ import {
   readOwnNodeId,
   writeClusterKeyFile,
 } from './key-file.ts'
+import { explainRefusal } from './refusal.ts'
 
 export interface KeyCommandOptions extends CommonOptions {
   readonly dryRun?: true
@@ -51,7 +53,9 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
         'only a running agent knows which hosts are in the cluster: start it, or use another host',
       )
     const nodes = await fetchNodes(options.socket)
-    const leaving = (options.without ?? []).map((text) => findNode(text, nodes))
+    const leaving = (options.without ?? [])
+      .filter((text) => !status.lockedOut.some(({ node }) => node === text))
+      .map((text) => findNode(text, nodes))
     assertReadyToRotate({ ...file, status }, leaving, steps)
     const staying = nodes.filter((node) => !leaving.includes(node))
     const change = createKeyChange(file, {
@@ -116,34 +120,18 @@ export async function printCommandToSwitchKey(options: CommonOptions): Promise<n
 function classifyOnThisHost(
   change: ClusterKeyChange,
   file: KeyFileWithAgentStatus,
-): KeyChangeClassification {
+): KeyClassification {
   const { status, nodeId } = file
   if (change.key !== file.key && status?.keyIds[0] === clusterKeyFromHex(change.key).id)
     return 'later'
   // Keys of version 0.3.0 have no serial, so without a history any old line that names this host would seem newer.
   const mayBeOldLine =
     change.base === undefined && file.changes.length === 0 && (status?.peersConnected ?? 0) > 0
-  return classifyKeyChange(change, file, mayBeOldLine ? undefined : (nodeId as NodeId | undefined))
-}
-
-/** Returns undefined if the host takes the line, or has taken it already. */
-function explainRefusal(
-  classification: KeyChangeClassification,
-  change: ClusterKeyChange,
-  nodes: readonly PeerInfo[],
-): string | undefined {
-  const stillHere = change.lockedOut.filter(
-    (id) => nodes.length === 0 || nodes.some(({ node }) => node === id),
+  return classifyKey(
+    offerOfLine(change),
+    file,
+    mayBeOldLine ? undefined : (nodeId as NodeId | undefined),
   )
-  const refusals: Partial<Record<KeyChangeClassification, string>> = {
-    earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
-    'losing-rival':
-      'two rotations began at once, and the one of this host wins: run the line from starling key show on all other hosts',
-    'conflicting-rival': `two rotations began at once, and each keeps a host that the other locks out: run starling key rotate ${stillHere.map((id) => `--without ${id}`).join(' ')} here, and its line on all other hosts`,
-    foreign:
-      "the line does not replace this host's key: it is from an earlier rotation, from another cluster, or from a host that has missed a lock-out. Get the line from starling key show on a host whose status is OK; if this host refuses that too, copy that host's key file, and restart the agent",
-  }
-  return refusals[classification]
 }
 
 const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)

@@ -8,11 +8,13 @@ import {
   clusterWideSettingKeys,
   encodeInvitation,
   keyChangesFieldName,
+  keyLineFieldName,
   settingsThatHostsMustShare,
 } from '../../config/invitation.ts'
 import { formatKeyChanges } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import { keyRotationsInProgress } from '../../wire/key-history.ts'
+import { encodeKeyChange } from '../../wire/cluster-key.ts'
+import { offerOfInvitation } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
@@ -41,14 +43,17 @@ export function buildJoinInvitation(
         unmaskedSettingValues(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, unmaskedSettingValues(plan, key)]))
-  const { keyChanges, staged } = plan.config
+  const { clusterKey = '', keyChanges, staged } = plan.config
+  const { changes, line } = offerOfInvitation(
+    { key: clusterKey, changes: keyChanges },
+    status?.keyIds,
+  )
   // Tell the new host about the settings rollouts (`staged`) and key rotations that are still in progress. Omit
   // finished changes, which the host does not need and which older versions of starling would reject.
   const pending = {
     staged: status?.staged ?? staged,
-    [keyChangesFieldName]: formatKeyChanges(
-      status ? keyRotationsInProgress(keyChanges, status.keyIds) : keyChanges,
-    ),
+    [keyChangesFieldName]: formatKeyChanges(changes),
+    [keyLineFieldName]: line ? [encodeKeyChange(line)] : [],
   }
   for (const [key, all] of Object.entries(pending)) {
     if (all.length > 0) values.set(key, all)

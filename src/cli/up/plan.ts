@@ -15,7 +15,12 @@ import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, parseSettingsFromEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { parseSettingsFromFlags } from '../../config/flags.ts'
-import { keyChangesFieldName, settingsThatHostsMustShare } from '../../config/invitation.ts'
+import {
+  keyChangesFieldName,
+  keyLineFieldName,
+  keyOfferIn,
+  settingsThatHostsMustShare,
+} from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
 import { configFileEnvVarName, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -31,7 +36,14 @@ import { doesPoolOverlapUsedPrefix, findUnusedPool } from '../../core/ip/unused-
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
-import { type KeyHistory, succeedsKey } from '../../wire/key-history.ts'
+import {
+  applyInvitation,
+  classifyKey,
+  isTaken,
+  type KeyHistory,
+  lineOf,
+} from '../../wire/key-history.ts'
+import { explainRefusal } from '../key/refusal.ts'
 import { defaultSettingsPath, type ServicePlan } from '../service.ts'
 import { CommandError } from '../session.ts'
 import { serviceEnvironmentFile } from '../systemd.ts'
@@ -67,6 +79,7 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
   invitation?.delete(keyChangesFieldName)
+  invitation?.delete(keyLineFieldName)
   const essential = settingsThatHostsMustShare(schema)
   const env = normalizeEnvironment(request.env)
   const flags = parseSettingsFromFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
@@ -135,16 +148,20 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
   return planNewSettings(values, path, { ...request, serviceEnv: envWithoutFile })
 }
 
-/** Returns the invitation's key if rotations have led to it from the key in this host's key file. */
+/** Returns the invitation's key if this host takes it. Throws if its rotation is the rival of this host's rotation. */
 function findNewerKey(
   { config }: LoadedConfig,
   invitation: RawSettingValues,
 ): UpCommandPlan['newerKey'] {
-  const { clusterKey: former, clusterKeyFile: file } = config
-  const [key] = invitation.get('clusterKey') ?? []
-  const changes = parseKeyChanges(invitation.get(keyChangesFieldName) ?? [])
-  if (!former || !file || !key || !changes) return undefined
-  return succeedsKey({ key, changes }, former) ? { key, changes, file } : undefined
+  const { clusterKey: key, keyChanges: changes, clusterKeyFile: file } = config
+  const offer = keyOfferIn(invitation)
+  if (!key || !file || !offer) return undefined
+  const classification = classifyKey(offer, { key, changes })
+  if (isTaken(classification)) return { ...applyInvitation({ key, changes }, offer), file }
+  const line = lineOf(offer)
+  if (!line || !['losing-rival', 'conflicting-rival'].includes(classification)) return undefined
+  const refusal = explainRefusal(classification, line, [])
+  throw new CommandError('settings-differ', `nothing was changed, because ${refusal}`)
 }
 
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */

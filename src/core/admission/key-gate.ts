@@ -9,6 +9,7 @@ import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import { type KeyAdmission, type KeyOfStoredRecords, provesKey } from './key-admission.ts'
 import { isNewerKey } from './keyring.ts'
+import { LockedOutList } from './locked-out-list.ts'
 
 export interface KeyGateDeps {
   readonly records: RecordMap
@@ -27,6 +28,7 @@ export class KeyGate {
    * then admits only the nodes that it knows, since the hosts that were locked out have the old key too.
    */
   isKeyRestored: boolean
+  readonly lockedOut: LockedOutList
   readonly #context: AgentContext
   readonly #deps: KeyGateDeps
   /** The nodes whose records were stored under a key that the operator has replaced by hand, until they are back. */
@@ -39,6 +41,7 @@ export class KeyGate {
     const newest = deps.store.stored.rotation?.newest
     this.#context = context
     this.#deps = deps
+    this.lockedOut = new LockedOutList(deps.store)
     this.isKeyRestored =
       keyring !== undefined && newest !== undefined && isNewerKey(newest, keyring.key)
   }
@@ -67,9 +70,10 @@ export class KeyGate {
     const isRefused = this.#refusesEntry(body, remainMs, (record) =>
       admission.admitsStored(record, this.#keyOfStoredRecords),
     )
-    if (isRefused && body.kind === 'record' && !admission.isKeyFromRotation)
-      this.#membersOfFormerKey.add(body.origin)
-    return isRefused
+    if (!isRefused || body.kind !== 'record') return isRefused
+    if (admission.isKeyFromRotation) this.#listIfLockedOut(body)
+    else this.#membersOfFormerKey.add(body.origin)
+    return true
   }
 
   /**
@@ -104,6 +108,7 @@ export class KeyGate {
     if (key && this.#membersOfFormerKey.size > 0 && record?.keys?.serial && provesKey(record, key))
       this.#membersOfFormerKey.clear()
     this.#membersOfFormerKey.delete(node)
+    if (record) this.lockedOut.remove(node)
   }
 
   /** Removes the records and connections that the current keys do not admit. */
@@ -115,12 +120,19 @@ export class KeyGate {
       const { body } = entry
       if (body.origin === config.self || !this.#refusesEntry(body, remainMs, admits)) continue
       records.forget(body.origin)
-      if (body.kind === 'record')
-        this.#context.note({ code: 'node-locked-out', node: body.origin, name: body.name })
+      if (body.kind !== 'record') continue
+      this.#listIfLockedOut(body)
+      this.#context.note({ code: 'node-locked-out', node: body.origin, name: body.name })
     }
     for (const peer of peers.ids()) this.#disconnectIfRefused(peer)
     cache.storeSoon(0)
     onNodesExpelled()
+  }
+
+  /** A record that only lacks the proof of the key may be an old record of a member. */
+  #listIfLockedOut({ origin: node, name }: NodeRecord): void {
+    if (this.admission?.passesRosters(node, () => false) === false)
+      this.lockedOut.add({ node, name })
   }
 
   #refusesEntry(

@@ -100,6 +100,7 @@ export class KeyRotation {
         sharedKeyId: this.#sharedKeyId,
         awaited: [...this.#awaitedMembers.values()],
         newest: { lineage, serial },
+        lockedOut: this.gate.lockedOut.nodes,
       },
     }
   }
@@ -159,7 +160,10 @@ export class KeyRotation {
     const found = this.#absentAwaitedNodes.filter(
       ({ id, name }) => idOrName === id || idOrName === name,
     )
-    for (const { tag } of found) this.#removeAwaited(tag)
+    for (const { tag, id, name } of found) {
+      this.#removeAwaited(tag)
+      if (id !== placeholderForUnseenNode(tag).id) this.gate.lockedOut.add({ node: id, name })
+    }
     this.retireUnneededKeys()
     return found.length > 0
   }
@@ -231,6 +235,13 @@ export class KeyRotation {
     const enforced = this.#unfinishedRotations
     this.gate.admission = new KeyAdmission(this.#keyring, { unfinished: [], enforced })
     this.#awaitedMembers.clear()
+    for (const { body } of this.#deps.records.entries())
+      if (
+        body.kind === 'tombstone' &&
+        body.byOperator &&
+        !provesKey(body.ended.body, this.#keyring.key)
+      )
+        this.gate.lockedOut.add({ node: body.origin, name: body.ended.body.name })
     this.#updateOwnKeyProofs()
     this.#lingerTimer.dueIn(rosterLingerMs)
     this.#majorityTimer.dueAt(Number.POSITIVE_INFINITY)
@@ -260,6 +271,8 @@ export class KeyRotation {
     const lockedOut = unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaitedMembers.delete(keyedHashOfNodeId(key, node))
+    for (const node of lockedOut)
+      if (!this.#deps.records.record(node)) this.gate.lockedOut.add({ node, name: '' })
     this.#updateOwnKeyProofs()
     return this.gate.admission
   }
@@ -292,7 +305,8 @@ export class KeyRotation {
       const ended = body.ended.body
       const isReinstalled =
         this.#deps.records.findAddressTakeover(ended)?.record.name === ended.name
-      if (body.reason === 'left' || isReinstalled || provesKey(ended, key)) this.#removeAwaited(tag)
+      const isGoneForGood = body.reason === 'left' || body.byOperator || isReinstalled
+      if (isGoneForGood || provesKey(ended, key)) this.#removeAwaited(tag)
     } else if (provesKey(body, key)) {
       this.#removeAwaited(tag)
       if (body.keys?.serial && body.keys.proofs.length === 1) this.#nodesDoneRotating.add(node)

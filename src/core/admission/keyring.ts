@@ -56,6 +56,13 @@ export interface KeyRotationProgress {
   readonly awaited: readonly NodeAwaitingNewKey[]
   /** The newest key that this node has used. Absent if version 0.3.0 has stored the progress. */
   readonly newest?: KeyLineage
+  readonly lockedOut?: readonly LockedOutNode[]
+}
+
+export interface LockedOutNode {
+  readonly node: string
+  /** Empty if unknown. */
+  readonly name: string
 }
 
 export interface NodeAwaitingNewKey {

@@ -34,6 +34,9 @@ export function createAgentView(
     looksForNobody: !(config.hasSeeds || config.isDiscoveryEnabled || config.hasInventory),
     ipam: ipam.view(),
     ...deps.offered,
+    get lockedOut() {
+      return deps.rotation.gate.lockedOut.nodes
+    },
     get keyIds() {
       return deps.rotation.keyIds
     },

@@ -303,11 +303,13 @@ export class CommandHandler {
       )
     }
     const delayMs = evictions.timeLeftToRefuteMs(origin)
+    // An automatic eviction may be under way, whose tombstone would prevail.
     rotation.stopAwaiting(origin)
     evictions.evict(
       createTombstoneFor(victimEntry, {
         reason: 'evicted',
         author: self,
+        byOperator: true,
         ...trust.certificateField,
       }),
     )

@@ -252,6 +252,8 @@ export interface Tombstone {
   readonly version: RecordVersion
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
+  /** Set by `starling evict`. A key rotation does not wait for such a node, as it does for one that is merely away. */
+  readonly byOperator?: true
   /** The departed node's subnets, each with an incremented fencing token that marks older claims as stale. */
   readonly fences: readonly PrefixFencingToken[]
   /**
@@ -452,6 +454,7 @@ export function createTombstoneFor(
   by: {
     readonly reason: Tombstone['reason']
     readonly author: NodeId
+    readonly byOperator?: true
     readonly certificate?: Uint8Array
   },
 ): Tombstone {

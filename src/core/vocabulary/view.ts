@@ -2,6 +2,7 @@
 
 import type { ContainerAttachment, Lease, ReleasedAddress } from '../addresses/lease.ts'
 import type { AdmissionMode } from '../admission/credential.ts'
+import type { LockedOutNode } from '../admission/keyring.ts'
 import type { ClaimPrecedenceRule } from '../claims/prefix-ownership.ts'
 import type { RouteRefusalReason } from '../codes/refusal.ts'
 import type { Address } from '../ip/address.ts'
@@ -22,6 +23,7 @@ export interface AgentView {
   readonly admission: AdmissionMode
   /** The ids of the cluster keys that this node accepts, newest first. There are several during a key rotation. */
   readonly keyIds: readonly string[]
+  readonly lockedOut: readonly LockedOutNode[]
   /** The settings that are not enforced yet, because some nodes are not ready for them. */
   readonly staged: readonly string[]
   /** The rules of the host's firewall that may drop some of the containers' packets. */

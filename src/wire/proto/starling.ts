@@ -72,6 +72,14 @@ export interface StatusResponse {
   readonly keyIds: readonly string[]
   readonly staged: readonly string[]
   readonly filteringRules: readonly string[]
+  readonly lockedOut: readonly LockedOutInfo[]
+}
+
+export interface LockedOutInfo {
+  /** Id of the node. */
+  readonly node: string
+  /** Its name. Empty if this host has never known it. */
+  readonly name: string
 }
 
 export type ClusterHealthRequest = Readonly<Record<never, never>>
