@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Lease } from '../../core/addresses/lease.ts'
+import { isConfinedByAppArmor } from './confinement.ts'
 import { canInspectProcesses, isProcessNamespacePath } from './container-inspector.ts'
 
 export interface MissingPrivilege {
@@ -59,11 +60,21 @@ export async function findMissingPrivileges(
       'the agent does not notice when containers of ctr are gone: their namespaces have no names',
     mend: isService
       ? 'add CapabilityBoundingSet=CAP_SYS_PTRACE and ProtectProc=default under [Service] with systemctl edit starling, and restart it'
-      : isInHostPidNamespace
-        ? 'give the agent CAP_SYS_PTRACE (in a container: --cap-add SYS_PTRACE)'
-        : "start the agent's container with --pid host and --cap-add SYS_PTRACE",
+      : adviceForContainer({ isInHostPidNamespace }),
   })
   return found
+}
+
+function adviceForContainer({
+  isInHostPidNamespace,
+}: {
+  readonly isInHostPidNamespace: boolean
+}): string {
+  if (isConfinedByAppArmor())
+    return "AppArmor hides the host's namespaces, so start the agent's container with --pid host --cap-add SYS_PTRACE --security-opt apparmor=unconfined"
+  return isInHostPidNamespace
+    ? 'give the agent CAP_SYS_PTRACE (in a container: --cap-add SYS_PTRACE)'
+    : "start the agent's container with --pid host and --cap-add SYS_PTRACE"
 }
 
 const isInInitMountNamespace = async (): Promise<boolean> =>

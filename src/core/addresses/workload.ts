@@ -14,8 +14,8 @@ export interface Workload {
    */
   readonly aliases?: readonly string[]
   /**
-   * The container's hostname, if the runtime has automatically made it a network alias. Podman and older Docker
-   * versions do that. Unset if the container also has other aliases.
+   * The container's hostname, if the runtime has automatically made it a network alias. Podman and Docker do
+   * that. Unset if the container also has other aliases.
    */
   readonly hostname?: string
   /** The Compose project or Nomad job. */
@@ -121,7 +121,7 @@ export function userDefinedAliases(
 }
 
 /**
- * Returns the container's hostname if `aliases` is exactly `[short id, hostname]`. Podman and older Docker versions
+ * Returns the container's hostname if `aliases` is exactly `[short id, hostname]`. Podman and Docker
  * add both aliases automatically, so neither alias came from the operator.
  */
 export const hostnameAddedByRuntime = (

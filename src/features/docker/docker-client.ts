@@ -2,6 +2,7 @@
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { constants } from 'node:os'
+import { adviceIfSelinuxDenies } from '../../adapters/host/confinement.ts'
 import { CodedError } from '../../ports/errors.ts'
 import { objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { splitLines } from '../../wire/lines.ts'
@@ -259,7 +260,7 @@ function toUnreachableError(
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no Docker runs on ${path}: start it, or name its socket (--docker-host unix://PATH)`,
     ECONNREFUSED: `Docker at ${path} is gone: start it again`,
-    EACCES: `no permission to use ${path}: be root or in its group`,
+    EACCES: `no permission to use ${path}: ${adviceIfSelinuxDenies() ?? 'be root or in its group'}`,
     ABORT_ERR: `Docker at ${path} does not answer within ${requestTimeoutMs / 1_000} s`,
   }
   const text = texts[code] ?? `cannot talk to Docker at ${path}: ${message}`
@@ -319,14 +320,16 @@ function parseContainer(value: unknown): InspectedContainer {
     networkOwner:
       /^container:(.*)/.exec(stringOrEmpty(objectOrEmpty(HostConfig).NetworkMode))?.[1] ?? '',
     endpoints: networks.map(([name, endpoint]) => {
-      const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } =
+      const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases, DNSNames } =
         objectOrEmpty(endpoint)
+      // From Docker 26 on, only DNSNames has the short id and the host name. It begins with the container's name.
+      const aliases = new Set([...arrayOrEmpty(Aliases), ...arrayOrEmpty(DNSNames).slice(1)])
       return {
         network: stringOrEmpty(NetworkID),
         isDefault: name === 'bridge',
         addresses: [IPAddress, GlobalIPv6Address].map(stringOrEmpty),
         mac: stringOrEmpty(MacAddress).toLowerCase(),
-        aliases: arrayOrEmpty(Aliases).map(stringOrEmpty),
+        aliases: [...aliases].map(stringOrEmpty),
       }
     }),
     resolvers: arrayOrEmpty(objectOrEmpty(HostConfig).Dns).map(stringOrEmpty),

@@ -56,6 +56,13 @@ function suite(): void {
     assert.match(fix ?? '', /CAP_SYS_PTRACE and ProtectProc=default .*systemctl edit/)
   })
 
+  it('comes with the option that lifts the profile, if AppArmor confines it', () => {
+    const label =
+      'mount -t tmpfs none /proc/1/attr; echo "docker-default (enforce)" > /proc/1/attr/current'
+    const fix = blindness(...contained, 'sh', '-ec', `${label}; exec "$@"`, 'sh')?.mend
+    assert.match(fix ?? '', /--security-opt apparmor=unconfined/)
+  })
+
   it('is told only if it affects a container', () => {
     const withoutRun = [...contained, 'sh', '-c', 'mount -t tmpfs none /run && exec "$@"', 'sh']
     const codes = (...paths: string[]) => inabilities(paths, withoutRun).map(({ code }) => code)

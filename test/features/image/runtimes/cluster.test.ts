@@ -79,6 +79,18 @@ test('hosts with only Docker and the image', (t) =>
       assert.ok(!(await h2.succeeds(fetchFrom('stranger', target))))
     })
 
+    await t.test("resolve a container's host name on other hosts, with either Docker", async () => {
+      const cases = [
+        [h1, h2, 'two', 'primary'],
+        [h2, h1, 'one', 'standby'],
+      ] as const
+      for (const [host, other, client, hostname] of cases) {
+        await host.sh(runWeb('db', 'shop', `--hostname ${hostname}`))
+        await eventually(other, fetchFrom(client, hostname), new RegExp(`^${hostname} `))
+        await host.sh('docker rm -f db')
+      }
+    })
+
     await t.test('give the agent one capability, and show no secret', () =>
       onBoth(async (host) => {
         const key = await host.sh('docker exec starling cat /etc/starling/cluster.key')
