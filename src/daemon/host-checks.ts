@@ -23,9 +23,17 @@ export function watchHost(context: DaemonContext): RunningFeature {
   const setup = parseDoctorSettings(context.settings.map(stringifySetting))
   const { stateDir, bridge } = setup
   const view = () => context.agentControl.view()
-  const kernel = readKernelModules()
+  let hasModules = false
   return repeatDoctorChecks(context, {
-    kernel: async () => checkModulesForContainers({ setup, kernel: await kernel }),
+    async kernel() {
+      // Reading the modules is too costly to repeat while they are there.
+      if (hasModules) return []
+      const findings = [
+        checkModulesForContainers({ setup, kernel: await readKernelModules() }),
+      ].flat()
+      hasModules = findings.length === 0
+      return findings
+    },
     'state-space': async () => checkStateSpace({ state: await readStateDirectorySpace(stateDir) }),
     'state-write': async () => {
       // A real write would wake an idle disk. The agent reports a slow disk when it has something to store.

@@ -211,6 +211,7 @@ export function createFirewall({
       return managedTables.reconcile(kernelTableNames(name, request.table), contents, request)
     }
     await catchUp()
+    if (request.isResync) managedTables.forget(kernelTableNames(name, forwardTable))
     return forwardRules.reconcile(validateBridgeName(request.desired))
   }
   return {

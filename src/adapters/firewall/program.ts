@@ -113,7 +113,10 @@ export async function runProgram(
   outputLengthMax?: number,
 ): Promise<string> {
   const outcome = await runProgramAllowingNonzeroExit(commandLine, input, outputLengthMax)
-  if (outcome.exitCode === 0) return outcome.stdout
+  // If the module of a match is missing, iptables may only warn, and write a rule that matches something else.
+  const hasWrittenWrongRule =
+    commandLine[0].endsWith('-restore') && /Extension \w+ revision/.test(outcome.stderr)
+  if (outcome.exitCode === 0 && !hasWrittenWrongRule) return outcome.stdout
   const message = `${commandLine.join(' ')}: ${firstErrorLine(outcome)}`
   // An exit code above 128 is how a shell reports that the program was killed by a signal.
   throw outcome.exitCode > 128 ? new ProgramError(message) : new ProgramExitError(message)

@@ -11,6 +11,7 @@ import type {
   NextHopQuery,
 } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import type { LinkDetails } from '../../ports/links.ts'
 import type { AddressInterner } from './address-interner.ts'
 import { decodeAddressMessage } from './address-message.ts'
@@ -252,8 +253,14 @@ export class KernelReader {
       dumpObjects(this.#socket, encoderForDumpRequest(type, family, ...headerWords), (message) =>
         read(message, family),
       )
-    return (await dumpFamily(4)).concat(await dumpFamily(6))
+    return (await dumpFamily(4)).concat(await dumpFamily(6).catch(ignoreMissingFamily))
   }
+}
+
+/** A kernel without IPv6 has no objects of that family, but refuses to list some of them. */
+function ignoreMissingFamily(thrown: unknown): never[] {
+  if (errorCodeOf(thrown) === 'EAFNOSUPPORT') return []
+  throw thrown
 }
 
 export const dumpLinks = (socket: NetlinkRequestSocket): Promise<LinkDetails[]> =>

@@ -52,6 +52,7 @@ export class NftablesListener implements NftListener {
    * detect a further loss while it runs.
    */
   #lossMarker: object | undefined = {}
+  #lastNotified: number | undefined
   #hasAnswered = false
   #hasWorked = false
   #crashes = 0
@@ -156,6 +157,10 @@ export class NftablesListener implements NftListener {
       return void this.#changes.set(`${change.objectKind} ${change.table} ${change.set}`, change)
     }
     const generation = decodeGeneration(message)
+    // The numbers start again if the module nf_tables is reloaded.
+    if (this.#lastNotified !== undefined && generation <= this.#lastNotified)
+      this.#generation = 'unknown'
+    this.#lastNotified = generation
     const changes = [...this.#changes.values()]
     const isComplete = !this.#lossMarker && generation === Number(this.#generation) + 1
     this.#changes.clear()

@@ -171,9 +171,12 @@ export class Reconciler {
       for (const { name } of rules) this.markDirty(name)
   }
 
-  /** Forces a rewrite of all our nftables tables, even those that appear to be up to date. */
+  /** Forces a rewrite of all our nftables tables, even those that appear to be up to date. Also ends every backoff. */
   resyncFirewall(): void {
-    for (const slot of this.#slots) slot.isResyncRequested = slot.resource.table !== undefined
+    for (const slot of this.#slots) {
+      slot.isResyncRequested = slot.resource.table !== undefined || slot.name === 'opening'
+      if (slot.failures > 0) slot.earliestWriteAt = 0
+    }
     this.handleFirewallChange()
   }
 

@@ -37,13 +37,13 @@ export type FirewallReconcileRequest = ResourceReconcileRequest<'opening' | 'sur
 
 interface TableRequest extends ResourceRequest<string, unknown> {
   readonly table: NftTableDefinition
-  /** Makes the adapter rewrite the whole nftables table, even if it considers the table up to date. */
-  readonly isResync?: true
 }
 
 interface ResourceRequest<Name, State> {
   readonly resource: Name
   readonly desired: State
+  /** Makes the adapter rewrite the whole nftables table, even if it considers the table up to date. */
+  readonly isResync?: true
 }
 
 export interface ResourceReconcileResult {

@@ -76,7 +76,8 @@ function sendOverUdp({ host, port, query, receive, fail }: OutgoingQuery): () =>
   const socket = createSocket({
     type: `udp${family}`,
     // Bypass Node's default address lookup, which drops an IPv6 zone with unusual characters, as in fe80::1%br_lan.
-    lookup: (address, _, found) => found(null, address, family),
+    // Answer later, because a socket whose bind fails at once, as it does without IPv6, can never be closed.
+    lookup: (address, _, found) => process.nextTick(found, null, address, family),
   })
   socket.on('error', fail).on('message', receive)
   socket.on('connect', () => socket.send(query, (error) => error && fail()))
