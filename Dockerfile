@@ -48,6 +48,7 @@ RUN set -eu; \
     chmod +x /image/usr/sbin/nft-newer
 
 # Copies everything that runs: node, a shell, the network's programs if the base has them, their libraries, and starling.
+# chroot lets `starling up` load a module with the host's modprobe.
 # With cat and /deploy, somebody who has only the image gets the files that start it.
 RUN set -eu; \
     find node_modules \( -name '*.ts' -o -name '*.map' -o -name '*.md' \) -delete; \
@@ -57,7 +58,7 @@ RUN set -eu; \
     mkdir -p /image/etc /image/tmp /image/usr/local/bin /image/run/starling /image/var/lib/starling /image/host; \
     ln -s ../run /image/var/run; \
     ln -s ../run /image/host/run; \
-    programs="$(command -v node) /bin/sh /bin/cat /usr/bin/env"; \
+    programs="$(command -v node) $(command -v chroot) /bin/sh /bin/cat /usr/bin/env"; \
     for name in ip wireguard-go nft iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do \
         for each in "$name" "$name-save" "$name-restore"; do \
             if path=$(command -v "$each"); then programs="$programs $path"; fi; \

@@ -7,24 +7,19 @@
  *   - accepts releases, and stores them until it can deliver them,
  *   - holds all other calls until the agent is there, for at most 30 s.
  *
- *   usage: starling-relay PLUGIN_SOCKET DRIVER_SOCKET AGENT_SOCKET SPOOL_FILE [NET_SYSCTL_DIRECTORY]
+ *   usage: starling-relay PLUGIN_SOCKET DRIVER_SOCKET AGENT_SOCKET SPOOL_FILE [NET_SYSCTL_DIRECTORY BRIDGE]
  *
  * dockerd only connects to PLUGIN_SOCKET to see that the plugin runs. It calls DRIVER_SOCKET, whose name is that of the
- * driver, so networks are the same as with the package. The last argument is given if the network has IPv6.
+ * driver, so networks are the same as with the package. The last two arguments are given if the network has IPv6.
+ * All paths are absolute.
  */
 
 #define _GNU_SOURCE
-#include <fcntl.h>
-#include <glob.h>
 #include <libgen.h>
-#include <limits.h>
 #include <linux/capability.h>
-#include <linux/fib_rules.h>
-#include <linux/rtnetlink.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdbool.h>
-#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -34,8 +29,11 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/un.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "forwarding-hold.h"
 
 #define MESSAGE_BYTES 16384
 #define HOLD_SECONDS 30
@@ -45,6 +43,7 @@
 
 static const char *driver_socket, *agent_socket, *spool_file;
 static ino_t driver_inode;
+static pid_t hold_process;
 /*
  * Until when calls fail without being held; all processes share it. dockerd asks for one address at a time, so it would
  * otherwise wait for a missing agent once for each container.
@@ -175,62 +174,25 @@ static void serve(int connection) {
             "{\"Err\":\"starling: the agent does not answer: run docker start starling, or see docker logs starling\"}");
 }
 
-/* Sets a sysctl below `directory` to `value` if it is `former`. `pattern` may name several. Returns how many match. */
-static size_t replace_sysctls(const char *directory, const char *pattern, int former, const char *value) {
-    char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/%s", directory, pattern);
-    glob_t found;
-    if (glob(path, 0, NULL, &found) != 0) return 0;
-    size_t matches = 0;
-    for (size_t at = 0; at < found.gl_pathc; at++) {
-        char text[16] = "";
-        int file = open(found.gl_pathv[at], O_RDWR);
-        if (read(file, text, sizeof text - 1) > 0 && atoi(text) == former) {
-            matches++;
-            if (value && pwrite(file, value, strlen(value), 0) < 0) perror(found.gl_pathv[at]);
-        }
-        close(file);
-    }
-    globfree(&found);
-    return matches;
+/* Stores the path to which the socket's listener was bound. Returns false if nothing listens. */
+static bool find_listener(const char *path, struct sockaddr_un *bound) {
+    struct sockaddr_un address = address_of(path);
+    socklen_t length = sizeof *bound - 1;
+    int connection = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0);
+    bool is_found = connect(connection, (struct sockaddr *)&address, sizeof address) == 0 &&
+                    getpeername(connection, (struct sockaddr *)bound, &length) == 0;
+    close(connection);
+    return is_found;
 }
 
-/* As `ip -6 rule add priority 1 not iif lo protocol 83 blackhole`. src/features/image/forwarding-hold.ts removes it. */
-static void hold_ipv6_forwarding(void) {
-    struct {
-        struct nlmsghdr header;
-        struct fib_rule_hdr rule;
-        struct rtattr priority_header;
-        uint32_t priority;
-        struct rtattr interface_header;
-        char interface[4];
-        struct rtattr protocol_header;
-        uint8_t protocol[4];
-    } message = {
-        {.nlmsg_len = sizeof message, .nlmsg_type = RTM_NEWRULE, .nlmsg_flags = NLM_F_REQUEST | NLM_F_CREATE | NLM_F_EXCL},
-        {.family = AF_INET6, .action = FR_ACT_BLACKHOLE, .flags = FIB_RULE_INVERT},
-        {RTA_LENGTH(4), FRA_PRIORITY}, 1,
-        {RTA_LENGTH(sizeof "lo"), FRA_IIFNAME}, "lo",
-        {RTA_LENGTH(1), FRA_PROTOCOL}, {83},
-    };
-    int netlink = socket(AF_NETLINK, SOCK_RAW, NETLINK_ROUTE);
-    if (send(netlink, &message, sizeof message, 0) < 0) perror("netlink");
-    close(netlink);
+static bool is_agent_running(void) {
+    return find_listener(agent_socket, &(struct sockaddr_un){0});
 }
 
-/*
- * dockerd is about to switch IPv6 forwarding on for our network, before the agent runs. The host would lose the default
- * route that it has from router advertisements, and would route for anybody. The agent would then take it for a router.
- */
-static void prepare_for_ipv6_forwarding(const char *sysctls) {
-    if (replace_sysctls(sysctls, "ipv6/conf/all/forwarding", 0, NULL) == 0) return;
-    hold_ipv6_forwarding();
-    /* Leaves out `default`, so that interfaces which appear later behave as they would with Docker alone. */
-    size_t is_default_one = replace_sysctls(sysctls, "ipv6/conf/default/accept_ra", 1, NULL);
-    replace_sysctls(sysctls, "ipv6/conf/*/accept_ra", 1, "2");
-    if (is_default_one) replace_sysctls(sysctls, "ipv6/conf/default/accept_ra", 2, "1");
-    /* The marker of src/adapters/firewall/forward-policy/forwarding-change.ts for "starling has switched IPv6 forwarding on". */
-    replace_sysctls(sysctls, "ipv4/conf/lo/tag", 0, "8301");
+/* True if the package's agent serves dockerd. Unlike a relay, it binds to the socket's final name. */
+static bool is_driver_served_directly(void) {
+    struct sockaddr_un bound = {0};
+    return find_listener(driver_socket, &bound) && !strstr(bound.sun_path, ".draft");
 }
 
 /* Renames, so that a new relay takes over from the old relay without a gap. */
@@ -256,6 +218,8 @@ static ino_t inode_of(const char *path) {
 static void stop(int signal_number) {
     (void)signal_number;
     if (inode_of(driver_socket) == driver_inode) unlink(driver_socket);
+    if (hold_process && waitpid(hold_process, NULL, WNOHANG) == 0 && kill(hold_process, SIGTERM) == 0)
+        waitpid(hold_process, NULL, 0);
     _exit(0);
 }
 
@@ -268,22 +232,23 @@ static void drop_capabilities(void) {
 
 int main(int count, char **arguments) {
     if (count < 5) {
-        fputs("usage: starling-relay PLUGIN_SOCKET DRIVER_SOCKET AGENT_SOCKET SPOOL_FILE [NET_SYSCTL_DIRECTORY]\n", stderr);
+        fputs("usage: starling-relay PLUGIN_SOCKET DRIVER_SOCKET AGENT_SOCKET SPOOL_FILE [NET_SYSCTL_DIRECTORY BRIDGE]\n", stderr);
         return 2;
     }
     driver_socket = arguments[2];
     agent_socket = arguments[3];
     spool_file = arguments[4];
-    if (count > 5) prepare_for_ipv6_forwarding(arguments[5]);
+    signal(SIGCHLD, SIG_IGN);
+    bool is_needed = !is_driver_served_directly();
+    if (is_needed && count > 6) hold_process = hold_ipv6_forwarding(arguments[5], arguments[6], is_agent_running);
     drop_capabilities();
     failing_until = mmap(NULL, sizeof *failing_until, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     check(failing_until != MAP_FAILED, "mmap");
     umask(0077);
-    int driver = listen_on(driver_socket);
-    driver_inode = inode_of(driver_socket);
+    int driver = is_needed ? listen_on(driver_socket) : -1;
+    if (is_needed) driver_inode = inode_of(driver_socket);
     signal(SIGTERM, stop);
     signal(SIGPIPE, SIG_IGN);
-    signal(SIGCHLD, SIG_IGN);
     struct pollfd listeners[] = {{.fd = driver, .events = POLLIN}, {.fd = listen_on(arguments[1]), .events = POLLIN}};
 
     /* One process for each call. dockerd makes at most one call for each container that starts or stops. */

@@ -47,7 +47,7 @@ export const platforms: readonly Platform[] = (['linux-x64', 'linux-arm64'] as c
 const programs = {
   'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c', 'launcher.c'],
   'starling-monitor': ['starling-monitor.c'],
-  'starling-relay': ['starling-relay.c'],
+  'starling-relay': ['starling-relay.c', 'forwarding-hold.c'],
   'starling-supervisor': ['starling-supervisor.c'],
 } as const
 

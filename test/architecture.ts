@@ -141,7 +141,7 @@ const projectImportRules: readonly ImportRule[] = [
       '^src/core/',
       '^src/(wire/files/|ports/(errors|host-path)[.]ts$)',
       '^src/adapters/(doctor/|host/missing-privileges[.]ts$)',
-      '^src/adapters/firewall/(iptables-variants|forwarded-packet|nft-chains|program|forward-policy/forward-policy-installer|evaluate-chains)[.]ts$',
+      '^src/adapters/firewall/(config-files|iptables-variants|forwarded-packet|nft-chains|program|forward-policy/forward-policy-installer|evaluate-chains)[.]ts$',
     ],
   },
   { from: '^src/api/', to: ['^src/(core|ports|wire|messages|api)/'] },

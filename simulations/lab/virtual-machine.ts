@@ -14,6 +14,8 @@ interface Guest {
   /** The host directory that serves as the guest's root. */
   readonly root: string
   readonly kernel: StockKernel
+  /** Further words for the kernel's command line. */
+  readonly kernelOptions?: string
   /** The command's working directory, inside the guest's root file system. */
   readonly cwd: string
 }
@@ -58,12 +60,14 @@ const qemuMachines = {
 export function runInStockKernelVm(
   command: readonly string[],
   timeoutMs: number,
+  kernelOptions = '',
 ): Promise<Omit<LabProgramResult, 'stderr'>> {
   requirePackages(['qemu-system-x86', 'kmod', 'busybox-static'])
   const guest = {
     machine: qemuMachines.amd64,
     root: '/',
     kernel: stockKernel(),
+    kernelOptions,
     cwd: process.cwd(),
   }
   return runInGuest(guest, command, timeoutMs)
@@ -109,7 +113,7 @@ async function runInGuest(
   }
 }
 
-const qemuCommand = ({ machine, root, kernel }: Guest): string[] => [
+const qemuCommand = ({ machine, root, kernel, kernelOptions = '' }: Guest): string[] => [
   // Run QEMU at a low priority, because it uses a whole core for minutes. This does not affect the guest's clock.
   'nice',
   // QEMU runs with `-icount`, which ties the guest's clock to executed instructions. On a real-time clock, the slow
@@ -129,7 +133,7 @@ const qemuCommand = ({ machine, root, kernel }: Guest): string[] => [
   `local,path=${root},mount_tag=outside,security_model=none,readonly=on,multidevs=remap`,
   ...['-kernel', join(kernel.root, `boot/vmlinuz-${kernel.release}`), '-initrd', 'initrd'],
   '-append',
-  `console=${machine.console} quiet panic=-1 mitigations=off norandmaps cryptomgr.notests`,
+  `console=${machine.console} quiet panic=-1 mitigations=off norandmaps cryptomgr.notests ${kernelOptions}`,
   ...machine.ports,
 ]
 

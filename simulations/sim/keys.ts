@@ -15,6 +15,7 @@ import {
   type KeyClassification,
   type KeyHistory,
   type KeyOffer,
+  type KeyState,
   offerOfInvitation,
   offerOfLine,
 } from '../../src/wire/key-history.ts'
@@ -59,7 +60,11 @@ export function rotateClusterKey(
 export function switchClusterKey(host: SimulatedHost, change: ClusterKeyChange): KeyClassification {
   const { keyHistory, agent } = host
   invariant(keyHistory !== undefined, 'the host has a key')
-  const classification = classifyKey(offerOfLine(change), keyHistory, host.config.self)
+  const classification = classifyKey(
+    offerOfLine(change),
+    withLockOuts(keyHistory, host),
+    host.config.self,
+  )
   if (!isTaken(classification)) return classification
   // Use the agent's key ids only if the agent has loaded the current key. (The real `starling key` command waits for
   // the agent to load the key.)
@@ -83,9 +88,14 @@ export function joinWithInvitation(source: SimulatedHost, host: SimulatedHost): 
 
 export function joinWithKey(offer: KeyOffer, host: SimulatedHost): void {
   const { keyHistory } = host
-  if (keyHistory && isTaken(classifyKey(offer, keyHistory)))
+  if (keyHistory && isTaken(classifyKey(offer, withLockOuts(keyHistory, host))))
     writeKeyFile(host, applyInvitation(keyHistory, offer))
 }
+
+const withLockOuts = (history: KeyHistory, { store }: SimulatedHost): KeyState => ({
+  ...history,
+  lockedOut: store.load().own.rotation?.lockedOut ?? [],
+})
 
 function writeKeyFile(host: SimulatedHost, history: KeyHistory): void {
   host.keyHistory = history

@@ -10,13 +10,15 @@ import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/vocabulary/note.ts'
 import type { FeatureMessageCodes } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
-import type { FeatureDoctorHooks } from './doctor/check.ts'
+import type { FeatureDoctorHooks, FeatureWithModules } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
 import type { Service } from './service.ts'
+import type { StepReporter } from './step-reporter.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureMessageCodes,
+    FeatureWithModules,
     FeatureWithFirewallNeeds,
     FeatureWithNftTables {
   api?(): Promise<{ readonly protoDefinition: FeatureProtoDefinition }>
@@ -33,7 +35,11 @@ export interface Installer {
   launch(command: 'up' | 'down', args: readonly string[]): Promise<number | undefined>
   /** Returns undefined unless this process belongs to such an installation. */
   findService(features: CliFeatures): Promise<Service | undefined>
+  /** Looks for the remains of the other kind of installation. Throws if the operator must remove them first. */
+  planTakeover(): Promise<Takeover | undefined>
 }
+
+export type Takeover = (run: { readonly isFirstRun: boolean }, steps: StepReporter) => Promise<void>
 
 export interface FeatureCommands {
   addCommands?(context: CommandRegistrationContext): void

@@ -15,6 +15,8 @@ export interface Service {
   readonly shell: OperatorCommands
   /** False if commands run in a container, and so cannot call programs such as ufw. */
   readonly canRunHostPrograms: boolean
+  /** Runs a command on the host that prepares its kernel. Absent if this process is on the host itself. */
+  runOnHost?(words: readonly string[]): Promise<{ exitCode: number; stderr: string }>
   /** How the result of `restart` is reported. */
   readonly restartAction: StepAction
   /** Replaces an agent of another version with this version. */

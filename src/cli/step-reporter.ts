@@ -5,7 +5,7 @@ import { formatLabelledRows } from './layout.ts'
 
 interface Step {
   /**
-   * What the step concerns: `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `key`,
+   * What the step concerns: `settings`, `cluster`, `service`, `kernel`, `firewall`, `network`, `routes`, `links`, `key`,
    * `warning`, `runtimes`, or the name of a container runtime.
    */
   readonly subject: string
@@ -15,6 +15,7 @@ interface Step {
 
 const pastTense = {
   remove: 'removed',
+  load: 'loaded',
   leave: 'left',
   disable: 'disabled',
   add: 'added',

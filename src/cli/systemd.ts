@@ -2,9 +2,13 @@
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { appendFile } from 'node:fs/promises'
+import { appendFile, mkdir, rm, rmdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { parseEnv, promisify } from 'node:util'
 import { readFileAsHostFact, readProgramOutput } from '../adapters/doctor/fact.ts'
+import { isServiceStartedAtBoot } from '../adapters/doctor/next-boot.ts'
+import { hasLegacyIptablesTables } from '../adapters/firewall/iptables-variants.ts'
+import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import type { Environment } from '../config/environment.ts'
 import { configFileEnvVarName } from '../config/names.ts'
 import { errorMessageOf } from '../ports/errors.ts'
@@ -46,7 +50,9 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
               appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${path}\n`),
             ),
         )
-      if (!isRunning)
+      if ((await usesLegacyIptables()) && !(await mayOpenRawSockets()))
+        await steps.perform('service', ['write', legacyIptablesDropIn.path], allowLegacyIptables)
+      if (!isRunning || (!isServiceStartedAtBoot() && (await isActiveOrEnabled())))
         await steps.perform('service', ['run', startCommand.join(' ')], () =>
           runServiceCommand(startCommand, 'start'),
         )
@@ -58,11 +64,54 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
         await steps.perform('service', ['disable', 'starling.service'], () =>
           runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
         )
+      if (existsSync(legacyIptablesDropIn.path))
+        await steps.perform(
+          'service',
+          ['remove', legacyIptablesDropIn.path],
+          removeLegacyIptablesDropIn,
+        )
     },
     isActiveOrEnabled,
     hasFailed,
     readLastError,
   }
+}
+
+const legacyIptablesDropIn = {
+  path: '/etc/systemd/system/starling.service.d/iptables-legacy.conf',
+  text: `# Written by starling up. iptables-legacy needs a raw socket, and the lock that it shares with other programs.
+[Service]
+CapabilityBoundingSet=CAP_NET_RAW
+ExecStartPre=+/bin/touch /run/xtables.lock
+ReadWritePaths=-/run/xtables.lock
+`,
+}
+
+async function usesLegacyIptables(): Promise<boolean> {
+  const version = await readProgramOutput('iptables', '--version')
+  return (version.isKnown && !version.value.includes('nf_tables')) || hasLegacyIptablesTables()
+}
+
+async function mayOpenRawSockets(): Promise<boolean> {
+  const shown = await showUnit('--property=CapabilityBoundingSet')
+  return shown.isKnown && shown.value.includes('cap_net_raw')
+}
+
+async function allowLegacyIptables(): Promise<void> {
+  const { path, text } = legacyIptablesDropIn
+  await wrapWriteErrors(path, async () => {
+    await mkdir(dirname(path), { recursive: true })
+    await replaceFileAtomically(path, text, 0o644)
+  })
+  await reloadSystemdAndRestartService()
+}
+
+async function removeLegacyIptablesDropIn(): Promise<void> {
+  const { path } = legacyIptablesDropIn
+  await wrapWriteErrors(path, () => rm(path))
+  // The directory stays if it has drop-ins of the operator.
+  await rmdir(dirname(path)).catch(() => undefined)
+  await runServiceCommand(['systemctl', 'daemon-reload'], 'load')
 }
 
 async function readEnvironment({

@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
+import { explainMissingIpv6 } from '../adapters/doctor/ipv6.ts'
 import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded-packet.ts'
 import { readBootId } from '../adapters/host/boot.ts'
@@ -62,6 +63,7 @@ import type { LoadedFeatures } from './feature.ts'
 import type { AgentExitCodeOrSignal, DaemonContext, RunningFeature } from './hooks.ts'
 import { watchHost } from './host-checks.ts'
 import { createKeyFileWatch } from './key-file-watch.ts'
+import { watchNextBoot } from './next-boot-watch.ts'
 import { saveAtStop } from './save-at-stop.ts'
 import {
   buildAgentConfig,
@@ -88,6 +90,11 @@ export async function runAgent(
     if (!hasNetAdmin()) {
       log.error('no CAP_NET_ADMIN: run as root or give the container the capability NET_ADMIN')
       return 1
+    }
+    const missingIpv6 = explainMissingIpv6(config.pools.map(({ prefix }) => prefix))
+    if (missingIpv6) {
+      log.error(`${missingIpv6.cause}: ${missingIpv6.fix}`)
+      return 2
     }
     // This call throws if another agent is listening on the socket, so a second agent exits before it touches the
     // stored state.
@@ -314,6 +321,7 @@ class Daemon {
         })
       running.push(watchHost(context), keyFile.start())
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
+      running.push(watchNextBoot(context, features))
       return await ended
     } finally {
       stopListening()

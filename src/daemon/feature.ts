@@ -2,6 +2,7 @@
 
 import { type FeatureWithNftTables, listOwnNftTables } from '../adapters/firewall/own-tables.ts'
 import type { FeatureApi } from '../api/feature.ts'
+import type { FeatureWithModules } from '../cli/doctor/check.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureWithFirewallNeeds } from '../config/firewall-needs.ts'
@@ -18,6 +19,7 @@ import type { AgentHooks } from './hooks.ts'
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureMessageCodes,
+    FeatureWithModules,
     FeatureWithFirewallNeeds,
     FeatureWithNftTables {
   /**
@@ -45,7 +47,7 @@ export interface LoadedFeatures {
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
-  readonly all: readonly FeatureWithFirewallNeeds[]
+  readonly all: readonly (FeatureWithFirewallNeeds & FeatureWithModules)[]
   readonly describe: LogNoteFormatter
 }
 

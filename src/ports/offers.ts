@@ -1,4 +1,6 @@
 /** The APIs that running features offer to each other. Each is absent until its feature has started. */
 
-// biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
-export interface ApisOfferedByFeatures {}
+export interface ApisOfferedByFeatures {
+  /** Resolves with false only if the container runtime is known not to load br_netfilter when it starts. */
+  mayLoadBridgeNetfilter?: () => Promise<boolean>
+}

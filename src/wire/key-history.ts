@@ -1,6 +1,6 @@
 /** The rules for rotating the cluster key: which key changes a host accepts, and what a new change contains. */
 
-import { isNewerKey, keyedHashOfNodeId } from '../core/admission/keyring.ts'
+import { isNewerKey, keyedHashOfNodeId, type LockedOutNode } from '../core/admission/keyring.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
 import {
   type AppliedKeyChange,
@@ -25,6 +25,11 @@ const keyRotationsInProgress = (
   keyIds: readonly string[],
 ): AppliedKeyChange[] =>
   changes.filter(({ former }) => keyIds.includes(clusterKeyFromHex(former).id))
+
+export interface KeyState extends KeyHistory {
+  /** The nodes that the agent knows to be locked out. The history forgets them when their rotation has finished. */
+  readonly lockedOut?: readonly LockedOutNode[]
+}
 
 /** A key that reaches a host: in the line of a rotation, in an invitation, or in its key file. */
 export interface KeyOffer extends KeyHistory {
@@ -128,11 +133,7 @@ export const isTaken = (classification: KeyClassification): boolean =>
  * Decides about every key that a host is offered. `self` is the host's node id, or undefined if the host must not rely
  * on a roster.
  */
-export function classifyKey(
-  offer: KeyOffer,
-  history: KeyHistory,
-  self?: NodeId,
-): KeyClassification {
+export function classifyKey(offer: KeyOffer, history: KeyState, self?: NodeId): KeyClassification {
   if (offer.key === history.key) return 'applied'
   if (offer.changes.some(({ former }) => former === history.key)) return 'next'
   if (history.changes.some(({ former }) => former === offer.key)) return 'earlier'
@@ -149,7 +150,7 @@ export const lineOf = ({ line, changes }: KeyOffer): ClusterKeyChange | undefine
 
 function classifyLine(
   change: ClusterKeyChange,
-  history: KeyHistory,
+  history: KeyState,
   self: NodeId | undefined,
 ): KeyClassification {
   const { key, changes } = history
@@ -188,11 +189,12 @@ const missesSkippedLockOut = (change: ClusterKeyChange, { changes }: KeyHistory)
   )
 
 /** True if the change would admit a node that this host has locked out. */
-function readmitsNode(change: ClusterKeyChange, { changes }: KeyHistory): boolean {
+function readmitsNode(change: ClusterKeyChange, { changes, lockedOut = [] }: KeyState): boolean {
   const latest = changes.at(-1)
-  return changes
-    .flatMap(({ lockedOut }) => lockedOut)
-    .some((node) => keeps(change, node) && !(latest && keeps(latest, node)))
+  return [
+    ...changes.flatMap((each) => each.lockedOut),
+    ...lockedOut.map(({ node }) => node as NodeId),
+  ].some((node) => keeps(change, node) && !(latest && keeps(latest, node)))
 }
 
 const replaces = (change: ClusterKeyChange, key: string): boolean =>
@@ -204,8 +206,8 @@ const keeps = ({ key, roster }: ClusterKeyChange, node: NodeId): boolean =>
 /** Returns the history of a host that takes an invitation's key. */
 export function applyInvitation(history: KeyHistory, offer: KeyOffer): KeyHistory {
   const line = lineOf(offer)
-  // Other hosts may have the key of the rotation that loses, which the inviting host does not know.
-  if (line && classifyKey(offer, history) === 'winning-rival')
+  // Keep a finished rotation's line, to pass it on. Keep a losing rotation's key, which other hosts may have too.
+  if (line && (offer.line || classifyKey(offer, history) === 'winning-rival'))
     return applyKeyChange(history, line, undefined)
   return { key: offer.key, changes: offer.changes }
 }

@@ -12,6 +12,7 @@ const files = [
   'src/cli/down/down.ts',
   'src/cli/set/set.ts',
   'src/cli/key/key.ts',
+  'src/cli/key/status.ts',
   'src/daemon/dry-run/dry-run.ts',
   'src/cli/admin.ts',
   'src/features/cni/cli/install.ts',

@@ -10,7 +10,11 @@ import { runInStockKernelVm } from '../../simulations/lab/virtual-machine.ts'
 export async function runTestsOnStockKernel(
   t: TestContext,
   file: string,
-  { earlier = [], timeoutMs }: { earlier?: readonly string[]; timeoutMs: number },
+  {
+    earlier = [],
+    kernelOptions = '',
+    timeoutMs,
+  }: { earlier?: readonly string[]; kernelOptions?: string; timeoutMs: number },
 ): Promise<void> {
   // Stripping the types of the sources would take long in the emulator. Load them here, without running a test, to
   // fill the compile cache.
@@ -20,6 +24,7 @@ export async function runTestsOnStockKernel(
   const { exitCode, stdout } = await runInStockKernelVm(
     ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
     timeoutMs,
+    kernelOptions,
   )
   assert.equal(exitCode, 0, stdout)
   const passed = stdout.match(/(?<=^ *ok \d+ - ).*/gm) ?? []

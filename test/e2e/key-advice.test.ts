@@ -1,7 +1,7 @@
 /** Gets real hosts stuck in changes of the key, and runs the commands that starling then advises. */
 
 import assert from 'node:assert/strict'
-import { copyFile, readFile, writeFile } from 'node:fs/promises'
+import { appendFile, copyFile, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import {
@@ -16,6 +16,7 @@ import {
   fetchProblems,
   isHealthy,
   routeDestinations,
+  statusOf,
   subnetOf,
   until,
   waitUntilReady,
@@ -75,6 +76,51 @@ test('the advice leads out of a stuck rotation', (t) =>
       await rotateKey([a, b])
       await assertOnlyMembers([a, b])
     })
+  }))
+
+test('an invitation does not undo a lock-out', () =>
+  withLab('rival-invitation', async (lab) => {
+    const hosts: LabHost[] = []
+    while (hosts.length < 5) hosts.push(await lab.addHost())
+    const [a, b, c, d, e] = hosts as [LabHost, LabHost, LabHost, LabHost, LabHost]
+    for (const host of hosts) {
+      await writeSettings(host, a)
+      // Without a bridge, `up` sets no runtime up.
+      await appendFile(settingsFileOf(host), `bridge: none\nsocket: ${host.socket}\n`)
+      await start(host)
+    }
+    await waitUntilReady(hosts)
+    const up = (host: LabHost, ...flags: string[]) =>
+      host.cliInNamespace('up', '--json', '--config', settingsFileOf(host), ...flags)
+    const invite = async (host: LabHost): Promise<string> => {
+      const { stdout, stderr } = await up(host)
+      return JSON.parse(stdout).invitation ?? assert.fail(stderr)
+    }
+    // Without a bridge no path is tested, so `up` would wait for the end of the rotation.
+    const inviteDuringRotation = async (host: LabHost): Promise<string> => {
+      await host.stopAgent()
+      const invitation = await invite(host)
+      await start(host)
+      await until('the agent answers', () => statusOf(host))
+      return invitation
+    }
+    await rotateKey([a], '--without', d.name)
+    const key = await readFile(keyFileOf(a), 'utf8')
+    await rotateKey([b], '--without', c.name, e.name)
+    const { stderr } = await up(a, '--join', await inviteDuringRotation(b))
+    assert.equal(await readFile(keyFileOf(a), 'utf8'), key)
+    assert.ok(!(await fetchPeerNames(a)).includes(d.name))
+
+    await rotateKey([a], ...advisedFlags(stderr))
+    assert.equal((await up(b, '--join', await inviteDuringRotation(a))).stderr, '')
+    await assertOnlyMembers([a, b])
+    const { stdout } = await a.cli('key')
+    for (const { name } of [c, d, e])
+      assert.match(stdout, new RegExp(`^locked out.*${name}\\s`, 'ms'))
+
+    // The invitation now has the line of the finished rotation.
+    assert.equal((await up(c, '--join', await invite(a))).stderr, '')
+    await until('the host is back', async () => !(await a.cli('key')).stdout.includes(`${c.name} `))
   }))
 
 test('the advice removes a locked-out host that the latest release has restored', (t) =>

@@ -4,32 +4,16 @@
  */
 
 import assert from 'node:assert/strict'
-import { readFile, rename, writeFile } from 'node:fs/promises'
+import { rename } from 'node:fs/promises'
 import { release } from 'node:os'
-import { basename } from 'node:path'
 import { test } from 'node:test'
 import { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip, runInNamespace } from '../../simulations/lab/iproute.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import type { ReportLine } from '../../src/cli/doctor/check.ts'
 import { parseMissingModules } from '../../src/core/text/kernel-modules.ts'
+import { hideModules, restoreModules } from './hidden-modules.ts'
 import { statusOf, until } from './lab.ts'
-
-const directory = `/lib/modules/${release()}`
-const index = await readFile(`${directory}/modules.dep`, 'utf8')
-const files = new Map(
-  index.match(/^[^:\n]+/gm)?.map((file) => [basename(file).replace(/\..*/, ''), file]),
-)
-
-async function renameModuleFiles(
-  modules: readonly string[],
-  from: string,
-  to: string,
-): Promise<void> {
-  for (const path of modules.map((module) => `${directory}/${files.get(module)}`))
-    await rename(path + from, path + to)
-}
-const restoreModules = (...modules: readonly string[]) => renameModuleFiles(modules, '.away', '')
 
 /**
  * Adds a host with its own veth link to the router. The lab's switch cannot be used, because it would load the `bridge`
@@ -80,9 +64,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   const first = ['bridge', 'br_netfilter', 'nfnetlink', 'nf_tables']
   const last = ['vxlan', 'wireguard', 'nf_conntrack_netlink']
   const all = [...first, ...nftables, ...last]
-  await renameModuleFiles(all, '', '.away')
-  const kept = [...files].flatMap(([module, file]) => (all.includes(module) ? [] : `${file}:`))
-  await writeFile(`${directory}/modules.dep`, kept.join('\n'))
+  await hideModules(...all)
   await rename('/usr/bin/wireguard-go', '/usr/bin/wireguard-go.away')
 
   await addNamespace('router')

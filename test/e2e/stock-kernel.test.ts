@@ -9,6 +9,6 @@ const at = (file: string) => join(import.meta.dirname, file)
 test("missing modules and the kernel's WireGuard pass their tests on Debian's kernel", (t) =>
   // In this order, because the test of modules needs a kernel that has loaded nothing yet.
   runTestsOnStockKernel(t, at('wireguard-kernel.ts'), {
-    earlier: [at('missing-modules.ts')],
+    earlier: [at('missing-modules.ts'), at('bridge-netfilter.ts')],
     timeoutMs: 14 * 60_000,
   }))

@@ -11,6 +11,7 @@ import {
   parseKeyChange,
 } from '../../src/wire/cluster-key.ts'
 import {
+  applyInvitation,
   applyKeyChange,
   classifyKey,
   createKeyChange,
@@ -146,11 +147,17 @@ test('a key that would bring a node back is refused, whichever way it comes', ()
   const later = rotate(locked.history, { members: [a, b, c] })
   const skipped = applyKeyChange(first, later.line, undefined)
   const rival = rotate(first, { leaving: [c, 'e' as NodeId] })
+  const afterRival = rotate(rival.history, { members: [a, b, d] })
   const cases = [
     [rival, locked.history],
     [rival, later.history],
     [rival, skipped],
-    [rotate(rival.history, { members: [a, b, d] }), locked.history],
+    [afterRival, locked.history],
+    [afterRival, { ...later.history, lockedOut: [{ node: d, name: '' }] }],
+    [
+      { ...rival, history: applyInvitation(first, offerOfInvitation(rival.history, [])) },
+      locked.history,
+    ],
   ] as const
   for (const [{ line, history }, own] of cases) {
     const verdict = classifyKeyChange(line, own)

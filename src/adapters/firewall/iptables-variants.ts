@@ -91,6 +91,9 @@ export async function dumpIptablesVariants(
   }
 }
 
+export const hasLegacyIptablesTables = async (): Promise<boolean> =>
+  (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))).flat().length > 0
+
 export async function readLegacyIptablesTableNames(family: Family): Promise<readonly string[]> {
   const file = `/proc/net/ip${family === 4 ? '' : '6'}_tables_names`
   // Treat an unreadable file as empty, because kernels without legacy iptables do not have this file.

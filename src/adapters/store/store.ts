@@ -4,6 +4,7 @@
  */
 
 import { existsSync, readFileSync } from 'node:fs'
+import type { LockedOutNode } from '../../core/admission/keyring.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { StoredState } from '../../core/vocabulary/effect.ts'
@@ -86,11 +87,7 @@ export async function readStoredState(
  */
 export function readStoredPools(directory: string): readonly Pool[] {
   try {
-    const bytes = readFileSync(pathOf({ directory, name: 'own' }))
-    const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
-    const record = unframed.ok
-      ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
-      : undefined
+    const record = recordUnlessTombstone(readOwnStateSync(directory)?.entry)
     // If no subnet is marked `used`, the node never had containers. We can rely on `used` only if the agent managed
     // the bridge, which a non-zero `probePort` shows.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
@@ -100,6 +97,21 @@ export function readStoredPools(directory: string): readonly Pool[] {
     // the store.
     return []
   }
+}
+
+/** Returns none if the state cannot be read, which the agent reports. */
+export function readStoredLockOuts(directory: string): readonly LockedOutNode[] {
+  try {
+    return readOwnStateSync(directory)?.rotation?.lockedOut ?? []
+  } catch {
+    return []
+  }
+}
+
+function readOwnStateSync(directory: string): StoredState['own'] | undefined {
+  const bytes = readFileSync(pathOf({ directory, name: 'own' }))
+  const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
+  return unframed.ok ? decodeOwnState(unframed.contents) : undefined
 }
 
 function hasCachedPeers(directory: string): boolean {

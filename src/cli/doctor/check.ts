@@ -57,6 +57,9 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
 export interface FeatureDoctorHooks {
   readonly checks?: readonly DoctorCheck[]
   gatherExtraFacts?(facts: DoctorFacts): Promise<object>
+}
+
+export interface FeatureWithModules {
   requiredModules?(setup: DoctorSettings): readonly KernelModuleRequirement[]
 }
 
@@ -71,6 +74,8 @@ export interface DoctorFacts {
   readonly ownSoftware: string
   readonly netAdmin: HostFact<boolean>
   readonly kernel: KernelModules
+  /** Set if a pool needs IPv6, and the kernel lacks it. */
+  readonly missingIpv6?: { readonly cause: string; readonly fix: string } | undefined
   readonly featureNeeds: readonly KernelModuleRequirement[]
   readonly state: HostFact<StateDirectorySpace>
   readonly write: FsyncResult

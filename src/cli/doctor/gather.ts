@@ -9,6 +9,7 @@ import {
   findFamiliesWithOpenForwarding,
   readIptables,
 } from '../../adapters/doctor/forwarding.ts'
+import { explainMissingIpv6 } from '../../adapters/doctor/ipv6.ts'
 import { readKernelModules } from '../../adapters/doctor/modules.ts'
 import {
   isSocketInThisNamespace,
@@ -102,9 +103,10 @@ export async function gatherFacts(
     agent: runningAgent,
     absence: typeof agent === 'string' ? agent : undefined,
     ownSoftware: version,
-    featureNeeds: featureChecks.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
+    featureNeeds: features.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
     netAdmin,
     kernel,
+    missingIpv6: explainMissingIpv6(setup.pools),
     state,
     write: fsyncResult,
     links,

@@ -1,6 +1,12 @@
 /** Checks that the kernel has the modules that the settings need. */
 
-import type { KernelModule, ModuleAvailability } from '../../adapters/doctor/modules.ts'
+import type {
+  KernelModule,
+  KernelModules,
+  ModuleAvailability,
+} from '../../adapters/doctor/modules.ts'
+import { stringifySetting } from '../../config/config.ts'
+import type { EffectiveSetting } from '../../config/source.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 import {
   consequencesOfMissingModules,
@@ -8,30 +14,42 @@ import {
   type MissingModules,
   missingModulesAdvice,
   moduleInstallAdvice,
+  natModules,
   parseMissingModules,
 } from '../../core/text/kernel-modules.ts'
 import {
+  type CheckFinding,
   type DoctorCheck,
   type DoctorFacts,
   type DoctorSettings,
+  type FeatureWithModules,
   failureFinding,
   inconclusiveFinding,
   type KernelModuleRequirement,
   type OneOrMoreFindings,
   okFinding,
+  parseDoctorSettings,
   warningFinding,
 } from './check.ts'
 
 export const kernelModulesCheck: DoctorCheck = {
   code: 'kernel',
   failureDescription:
-    'The kernel lacks a [module](../reference/requirements.md#kernel-modules) that the settings need.',
+    'The kernel lacks IPv6 or a [module](../reference/requirements.md#kernel-modules) that the settings need.',
   fix: 'Install the package that the line names, or reboot after a kernel upgrade.',
   evaluate: checkKernelModules,
 }
 
-/** The modules that every NAT table needs, in addition to `nft_masq` or `nft_nat`. */
-export const natModules = ['nf_tables', 'nf_conntrack', 'nft_chain_nat'] as const
+export function listModuleRequirements(
+  settings: readonly EffectiveSetting[],
+  features: readonly FeatureWithModules[],
+): KernelModuleRequirement[] {
+  const setup = parseDoctorSettings(settings.map(stringifySetting))
+  return [
+    ...moduleRequirementsOf(setup),
+    ...features.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
+  ]
+}
 
 function moduleRequirementsOf({
   bridge,
@@ -95,45 +113,30 @@ export function checkModulesForContainers({
   setup,
   kernel,
 }: Pick<DoctorFacts, 'setup' | 'kernel'>): OneOrMoreFindings {
-  const { veth } = kernel.modules
-  if (setup.bridge === '' || veth === 'there' || veth === 'unknown') return []
-  const missing = { release: kernel.release, modules: ['veth'] }
-  return failureFinding(
-    `${formatMissingModules(missing)}, so ${consequencesOfMissingModules.bridge}`,
-    adviceForModuleAvailability(missing, [veth]),
-  )
+  const need = { modules: ['veth'], consequence: consequencesOfMissingModules.bridge } as const
+  return (setup.bridge !== '' && checkRequirement(need, kernel)) || []
 }
 
 function checkKernelModules({
   setup,
   kernel,
   featureNeeds,
+  missingIpv6,
   agent,
 }: DoctorFacts): OneOrMoreFindings {
+  if (missingIpv6) return failureFinding(missingIpv6.cause, missingIpv6.fix)
   const needs = [...moduleRequirementsOf(setup), ...featureNeeds]
   if (needs.length === 0) return []
-  const { release } = kernel
   // Also count the modules that the agent reports as missing: the kernel may refuse to load a module whose file exists.
   // Skip reports of the form "module A or B", which do not say which module is missing.
   const refused = (agent?.status.problems ?? [])
     .filter(({ message }) => !/ module \w+ or /.test(message))
     .flatMap(({ message }) => parseMissingModules(message)?.modules ?? [])
-  const isMissing = (module: KernelModule) =>
-    refused.includes(module) || !['there', 'unknown'].includes(kernel.modules[module])
-  const findings = needs.flatMap(({ modules: needed, consequence, isOptional }) => {
-    const missing = { release, modules: needed.filter(isMissing) }
-    if (missing.modules.length === 0) return []
-    const fix = adviceForModuleAvailability(
-      missing,
-      missing.modules.map((module) => kernel.modules[module]),
-    )
-    return (isOptional ? warningFinding : failureFinding)(
-      `${formatMissingModules(missing)}, so ${consequence}`,
-      fix,
-    )
-  })
+  const findings = needs.flatMap((need) => checkRequirement(need, kernel, refused) ?? [])
   const all = [...new Set(needs.flatMap(({ modules }) => modules))]
-  const unsure = all.filter((module) => kernel.modules[module] === 'unknown' && !isMissing(module))
+  const unsure = all.filter(
+    (module) => kernel.modules[module] === 'unknown' && !refused.includes(module),
+  )
   if (unsure.length > 0)
     findings.push(
       inconclusiveFinding(
@@ -142,6 +145,25 @@ function checkKernelModules({
       ),
     )
   return findings.length > 0 ? findings : okFinding(`the kernel has ${formatShortList(all)}`)
+}
+
+/** Returns undefined unless one of the modules is known to be missing, or is among those that the kernel has `refused`. */
+export function checkRequirement(
+  { modules: needed, consequence, isOptional }: KernelModuleRequirement,
+  { release, modules: availability }: KernelModules,
+  refused: readonly string[] = [],
+): CheckFinding | undefined {
+  const isMissing = (module: KernelModule) =>
+    refused.includes(module) || !['there', 'unknown'].includes(availability[module])
+  const missing = { release, modules: needed.filter(isMissing) }
+  if (missing.modules.length === 0) return undefined
+  return (isOptional ? warningFinding : failureFinding)(
+    `${formatMissingModules(missing)}, so ${consequence}`,
+    adviceForModuleAvailability(
+      missing,
+      missing.modules.map((module) => availability[module]),
+    ),
+  )
 }
 
 function adviceForModuleAvailability(

@@ -10,6 +10,7 @@ import { formatShortList } from '../../core/text/format-list.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
 import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'
+import { restoreKernel } from '../kernel-setup.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../step-reporter.ts'
@@ -59,6 +60,7 @@ async function takeDown(
   await installation.service?.disable(steps)
   for (const each of leftovers) await each.removeAfterAgentExit?.(steps)
   await removeKernelState(installation.config, listOwnNftTables(features), steps)
+  await restoreKernel(installation, steps)
   await closeOpenedFirewallRules(installation.config, steps)
   // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
   // forwarding on, because another program may rely on it.

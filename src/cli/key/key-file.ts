@@ -2,9 +2,10 @@
 
 import { rm } from 'node:fs/promises'
 import { readIdentity } from '../../adapters/store/identity.ts'
+import { readStoredLockOuts } from '../../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf, keyChangesFilesOf } from '../../config/key-changes.ts'
-import type { KeyHistory } from '../../wire/key-history.ts'
+import type { KeyHistory, KeyState } from '../../wire/key-history.ts'
 import { shellOf } from '../find-service.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
 import {
@@ -13,7 +14,7 @@ import {
   settingNotEditableError,
 } from '../settings-file.ts'
 
-export interface ClusterKeyFile extends KeyHistory {
+export interface ClusterKeyFile extends KeyState {
   readonly path: string
   readonly stateDir: string
   readonly isAgentRunning: boolean
@@ -51,6 +52,7 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
     path,
     key,
     changes,
+    lockedOut: readStoredLockOuts(stateDir),
     stateDir,
     isAgentRunning: running !== undefined,
     starling: shellOf(settings.service).starling,

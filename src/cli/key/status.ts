@@ -17,7 +17,12 @@ export function showKeyStatus(options: CommonOptions): Promise<number> {
         /** Fingerprints of the cluster key, and during a rotation of the older keys that still work. */
         keyIds,
         /** The nodes that rotations have locked out. */
-        lockedOut,
+        lockedOut: lockedOut.map(({ node, name }) => ({
+          /** Id of the node. */
+          node,
+          /** Its name. Empty if this host has never known it. */
+          name,
+        })),
       })
       return exitCode.success
     }

@@ -13,6 +13,7 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 import { loadContainerRuntimes } from '../feature.ts'
 import { shellOf } from '../find-service.ts'
 import { adviseOnFirewall } from '../firewall/advice.ts'
+import { prepareKernel, restoreKernel, restoreKernelUnlessNeeded } from '../kernel-setup.ts'
 import type { Service } from '../service.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
@@ -66,6 +67,8 @@ async function applyEditsAndRestart(
   const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
   const plan = await planSettingEdits(file, edits)
   await assertPoolsCoverUsedSubnets(plan, options.socket)
+  const host = { service: file.service, loaded: plan, features: options.features }
+  const hasChangedKernel = await prepareKernel(host, steps)
   const { newContents } = plan
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
   if (newContents === undefined)
@@ -75,15 +78,7 @@ async function applyEditsAndRestart(
       replaceFileKeepingPermissions(file.path, newContents),
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
-  await adviseOnFirewall(
-    {
-      service: file.service,
-      loaded: plan,
-      features: options.features,
-      mayOpen: options.openFirewall === true,
-    },
-    steps,
-  )
+  await adviseOnFirewall({ ...host, mayOpen: options.openFirewall === true }, steps)
 
   const service = (await file.service?.isActiveOrEnabled()) ? file.service : undefined
   const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)
@@ -92,6 +87,7 @@ async function applyEditsAndRestart(
       ? 'restart the agent, then run this command again'
       : 'no agent runs; the next start takes the settings'
     steps.print('service', fix)
+    if (!file.runningAgentSettings) await restoreKernelUnlessNeeded(host, steps)
     return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
   const wait = () =>
@@ -106,10 +102,12 @@ async function applyEditsAndRestart(
     else if (service) await steps.perform('service', service.restartAction, service.restart)
     if (!steps.isDryRun) status = await wait()
   } catch (thrown) {
-    throw thrown instanceof CodedError && service && newContents !== undefined
-      ? await rollBackSettings(file, plan, service)
-      : thrown
+    if (!(thrown instanceof CodedError) || !service || newContents === undefined) throw thrown
+    const failure = await rollBackSettings(file, plan, service)
+    if (hasChangedKernel) await restoreKernel({ config: plan.config, service }, steps)
+    throw failure
   }
+  await restoreKernelUnlessNeeded(host, steps)
   if (status) printNetworkStatus(status, steps)
   const code = await setUpContainerRuntimes(await findOutdatedRuntimes(plan, options), plan, steps)
   if (status && !isNetworkUp(status))

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { readStoredPools } from '../../adapters/store/store.ts'
+import { readStoredLockOuts, readStoredPools } from '../../adapters/store/store.ts'
 import {
   type ConfigResult,
   isExplicitlySet,
@@ -156,7 +156,11 @@ function findNewerKey(
   const { clusterKey: key, keyChanges: changes, clusterKeyFile: file } = config
   const offer = keyOfferIn(invitation)
   if (!key || !file || !offer) return undefined
-  const classification = classifyKey(offer, { key, changes })
+  const classification = classifyKey(offer, {
+    key,
+    changes,
+    lockedOut: readStoredLockOuts(config.stateDir),
+  })
   if (isTaken(classification)) return { ...applyInvitation({ key, changes }, offer), file }
   const line = lineOf(offer)
   if (!line || !['losing-rival', 'conflicting-rival'].includes(classification)) return undefined

@@ -108,7 +108,7 @@ export async function fetchNodes(socket: string): Promise<readonly PeerInfo[]> {
 }
 
 /** Problems that do not prevent convergence, but leave the host's containers without connectivity. */
-const connectivityProblemCodes: ReadonlySet<string> = new Set<ProblemCode>([
+const connectivityProblemCodes: ReadonlySet<string> = new Set<ProblemCode | 'policy-unenforced'>([
   'joined-alone',
   'forward-dropped',
   'docker-drops-routed',
@@ -116,6 +116,7 @@ const connectivityProblemCodes: ReadonlySet<string> = new Set<ProblemCode>([
   'firewall-failed',
   'bridge-failed',
   'encryption-failed',
+  'policy-unenforced',
 ])
 
 export function isNetworkUp({
@@ -157,12 +158,17 @@ export function printNetworkStatus(status: StatusResponse, steps: StepReporter):
     isNetworkUp(status) ? formatConnectivitySummary(status) : summarizeStatus(status).text,
   )
   const isPrinted = (fix: string) => fix.split('; ').every((part) => steps.commands.includes(part))
-  for (const { message, code, mend: fix } of status.problems.slice(0, problemsShownMax))
+  // The agent takes a moment to notice that this command has prepared the next boot.
+  const hasPreparedBoot = steps.reported.some(({ subject }) => subject === 'kernel')
+  const problems = status.problems.filter(
+    ({ code }) => !(hasPreparedBoot && code === 'lost-at-boot'),
+  )
+  for (const { message, code, mend: fix } of problems.slice(0, problemsShownMax))
     steps.print(
       'warning',
       `${message} [${code}] -> ${isPrinted(fix) ? 'run the commands above' : fix}`,
     )
-  const more = status.problems.length - problemsShownMax
+  const more = problems.length - problemsShownMax
   if (more > 0) steps.print('warning', `and ${more} more: starling status shows them`)
 }
 

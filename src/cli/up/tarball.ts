@@ -38,7 +38,6 @@ export async function installTarball(steps: StepReporter, features: CliFeatures)
   const installedBuild = await readTextIfPresent(join(installRecordDirectory, 'build'))
   if (installedBuild === build) return
   const files = await readLinesOrEmpty(join(tarballRoot, 'system/files'))
-  if (!isTarballInstalled()) await assertNoOtherInstallation(files)
   const warnings: string[] = []
   const replaced = installedBuild ? `, in place of ${installedBuild.split(' ')[0]}` : ''
   const what = `starling ${build.split(' ')[0]} in ${installDirectory}${replaced}`
@@ -61,7 +60,9 @@ export async function installTarball(steps: StepReporter, features: CliFeatures)
   for (const warning of warnings) steps.print('warning', warning)
 }
 
-async function assertNoOtherInstallation(files: readonly string[]): Promise<void> {
+export async function assertMayInstallTarball(): Promise<void> {
+  if (isTarballInstalled()) return
+  const files = await readLinesOrEmpty(join(tarballRoot, 'system/files'))
   const refusal = (text: string) =>
     new CommandError('usage', `nothing was changed, because ${text}`)
   const unit = await findUnitFilePath()

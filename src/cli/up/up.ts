@@ -19,9 +19,10 @@ import { toPrintable } from '../../core/text/printable.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
-import type { CliFeatures } from '../feature.ts'
+import type { CliFeatures, Takeover } from '../feature.ts'
 import { findService, shellOf } from '../find-service.ts'
 import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
+import { prepareKernel } from '../kernel-setup.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
 import type { Service } from '../service.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson, wrapWriteErrors } from '../session.ts'
@@ -44,7 +45,7 @@ import {
   printNetworkStatus,
 } from './running-agent.ts'
 import { type DetectedRuntime, findRuntimes, setUpContainerRuntimes } from './runtimes.ts'
-import { installTarball, isRunningFromTarball } from './tarball.ts'
+import { assertMayInstallTarball, installTarball, isRunningFromTarball } from './tarball.ts'
 
 const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout', openFirewallFlag]
 
@@ -141,12 +142,17 @@ async function bringUp(
     serviceEnv: service?.environment ?? {},
     usedPrefixes: await readPrefixesUsedByHost(),
   })
-  if (isRunningFromTarball()) await installTarball(steps, options.features)
-  if (plan.filesToCreate.size === 0) await service?.upgrade?.(plan, steps)
-  const isRunning = await isRunningWithPlannedSettings(plan, service)
+  const isFirstRun = plan.filesToCreate.size > 0
+  const takeovers = service ? await planTakeovers(options.features) : []
   const link = plan.config.interface
-  if (plan.filesToCreate.size > 0 && link && !(await doesInterfaceExist(link)))
+  if (isFirstRun && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
+  if (isRunningFromTarball()) await assertMayInstallTarball()
+  await prepareKernel({ ...options, loaded: plan }, steps)
+  if (isRunningFromTarball()) await installTarball(steps, options.features)
+  if (!isFirstRun) await service?.upgrade?.(plan, steps)
+  const isRunning = await isRunningWithPlannedSettings(plan, service)
+  for (const takeOver of takeovers) await takeOver({ isFirstRun }, steps)
   await writeSettings(plan, steps)
   const { newerKey } = plan
   if (newerKey)
@@ -208,6 +214,12 @@ async function bringUp(
     dockerDns: connected.flatMap(({ runtime }) => runtime.manualInstructions?.(status) ?? []),
     code: await setUpDetectedRuntimes(runtimes, plan, steps),
   }
+}
+
+async function planTakeovers(features: CliFeatures): Promise<Takeover[]> {
+  const installers = await Promise.all(features.flatMap((each) => each.installer?.() ?? []))
+  const takeovers = await Promise.all(installers.map((each) => each.planTakeover()))
+  return takeovers.filter((each) => each !== undefined)
 }
 
 async function warnOfOpenHost(

@@ -1,4 +1,4 @@
-/** Remembers the latest nodes that were locked out, to show them to the operator. Admission does not depend on it. */
+/** Remembers the latest nodes that were locked out, to list them and to refuse a key that would bring them back. */
 
 import type { OwnStateStore } from '../records/own-state-store.ts'
 import type { LockedOutNode } from './keyring.ts'

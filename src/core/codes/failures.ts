@@ -212,6 +212,11 @@ export const failureDefinitions = {
     meaning: 'The agent has no operatorKey.',
     fix: 'Set operatorKey on every node (docs/reference/admission.md).',
   },
+  'kernel-unfit': {
+    meaning:
+      'The settings need IPv6 or a module that the kernel lacks, or that cannot be loaded. Nothing has changed.',
+    fix: 'Run the commands in the message, or leave the setting out.',
+  },
   'key-refused': {
     meaning: 'The change of the cluster key does not fit this host, or comes at a wrong time.',
     fix: 'Follow the message. starling key show prints the line of the key that a host has.',

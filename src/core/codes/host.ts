@@ -294,19 +294,6 @@ export const hostEventDefinitions = {
     check: '`iptables -t raw -S PREROUTING`; `iptables -S DOCKER`',
     fix: 'Switch `openForward` on. The agent then lets the packets pass, and the containers keep running.',
   }),
-  /** `subject` is the check's code. `reason` is its message and its fix, with ` -> ` between them. */
-  'check-failed': defineProblem<ReportedProblemFields>({
-    meaning:
-      'A [check of `starling doctor`](doctor.md) fails. The agent repeats the checks whose failure it would not otherwise notice.',
-    examples: [
-      { subject: 'state-write', reason: '/var/lib/starling is read-only -> mount it writable' },
-    ],
-    describe: ({ subject, reason }) => {
-      const [message, fix = 'starling doctor'] = reason.split(' -> ')
-      return warningMessage(`the check ${subject} fails: ${message}`, fix)
-    },
-    check: '`starling doctor`',
-  }),
   'sweep-failed': defineLogEvent<{ resource: string; error: string }>({
     meaning:
       'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
@@ -384,7 +371,7 @@ const consequencesByRuleGroup: Readonly<Record<string, string>> = {
  */
 const adviceForLegacyIptables = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)
-    ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/reference/installation.md'
+    ? 'iptables-legacy needs CAP_NET_RAW: run starling up again as you did to install, or give your own container --cap-add NET_RAW'
     : undefined
 
 const installNftAdvice = 'apt-get install nftables brings nft, and the agent tries again'

@@ -7,6 +7,7 @@ import { admissionEventDefinitions } from './admission.ts'
 import { convergenceEventDefinitions } from './convergence.ts'
 import { encryptionEventDefinitions } from './encryption.ts'
 import { hostEventDefinitions } from './host.ts'
+import { hostCheckDefinitions } from './host-checks.ts'
 import { keyRotationEventDefinitions } from './keys.ts'
 import { leaseEventDefinitions } from './leases.ts'
 import { nodeEventDefinitions } from './nodes.ts'
@@ -22,7 +23,7 @@ export const eventDefinitionsByTopic = {
   'Paths to other hosts': networkPathEventDefinitions,
   'Encryption and NAT': encryptionEventDefinitions,
   'Addresses of containers': leaseEventDefinitions,
-  'The host': hostEventDefinitions,
+  'The host': { ...hostEventDefinitions, ...hostCheckDefinitions },
   Admission: admissionEventDefinitions,
   'Changes of the key': keyRotationEventDefinitions,
   'Changes of settings': settingsEventDefinitions,

@@ -56,3 +56,6 @@ export const consequencesOfMissingModules = {
   tunnel: 'hosts behind routers are out of reach',
   encryption: 'hosts that encrypt are out of reach',
 } as const
+
+/** The modules that every NAT table needs, in addition to `nft_masq` or `nft_nat`. */
+export const natModules = ['nf_tables', 'nf_conntrack', 'nft_chain_nat'] as const

@@ -1,11 +1,10 @@
 /** Starts the Docker feature: serves the IPAM driver, and watches dockerd's events. */
 
 import { basename } from 'node:path'
-import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { createDockerClient } from './docker-client.ts'
 import { DockerEventWatcher } from './docker-event-watcher.ts'
-import { readDockerdInstanceId } from './dockerd.ts'
+import { hasDocker, readDockerdInstanceId } from './dockerd.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
 import type { DockerSettings } from './feature.ts'
 import { serveDockerIpamPlugin } from './ipam-plugin.ts'
@@ -26,12 +25,14 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
+  context.offers.mayLoadBridgeNetfilter = async () =>
+    (await hasDocker(dockerSocket)) && (watch?.mayLoadBridgeNetfilter() ?? true)
   // If the plugin socket cannot be opened, the listener reports the failure and retries. The agent keeps running.
   const listener = await serveDockerIpamPlugin({
     ...context,
     findUnresponsive,
     startGate: context.offers.startGate,
-    listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
+    socket: dockerPlugin,
   })
   // Let running requests finish on shutdown. Docker would retry an interrupted request with an empty body, which the
   // driver cannot serve.

@@ -69,6 +69,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   readonly #pendingRequests = new Set<{ readonly until: Millis }>()
   #connection: AbortController | undefined
   #hasListed = false
+  #version: string | undefined
   /** Which dockerd process we last tried to connect to, and the earliest time to try again. */
   #lastAttempt = { instance: '', retryAt: 0 }
   /** True if Docker has requested an address but has not yet reported which container uses it. */
@@ -132,6 +133,14 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     return !this.#index.at(text) && deadlines.some((until) => now < until)
   }
 
+  /** Docker loads br_netfilter at each start before version 27.3. Also true while its version is unknown. */
+  async mayLoadBridgeNetfilter(): Promise<boolean> {
+    if (this.#isConnected)
+      this.#version ??= await this.#deps.engine.version().catch(() => undefined)
+    const [major = 0, minor = 0] = this.#version?.split('.').map(Number) ?? []
+    return major < 27 || (major === 27 && minor < 3)
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     this.#unsubscribe()
@@ -184,6 +193,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#connection = connection
     this.#lastAttempt = { instance, retryAt: 0 }
     this.#hasListed = false
+    this.#version = undefined
     this.#watchEvents(connection).catch((thrown) => this.#handleFailure(connection, thrown))
   }
 

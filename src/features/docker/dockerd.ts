@@ -24,6 +24,10 @@ export async function readDockerdInstanceId(): Promise<string> {
   return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
 }
 
+/** True if dockerd runs, or is about to. podman may put a symbolic link in the place of Docker's socket. */
+export const hasDocker = async (socket = '/run/docker.sock'): Promise<boolean> =>
+  (await lstat(socket).catch(() => undefined))?.isSocket() || (await readDockerdInstanceId()) !== ''
+
 /** The message for rootless Docker, which runs in its own network namespace behind a user-space NAT. */
 export const rootlessDockerMessage = {
   cause:

@@ -3,11 +3,12 @@
  * failure and retries.
  */
 
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { withGracefulClose } from '../../api/socket.ts'
+import { lstat } from 'node:fs/promises'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { listenOnSocket, withGracefulClose } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
-import { errorMessageOf } from '../../ports/errors.ts'
+import { errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { readBody } from './docker-client.ts'
 import {
@@ -18,17 +19,14 @@ import {
   parseBody,
 } from './driver.ts'
 
-/**
- * Starts the IPAM plugin's server, and resolves after the first attempt to listen. `listen` binds the server to its
- * socket.
- */
+/** Starts the IPAM plugin's server, and resolves after the first attempt to listen. */
 export async function serveDockerIpamPlugin(
   options: Omit<IpamDriverDeps, 'closing'> & {
-    readonly listen: (server: Server) => Promise<void>
+    readonly socket: string
     readonly reportProblem: (report: ProblemReport) => void
   },
 ): Promise<ClosableListener> {
-  const { listen, clock, reportProblem } = options
+  const { socket, clock, reportProblem } = options
   const closing = new AbortController()
   const handlers = createIpamDriverHandlers({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
@@ -41,11 +39,19 @@ export async function serveDockerIpamPlugin(
   server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
   const { close } = withGracefulClose(server, clock)
+  let ownFile: string | undefined
   const opening = runRepeatedly(clock, async () => {
     try {
-      await listen(server)
+      if (server.listening) {
+        if ((await identifyFile(socket)) === ownFile) return checkIntervalMs
+        // The file has been removed or replaced, as by a relay that an installation from the image has left. Closing the
+        // server removes the other socket.
+        server.close()
+      }
+      await listenOnSocket(server, socket, '--docker-plugin')
+      ownFile = await identifyFile(socket)
       reportProblem({ ...report, reason: '', active: false })
-      return undefined
+      return checkIntervalMs
     } catch (thrown) {
       reportProblem({ ...report, reason: errorMessageOf(thrown), active: true })
       return retryMs
@@ -61,6 +67,11 @@ export async function serveDockerIpamPlugin(
   }
 }
 
+const identifyFile = async (path: string): Promise<string | undefined> =>
+  (await lstat(path, { bigint: true }).catch(ignoreMissingFile))?.ino.toString()
+
+/** Shorter than the 15 s for which dockerd retries a call. */
+const checkIntervalMs = 5_000
 const retryMs = 30_000
 const connectionsMax = 64
 const requestMsMax = 10_000

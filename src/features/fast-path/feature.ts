@@ -15,6 +15,20 @@ const settings = assignSettingsToGroup('Host network', {
   }),
 })
 
+const fastPathModules = {
+  modules: [
+    'nf_flow_table_inet',
+    'nft_flow_offload',
+    'nf_tables',
+    'nf_conntrack',
+    'nf_conntrack_netlink',
+    'nft_ct',
+    'nft_fib_inet',
+  ],
+  consequence: 'the fast path is not in use',
+  isOptional: true,
+} as const
+
 export const fastPathFeature = defineFeature<typeof settings>({
   title: 'Fast path',
   settings,
@@ -29,5 +43,6 @@ export const fastPathFeature = defineFeature<typeof settings>({
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
-  checks: () => import('./cli/checks.ts'),
+  requiredModules: ({ valuesByKey }) =>
+    valuesByKey.get('fastPath') === 'true' ? [fastPathModules] : [],
 })

@@ -1,7 +1,4 @@
-/**
- * Removes the routing rule with which native/starling-relay.c blocks IPv6 forwarding, from the moment when dockerd
- * switches it on until the firewall limits it.
- */
+/** Removes the routing rule with which native/forwarding-hold.c blocks IPv6 forwarding while dockerd starts. */
 
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
 

@@ -1,5 +1,6 @@
 /** The names and paths of an installation from the image. */
 
+import { withoutSelinuxOption } from '../../adapters/host/confinement.ts'
 import { hostRoot } from '../../ports/host-path.ts'
 
 /** True in the containers that `starling up` makes. */
@@ -38,6 +39,11 @@ export const starlingInContainer = `docker exec ${agentContainerName} starling`
 
 export const logCommand = `docker logs ${agentContainerName}`
 
-/** Stands for `starling` before `up` and `down`. */
-export const launcherOf = (image: string): string =>
-  `docker run --rm --network host -v /var/run/docker.sock:/var/run/docker.sock ${image}`
+/** Stands for `starling` before `up` and `down`. `securityOptions` are those of `docker info`. */
+export const launcherOf = (image: string, securityOptions: readonly string[]): string =>
+  [
+    'docker run --rm',
+    ...(securityOptions.includes('name=userns') ? ['--userns host'] : []),
+    ...(securityOptions.includes('name=selinux') ? [withoutSelinuxOption] : []),
+    `--network host -v /var/run/docker.sock:/var/run/docker.sock ${image}`,
+  ].join(' ')

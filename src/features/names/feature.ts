@@ -7,6 +7,7 @@ import {
 } from '../../config/field.ts'
 import { makeParseError, type SettingParser, withNoneKeyword } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
+import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
 import { dnsMessages } from './codes.ts'
 import { dnsRedirectTable } from './core/table.ts'
@@ -40,6 +41,11 @@ const settings = assignSettingsToGroup('Host network', {
 
 export type DnsSettings = typeof settings
 
+const dnsRedirectModules = {
+  modules: [...natModules, 'nft_nat', 'nft_masq', 'nft_ct'],
+  consequence: 'containers resolve no names',
+} as const
+
 export const namesFeature = defineFeature({
   title: 'Names of containers',
   settings,
@@ -66,5 +72,6 @@ export const namesFeature = defineFeature({
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
-  checks: () => import('./cli/checks.ts'),
+  requiredModules: ({ valuesByKey }) =>
+    valuesByKey.get('dns') === 'true' ? [dnsRedirectModules] : [],
 })

@@ -6,6 +6,7 @@ import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.t
 import { oneOf } from '../../config/parsers.ts'
 import type { ProblemDetector } from '../../core/agent/feature-state-machine.ts'
 import { publishesContainerList } from '../../core/lists/list-definition.ts'
+import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
 import { policyMessages } from './codes.ts'
 import { legacyMembersField } from './core/fields.ts'
@@ -45,6 +46,19 @@ const checkWhileOff: ProblemDetector = ({ ipam, cluster }) => {
   ]
 }
 
+const policyModules = {
+  modules: [
+    'br_netfilter',
+    'nf_conntrack_netlink',
+    ...natModules,
+    'nft_nat',
+    'nft_ct',
+    'nft_fib_inet',
+    'nft_meta_bridge',
+  ],
+  consequence: 'no container starts that should be isolated',
+} as const
+
 export const policyFeature = defineFeature({
   title: 'Network policy',
   settings,
@@ -68,5 +82,6 @@ export const policyFeature = defineFeature({
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
-  checks: () => import('./cli/checks.ts'),
+  requiredModules: ({ valuesByKey }) =>
+    (valuesByKey.get('isolate') ?? 'off') === 'off' ? [] : [policyModules],
 })

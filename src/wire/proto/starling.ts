@@ -72,13 +72,11 @@ export interface StatusResponse {
   readonly keyIds: readonly string[]
   readonly staged: readonly string[]
   readonly filteringRules: readonly string[]
-  readonly lockedOut: readonly LockedOutInfo[]
+  readonly lockedOut: readonly LockedOutNodeInfo[]
 }
 
-export interface LockedOutInfo {
-  /** Id of the node. */
+export interface LockedOutNodeInfo {
   readonly node: string
-  /** Its name. Empty if this host has never known it. */
   readonly name: string
 }
 

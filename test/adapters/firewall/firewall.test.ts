@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
+import { chainOfPolicy } from '../../../src/adapters/firewall/frontends/firewalld.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/managed-nft-table.ts'
 import {
@@ -79,6 +80,20 @@ const opening = (...families: readonly (4 | 6)[]): HostFirewall => ({
     pools: usualRules.pools.filter(({ prefix }) => families.includes(prefix.family)),
   },
 })
+
+/** Runs `act` while `program` fails for these arguments. */
+async function whileFailing(
+  program: string,
+  words: string,
+  act: () => Promise<unknown>,
+): Promise<void> {
+  const folder = mkdtempSync(join(directory, 'failing-'))
+  const script = `#!/bin/sh\n[ "$*" != "${words}" ] && exec ${sh(`command -v ${program}`).trim()} "$@"\n`
+  writeFileSync(join(folder, program), script, { mode: 0o755 })
+  const { PATH } = environmentForChildPrograms
+  environmentForChildPrograms.PATH = `${folder}:${PATH}`
+  await act().finally(() => Object.assign(environmentForChildPrograms, { PATH }))
+}
 
 function sh(command: string): string {
   return execFileSync('sh', ['-c', command], {
@@ -557,12 +572,40 @@ function rule(): void {
     sh(`nft 'table inet own { chain f { type filter hook forward priority 0; policy drop; }; }'`)
     await configure(opening(4))
     const before = sh('nft list table inet starling-forward')
-    const script = `#!/bin/sh\n[ "$*" != "--json list chains" ] && exec ${sh('command -v nft').trim()} "$@"\n`
-    writeFileSync(join(directory, 'nft'), script, { mode: 0o755 })
-    const { PATH } = environmentForChildPrograms
-    environmentForChildPrograms.PATH = `${directory}:${PATH}`
-    await configure(opening(4)).finally(() => Object.assign(environmentForChildPrograms, { PATH }))
+    await whileFailing('nft', '--json list chains', () => configure(opening(4)))
     assert.equal(sh('nft list table inet starling-forward'), before)
+  })
+
+  test('keeps its table while an accept rule cannot be removed', async () => {
+    sh('iptables-nft -P FORWARD DROP')
+    await configure(opening(4))
+    await whileFailing('iptables-nft-restore', '--noflush -w 5', () => configure(nothing))
+    assert.match(sh('nft list tables'), /starling-forward/)
+    await configure(nothing)
+    assert.doesNotMatch(sh('nft list ruleset'), /starling/i)
+  })
+
+  test("keeps strangers out if firewalld's rules cannot be read at its start", async () => {
+    const policy = chainOfPolicy('docker-forwarding')
+    sh(`nft 'table inet firewalld { chain ${policy} { accept; }
+      chain filter_FORWARD { type filter hook forward priority 10; oifname "starling0" jump ${policy}; reject; }; }'`)
+    const listRules = () => sh('nft list chain inet starling-forward stranger')
+    await configure(opening(4))
+    const before = listRules()
+    assert.match(before, /drop/)
+    await firewall.stop()
+    await whileFailing('nft', '--json list table inet firewalld', () =>
+      configure(opening(4), started()),
+    )
+    assert.equal(listRules(), before)
+  })
+
+  test("changes no mark if another program uses the mark's highest byte", async () => {
+    sh(
+      'iptables-nft -P FORWARD DROP; iptables-nft -t mangle -A PREROUTING -j MARK --set-mark 0x53000000',
+    )
+    await configure(opening(4))
+    assert.doesNotMatch(sh('nft list table inet starling-forward'), /mark set/)
   })
 
   test('is removed once iptables no longer sees its own chain', async () => {

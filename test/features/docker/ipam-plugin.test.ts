@@ -2,13 +2,21 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { request as httpRequest, type IncomingMessage } from 'node:http'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { createServer, request as httpRequest, type IncomingMessage } from 'node:http'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, beforeEach, describe, test } from 'node:test'
-import { listenOnSocket } from '../../../src/api/socket.ts'
+import { until } from '../../../simulations/lab/poll.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { ProblemReport } from '../../../src/core/vocabulary/event.ts'
 import { serveDockerIpamPlugin } from '../../../src/features/docker/ipam-plugin.ts'
@@ -45,7 +53,7 @@ afterEach(() => listener?.close())
 
 async function open(clock: Clock = realClock): Promise<void> {
   listener = await serveDockerIpamPlugin({
-    listen: (server) => listenOnSocket(server, socket, '--docker-plugin'),
+    socket,
     agentControl,
     findUnresponsive: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
@@ -389,6 +397,22 @@ describe('the door', () => {
     await done('GetCapabilities')
   })
 
+  test('is taken back if another program replaces it', async (t) => {
+    const checks: (() => void)[] = []
+    const schedule: Clock['schedule'] = (_, callback) => {
+      checks.push(callback)
+      return () => {}
+    }
+    await open({ now: () => 0, schedule })
+    const other = createServer((_, response) => response.writeHead(500).end('{}'))
+    t.after(() => other.close())
+    await once(other.listen(`${socket}.draft`), 'listening')
+    renameSync(`${socket}.draft`, socket)
+    checks[0]?.()
+    await until('the check has ended', () => checks.length > 1)
+    await done('GetCapabilities')
+  })
+
   test('lets requests wait for the subnet of an agent that has just started', async () => {
     agentControl.subnets = []
     await open()
@@ -413,8 +437,8 @@ describe('the door', () => {
       now: () => now,
       schedule: (at, callback) => {
         now = at
-        setImmediate(callback)
-        return () => {}
+        const immediate = setImmediate(callback)
+        return () => clearImmediate(immediate)
       },
     })
     await refused('RequestPool', { Pool: pool }, /this host has no subnet yet, not 172.*status/)

@@ -3,9 +3,10 @@
  * information is stored in a sysctl, so it lasts until the next boot.
  */
 
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
 import { hostPath } from '../../../ports/host-path.ts'
+import { readFileOrEmpty } from '../config-files.ts'
 
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
@@ -24,7 +25,7 @@ export type ForwardingChangeByAgent = (typeof forwardingChanges)[number]
  * A sysctl that the kernel does not use. starling stores a marker in it, to remember how it has changed IP forwarding.
  *
  * The marker has the form `83XY`. X (for IPv4) and Y (for IPv6) are indexes into `forwardingChanges`. It begins with 84
- * once a program with guests is known to have started before Docker. native/starling-relay.c writes it too.
+ * once a program with guests is known to have started before Docker. native/forwarding-hold.c writes it too.
  */
 const markerSysctlPath = hostPath('/proc/sys/net/ipv4/conf/lo/tag')
 
@@ -75,12 +76,3 @@ export const switchForwardingOff = (family: Family): void =>
  */
 export const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
-
-/** Returns the file's trimmed contents, or an empty string if the file is missing or unreadable. */
-export function readFileOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'utf8').trim()
-  } catch {
-    return ''
-  }
-}

@@ -7,9 +7,9 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { address } from '../../../core/ip/address.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
+import { readFileOrEmpty } from '../config-files.ts'
 import { isNamedByDocker } from '../docker/bridges.ts'
 import { runProgram } from '../program.ts'
-import { readFileOrEmpty } from './forwarding-change.ts'
 
 /** Returns the guests' bridges. `excluded` names the bridges of Docker and starling. */
 export async function findGuestBridges(

@@ -1,10 +1,10 @@
 /** Reads the host's configuration files to determine how forwarding would be set up without starling. */
 
-import { existsSync, globSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { Family } from '../../../core/ip/address.ts'
 import { hostPath } from '../../../ports/host-path.ts'
-import { readFileOrEmpty } from './forwarding-change.ts'
+import { findFiles, readFileOrEmpty, readWithoutComments } from '../config-files.ts'
 
 const ownSysctlFileName = '50-starling.conf'
 
@@ -71,8 +71,10 @@ export const isDockerPossiblyRunning = (): boolean =>
  * by hand may not share Docker's network namespace.
  */
 export const isDockerEnabledAtBoot = (): boolean =>
-  /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup')) &&
-  existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
+  isRunningAsService() && existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
+
+export const isRunningAsService = (): boolean =>
+  /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup'))
 
 /** True if br_netfilter is loaded, in which case bridged frames can traverse FORWARD too. */
 export const isBridgeNetfilterLoaded = (): boolean => existsSync('/proc/sys/net/bridge')
@@ -123,9 +125,3 @@ const enableForwardingPattern = (family: Family): RegExp =>
   new RegExp(
     `${forwardingSysctlPattern(family)}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${forwardingSysctlPattern(family)}`,
   )
-
-const findFiles = (globs: readonly string[], root: string): string[] =>
-  globSync([...globs], { cwd: root }).map((path) => join(root, path))
-
-const readWithoutComments = (path: string): string =>
-  readFileOrEmpty(path).replace(/^\s*[#;].*/gm, '')

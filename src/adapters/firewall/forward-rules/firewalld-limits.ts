@@ -78,6 +78,18 @@ export function findFirewalldLimits(
   }
 }
 
+/** Stands in for `findFirewalldLimits` if firewalld's rules cannot be read. The names of its chains show its policies. */
+export function assumeStrictestLimits(
+  { opens }: DesiredForwardRules,
+  { hasNftChain }: FirewallSnapshot,
+): FirewalldLimits | undefined {
+  const has = (chain: string) => opens && hasNftChain(`inet ${firewalldTableName}`, chain)
+  const acceptsStandIns = has(chainOfPolicy(clusterPolicyName))
+  const admitsAnybody = policiesThatAdmitAnybody.some(has)
+  if (!acceptsStandIns && !admitsAnybody) return undefined
+  return { acceptsStandIns, admitsAnybody, admitted: [], leftToIptables: [] }
+}
+
 function sourcesNamedIn({ tableChains }: BaseChain): Prefix[] {
   const texts = [...tableChains.values()]
     .filter(({ name }) => /^filter_(FORWARD|FWD)/.test(name) && !name.includes(clusterPolicyName))

@@ -11,6 +11,7 @@ import type { NftChange } from '../../../ports/nftables.ts'
 import { TableMissingError, type TableWriteOutcome } from '../managed-nft-table.ts'
 import { firewalldTableName } from '../nft-chains.ts'
 import { type FirewallCommandRunner, ProgramError, runProgram } from '../program.ts'
+import { assumeStrictestLimits } from './firewalld-limits.ts'
 import { findJumpsInIptables, iptablesScriptFor } from './iptables-script.ts'
 import { findJumpsInNftTable, hasShapeOf, nftScriptFor } from './nft-script.ts'
 import { isManagedThroughNft, noChains, type OwnChains, type Place } from './own-chains.ts'
@@ -78,11 +79,12 @@ export class ForwardRuleInstaller {
   /** Removes all rules. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError on failure. */
   async remove(): Promise<void> {
     const snapshot = await readFirewallSnapshot({ ...this.#options, desired: undefined })
-    const failures: unknown[] = [...snapshot.failures]
+    const failures: unknown[] = []
     this.#state = undefined
     await this.#apply(this.#planChanges(snapshot), failures)
-    await this.#options.writeTable(undefined)
     if (failures.length > 0) throw failures[0]
+    await this.#options.writeTable(undefined)
+    if (snapshot.failures.length > 0) throw snapshot.failures[0]
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */
@@ -106,7 +108,7 @@ export class ForwardRuleInstaller {
       firewalld:
         before?.firewalld?.admitsAnybody && !planned.firewalld?.admitsAnybody
           ? before.firewalld
-          : (planned.firewalld ?? before?.firewalld),
+          : (planned.firewalld ?? before?.firewalld ?? assumeStrictestLimits(desired, snapshot)),
     }
     return this.#state
   }

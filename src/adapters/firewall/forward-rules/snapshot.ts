@@ -3,11 +3,11 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
+import { readFileOrEmpty } from '../config-files.ts'
 import { hasDockerChains } from '../docker/bridges.ts'
 import {
   type ForwardingChangeByAgent,
   isForwardingOff,
-  readFileOrEmpty,
   readSavedForwardingChange,
 } from '../forward-policy/forwarding-change.ts'
 import { listBridges } from '../forward-policy/guest-bridges.ts'
@@ -38,6 +38,8 @@ export interface FirewallSnapshot {
   /** The nftables tables that iptables can read, such as `ip filter`. */
   readonly managedByIptables: ReadonlySet<string>
   readonly hasNft: boolean
+  /** Also knows the chains of tables whose rules could not be read. */
+  hasNftChain(table: string, chain: string): boolean
   /** The agent's change to IP forwarding since the boot. Forwarding that is still off counts as `switched-on`. */
   readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
   readonly defaultRouteLinks: readonly string[]
@@ -122,6 +124,8 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     nftTables,
     managedByIptables: managed,
     hasNft: listed !== undefined,
+    hasNftChain: (table, chain) =>
+      tablesWithChain(listed ?? '{}', (_, each) => each === chain).includes(table),
     forwarding: { 4: readForwardingChange(4), 6: readForwardingChange(6) },
     defaultRouteLinks: readFileOrEmpty('/proc/net/route').match(/^\S+(?=\t00000000\t)/gm) ?? [],
     routerFamilies: families.filter((v) => desired?.allowFrom && isConfiguredAsRouter(v)),

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { hostPath } from '../../../ports/host-path.ts'
-import { readFileOrEmpty } from '../forward-policy/forwarding-change.ts'
+import { readFileOrEmpty } from '../config-files.ts'
 import type { ChainRefusal } from '../refusals.ts'
 import {
   type FirewallFrontend,

@@ -200,17 +200,21 @@ function markChains({ usesMarks, firewalld }: ForwardTableState): NftTableChain[
   const { mask } = forwardMarks
   const marking = (name: 'early' | 'late') =>
     `meta mark & ${formatMark(mask)} == 0 meta mark set meta mark | ${formatMark(forwardMarks[name])}`
-  return [
-    { name: 'early', rules: usesMarks || firewalld?.acceptsStandIns ? [marking('early')] : [] },
-    { name: 'late', rules: usesMarks ? [marking('late')] : [] },
-    {
-      // Routing rules, NAT rules and tc filters often compare the whole mark.
-      name: 'unmark',
-      base: 'type filter hook forward priority 2147483646',
-      rules: (['early', 'late'] as const).map(
+  const isUsed = { early: usesMarks || firewalld?.acceptsStandIns, late: usesMarks }
+  const marks = ['early', 'late'] as const
+  // Routing rules, NAT rules and tc filters often compare the whole mark.
+  const unmark = {
+    name: 'unmark',
+    base: 'type filter hook forward priority 2147483646',
+    rules: marks
+      .filter((mark) => isUsed[mark])
+      .map(
         (mark) => `${nftMatchForMark(mark)} meta mark set meta mark & ${formatMark(~mask)} accept`,
       ),
-    },
+  }
+  return [
+    ...marks.map((name) => ({ name, rules: isUsed[name] ? [marking(name)] : [] })),
+    ...(unmark.rules.length > 0 ? [unmark] : []),
   ]
 }
 

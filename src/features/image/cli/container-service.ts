@@ -1,5 +1,6 @@
 /** Runs the agent as the container `starling`. */
 
+import { randomBytes } from 'node:crypto'
 import type { CliFeatures } from '../../../cli/feature.ts'
 import type { Service } from '../../../cli/service.ts'
 import { CommandError } from '../../../cli/session.ts'
@@ -22,8 +23,13 @@ import {
   stopAndRemove,
   waitForAgent,
 } from './agent-container.ts'
-import { agentVariables, defineAgentContainer, readSite } from './definitions.ts'
-import { connectFromInstalledContainer } from './dockerd.ts'
+import {
+  agentVariables,
+  defineAgentContainer,
+  defineKernelSetupContainer,
+  readSite,
+} from './definitions.ts'
+import { connectToHostsDockerd } from './dockerd.ts'
 import { installRelay, removeRelay } from './relay-plugin.ts'
 import { restartAgentProcess } from './supervisor.ts'
 import { upgradeContainer } from './upgrade.ts'
@@ -32,7 +38,7 @@ const agentContainerNames = [agentContainerName, previousContainerName]
 
 /** This process runs either in the setup container, or by `docker exec` in the agent's container. */
 export async function createContainerService(features: CliFeatures): Promise<Service> {
-  const dockerd = connectFromInstalledContainer()
+  const dockerd = connectToHostsDockerd()
   const own = await dockerd.inspectOwnContainer()
   if (!own)
     throw new CommandError('usage', `the Docker on ${dockerd.socket} does not know this container`)
@@ -44,16 +50,28 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
     environment,
     environmentFile: undefined,
     shell: {
-      up: `${launcherOf(own.Config.Image)} up`,
+      up: `${launcherOf(own.Config.Image, await dockerd.securityOptions())} up`,
       starling: starlingInContainer,
       restart: `docker restart ${agentContainerName}`,
       log: logCommand,
     },
     canRunHostPrograms: false,
+    async runOnHost(words) {
+      let stderr = ''
+      const name = `starling-kernel-${randomBytes(4).toString('hex')}`
+      const definition = defineKernelSetupContainer(own.Image, words)
+      const exitCode = await dockerd.run(name, definition, (stream, bytes) => {
+        if (stream === 'stderr') stderr += bytes
+      })
+      return { exitCode, stderr }
+    },
     restartAction: ['restart', 'the agent'],
     async upgrade({ config: { socket } }, steps) {
       if (isInAgentsContainer) return
-      await upgradeContainer({ dockerd, definition: await define(), socket, features }, steps)
+      await upgradeContainer(
+        { dockerd, definition: await define(), imageId: own.Image, socket, features },
+        steps,
+      )
     },
     async start({ config, isRunning }, steps) {
       await installRelay(dockerd, config, steps)

@@ -1,7 +1,8 @@
 /** Defines the agent's container and the setup container, in the format of Docker's API. */
 
 import { createHash } from 'node:crypto'
-import { readLegacyIptablesTableNames } from '../../../adapters/firewall/iptables-variants.ts'
+import { hostname } from 'node:os'
+import { hasLegacyIptablesTables } from '../../../adapters/firewall/iptables-variants.ts'
 import { defaultSettingsPath } from '../../../cli/service.ts'
 import { configFileEnvVarName, environmentVariableOf } from '../../../config/names.ts'
 import { hostRootEnvVarName } from '../../../ports/host-path.ts'
@@ -31,12 +32,11 @@ export async function readSite(
   own: Container,
   dockerSocket: string,
 ): Promise<Site> {
-  const tables = await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))
   const { LoggingDriver, SecurityOptions } = await dockerd.info()
   return {
     image: own.Config.Image,
     dockerSocket,
-    usesLegacyIptables: tables.flat().length > 0,
+    usesLegacyIptables: await hasLegacyIptablesTables(),
     remapsUsers: SecurityOptions?.includes('name=userns') === true,
     logDriver: LoggingDriver,
   }
@@ -62,6 +62,9 @@ export function defineAgentContainer(site: Site, imageId: string) {
   })
   const definition = {
     ...shared,
+    // Docker has given the setup container the host's name. Sharing the host's UTS namespace would follow a change of
+    // name, but Docker refuses to recreate such a container from its own description.
+    Hostname: hostname(),
     Entrypoint: [nativeProgramPath('starling-supervisor'), supervisorStateFile, 'starling'],
     Cmd: ['agent'],
     HostConfig: {
@@ -105,6 +108,23 @@ export function defineSetupContainer(site: Site, task: SetupTask): object {
   }
 }
 
+/** Runs a program of the host with the right to load modules, which the agent never has. */
+export const defineKernelSetupContainer = (imageId: string, words: readonly string[]): object => ({
+  Image: imageId,
+  Entrypoint: ['chroot', hostRoot, ...words],
+  Healthcheck: { Test: ['NONE'] },
+  HostConfig: {
+    AutoRemove: true,
+    LogConfig: { Type: 'none' },
+    NetworkMode: 'host',
+    UsernsMode: 'host',
+    CapDrop: ['ALL'],
+    CapAdd: ['NET_ADMIN', 'SYS_CHROOT', 'SYS_MODULE'],
+    SecurityOpt: ['apparmor=unconfined', 'label=disable'],
+    Binds: [`/:${hostRoot}`],
+  },
+})
+
 const bindOf = (volume: string): string => `${volume}:${mountPointByVolume.get(volume)}`
 
 const writableBinds = (volumes: readonly string[] = [...mountPointByVolume.keys()]): string[] => [
@@ -132,7 +152,6 @@ function defineWithAgentsPrivileges(
     Env: Object.entries(all).map(([name, value]) => `${name}=${value}`),
     HostConfig: {
       NetworkMode: 'host',
-      UTSMode: 'host',
       // These two override what daemon.json may set for all containers.
       UsernsMode: 'host',
       Init: false,

@@ -16,6 +16,7 @@ export interface Container {
   readonly Config: {
     /** The image as the operator has named it. */
     readonly Image: string
+    readonly Entrypoint: readonly string[] | null
     readonly Cmd: readonly string[] | null
     readonly Labels: Readonly<Record<string, string>> | null
   }
@@ -41,6 +42,7 @@ export function connectToDockerd(socket = defaultDockerSocket) {
   const { call, openStream, isRootless, startContainer } = createDockerClient(`unix://${socket}`)
   const inspect = (name: string) =>
     ignoreNotFound(call('GET', `/containers/${name}/json`)) as Promise<Container | undefined>
+  const info = () => call('GET', '/info') as Promise<DockerdInfo>
   const act = (name: string, action: string) => call('POST', `/containers/${name}/${action}`)
   const create = (name: string, definition: object) =>
     call('POST', `/containers/create?name=${name}`, definition)
@@ -60,7 +62,8 @@ export function connectToDockerd(socket = defaultDockerSocket) {
       const id = /\/([0-9a-f]{64})\/(hostname|hosts|resolv\.conf) \/etc\//.exec(mounts)?.[1]
       return id === undefined ? undefined : inspect(id)
     },
-    info: () => call('GET', '/info') as Promise<DockerdInfo>,
+    info,
+    securityOptions: async () => (await info()).SecurityOptions ?? [],
     create,
     start: startContainer,
     stop: (name: string) => ignoreNotFound(act(name, 'stop')),
@@ -115,5 +118,5 @@ async function demultiplex(frames: Readable, write: OutputWriter): Promise<void>
 }
 
 /** Inside the containers that `starling up` makes, the socket has the same path as on the host. */
-export const connectFromInstalledContainer = (): Dockerd =>
-  connectToDockerd(process.env.DOCKER_HOST?.replace('unix://', ''))
+export const connectToHostsDockerd = (): Dockerd =>
+  connectToDockerd(process.env.DOCKER_HOST?.replace('unix://', '') || undefined)

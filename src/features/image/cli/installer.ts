@@ -14,3 +14,8 @@ export const findService: Installer['findService'] = async (features) =>
   isInInstalledContainer
     ? (await import('./container-service.ts')).createContainerService(features)
     : undefined
+
+export const planTakeover: Installer['planTakeover'] = async () => {
+  const { planTakeoverFromImage, takeOverFromPackage } = await import('./other-installation.ts')
+  return isInInstalledContainer ? takeOverFromPackage : planTakeoverFromImage()
+}

@@ -3,15 +3,16 @@
  * neither read the host's firewall nor write to the volumes.
  */
 
-import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { hasListener } from '../../../api/socket.ts'
+import { isConfinedBySelinux } from '../../../adapters/host/confinement.ts'
+import { hasListener, isNoListenerError, tryConnect } from '../../../api/socket.ts'
 import { CommandError, exitCode } from '../../../cli/session.ts'
 import { StepReporter } from '../../../cli/step-reporter.ts'
 import { extractOption } from '../../../config/flags.ts'
 import { environmentVariablePrefix, invitationEnvVarName } from '../../../config/names.ts'
 import { socketPathFromEnvironment } from '../../../config/socket-path.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import { decodeText } from '../../../wire/files/text.ts'
 import { rootlessDockerMessage } from '../../docker/dockerd.ts'
 import {
@@ -72,13 +73,19 @@ export async function launchSetup(
 
 /** Returns this process's container. Throws the right command line if the container lacks something. */
 async function inspectLauncher(dockerd: Dockerd, words: readonly string[]): Promise<Container> {
+  const isConfined = isConfinedBySelinux()
+  const securityOptions = await dockerd
+    .securityOptions()
+    .catch(() => (isConfined ? ['name=selinux'] : []))
   const refusal = (cause: string, image = 'starling') =>
     new CommandError(
       'usage',
-      `nothing was changed, because ${cause}; run: ${launcherOf(image)} ${words.map(quoteShellWord).join(' ')}`,
+      `nothing was changed, because ${cause}; run: ${launcherOf(image, securityOptions)} ${words.map(quoteShellWord).join(' ')}`,
     )
-  if (!existsSync(defaultDockerSocket) || !(await hasListener(defaultDockerSocket)))
-    throw refusal("this container lacks Docker's socket")
+  const failure = await tryConnect(defaultDockerSocket)
+  if (isNoListenerError(failure)) throw refusal("this container lacks Docker's socket")
+  if (isConfined && errorCodeOf(failure) === 'EACCES')
+    throw refusal("SELinux denies this container Docker's socket")
   const own = await dockerd.inspectOwnContainer()
   if (!own) throw refusal('the socket is not that of the Docker that runs this container')
   if (own.HostConfig.NetworkMode !== 'host')

@@ -18,12 +18,12 @@ const programName = 'starling-relay'
  */
 export async function installRelay(
   dockerd: Dockerd,
-  { pools }: Config,
+  { pools, bridge }: Config,
   steps: StepReporter,
 ): Promise<void> {
   const program = await readFile(nativeProgramPath(programName))
   const config = JSON.stringify(
-    definePlugin({ hasIpv6: pools.some(({ prefix }) => prefix.family === 6) }),
+    definePlugin({ bridge, hasIpv6: pools.some(({ prefix }) => prefix.family === 6) }),
   )
   const digest = createHash('sha256').update(program).update(config).digest('hex')
   const name = `${programName}:${digest.slice(0, 12)}`
@@ -51,10 +51,16 @@ export async function removeRelay(dockerd: Dockerd, steps: StepReporter): Promis
   if (!steps.isDryRun) await releaseIpv6Forwarding()
 }
 
-const listRelays = async (dockerd: Dockerd): Promise<Plugin[]> =>
+export const listRelays = async (dockerd: Dockerd): Promise<Plugin[]> =>
   (await dockerd.plugins()).filter(({ Name }) => Name.startsWith(`${programName}:`))
 
-function definePlugin({ hasIpv6 }: { readonly hasIpv6: boolean }): object {
+function definePlugin({
+  bridge,
+  hasIpv6,
+}: {
+  readonly bridge: string
+  readonly hasIpv6: boolean
+}): object {
   const onHost = (path: string) => `/host${path}`
   // The directories of the two sockets do not exist yet when dockerd starts its plugins after a boot.
   const mounted = ['/run', ...(hasIpv6 ? ['/proc/sys/net'] : [])]
@@ -68,7 +74,7 @@ function definePlugin({ hasIpv6 }: { readonly hasIpv6: boolean }): object {
       onHost(relaySocket),
       onHost(agentDriverSocket),
       '/releases',
-      ...(hasIpv6 ? [onHost('/proc/sys/net')] : []),
+      ...(hasIpv6 ? [onHost('/proc/sys/net'), bridge] : []),
     ],
     mounts: mounted.map((source) => ({
       source,

@@ -12,11 +12,11 @@ import {
   previousContainerName,
   setupContainerName,
 } from '../layout.ts'
-import { connectFromInstalledContainer, type Dockerd } from './dockerd.ts'
+import { connectToHostsDockerd, type Dockerd } from './dockerd.ts'
 
 /** Throws if the command must not run here. */
 export async function beginSetup(command: 'up' | 'down'): Promise<void> {
-  const dockerd = connectFromInstalledContainer()
+  const dockerd = connectToHostsDockerd()
   const own = await dockerd.inspectOwnContainer()
   if (own?.Name === `/${setupContainerName}`) {
     // The kernel drops signals to PID 1 unless it has a handler.
@@ -27,7 +27,7 @@ export async function beginSetup(command: 'up' | 'down'): Promise<void> {
   } else if (command === 'down')
     throw new CommandError(
       'usage',
-      `nothing was changed, because the agent's container cannot remove itself; run: ${launcherOf(own?.Config.Image ?? 'starling')} down`,
+      `nothing was changed, because the agent's container cannot remove itself; run: ${launcherOf(own?.Config.Image ?? 'starling', await dockerd.securityOptions())} down`,
     )
 }
 

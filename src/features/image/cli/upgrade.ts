@@ -25,6 +25,7 @@ import { withoutInterruption } from './setup.ts'
 export interface Upgrade {
   readonly dockerd: Dockerd
   readonly definition: AgentDefinition
+  readonly imageId: string
   /** The agent's socket. */
   readonly socket: string
   readonly features: CliFeatures
@@ -35,7 +36,7 @@ const probationMs = 10_000
 
 /** Does nothing if there is no container, or if it has this definition. */
 export async function upgradeContainer(upgrade: Upgrade, steps: StepReporter): Promise<void> {
-  const { dockerd, definition } = upgrade
+  const { dockerd, definition, imageId } = upgrade
   const previous = await dockerd.inspect(previousContainerName)
   if (previous)
     await steps.perform(
@@ -44,7 +45,10 @@ export async function upgradeContainer(upgrade: Upgrade, steps: StepReporter): P
       () => withoutInterruption(restorePrevious(upgrade)),
     )
   const old = previous ?? (await dockerd.inspect(agentContainerName))
-  if (!old || old.Config.Labels?.[definitionLabel] === definition.Labels[definitionLabel]) return
+  if (!old) return
+  // A tool that recreates the container from another image copies the label.
+  const hasLabel = old.Config.Labels?.[definitionLabel] === definition.Labels[definitionLabel]
+  if (hasLabel && old.Image === imageId) return
   await steps.perform(
     'service',
     ['replace', `the container ${agentContainerName}, using the image ${definition.Image}`],

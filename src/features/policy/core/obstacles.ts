@@ -3,7 +3,7 @@
 export const enforcementObstacles = {
   'no-netfilter': {
     cause: 'the module br_netfilter is not loaded',
-    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges; if modprobe fails, starling doctor says why',
+    fix: 'run starling up; if you start the agent yourself, run modprobe br_netfilter as "Before you switch it on" in docs/guides/policy.md shows',
   },
   'no-conntrack': {
     cause: 'it cannot end the old connections of an address',

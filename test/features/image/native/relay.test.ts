@@ -3,16 +3,14 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { createServer, request } from 'node:http'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { json, text } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
-import { compileCProgram } from '../../../../simulations/lab/compiler.ts'
 import { until } from '../../../../simulations/lab/poll.ts'
-
-const program = compileCProgram(new URL('../../../../native/starling-relay.c', import.meta.url))
+import { relayProgram } from './relay-program.ts'
 
 function setUp(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'starling-relay-'))
@@ -29,7 +27,7 @@ function setUp(t: TestContext) {
     received,
     async startRelay() {
       const own = join(directory, `${relays++}.sock`)
-      const relay = spawn(program, [own, driver, agent, spool], { stdio: 'inherit' })
+      const relay = spawn(relayProgram, [own, driver, agent, spool], { stdio: 'inherit' })
       t.after(() => relay.kill('SIGKILL'))
       await until('the relay listens', () => existsSync(own))
       return async () => {
@@ -38,14 +36,14 @@ function setUp(t: TestContext) {
       }
     },
     /** The agent cuts off the first `cuts` calls. */
-    async startAgent(cuts = 0) {
+    async startAgent(cuts = 0, socket = agent) {
       const server = createServer(async (call, response) => {
         received.push(`${call.url?.split('.').at(-1)} ${(await text(call)).trim()}`)
         if (received.length <= cuts) response.destroy()
         else response.writeHead(200).end('{"from":"agent"}')
       })
       t.after(() => server.close())
-      await once(server.listen(agent), 'listening')
+      await once(server.listen(socket), 'listening')
     },
     async call(method: string, body: object = {}): Promise<unknown> {
       const sent = request({ socketPath: driver, method: 'POST', path: `/${method}` })
@@ -101,4 +99,14 @@ test("removes its socket when it stops, but not its successor's", async (t) => {
   await call('Plugin.Activate')
   await stopNew()
   assert.ok(!existsSync(driver))
+})
+
+test("leaves the socket to the package's agent", async (t) => {
+  const { startRelay, startAgent, call, driver } = setUp(t)
+  mkdirSync(dirname(driver))
+  await startAgent(0, driver)
+  const stop = await startRelay()
+  assert.deepEqual(await call('Plugin.Activate'), { from: 'agent' })
+  await stop()
+  assert.ok(existsSync(driver))
 })
