@@ -68,7 +68,9 @@ async function applyEditsAndRestart(
   const plan = await planSettingEdits(file, edits)
   await assertPoolsCoverUsedSubnets(plan, options.socket)
   const host = { service: file.service, loaded: plan, features: options.features }
-  const hasChangedKernel = await prepareKernel(host, steps)
+  // A file that neither a service nor an agent reads may be meant for another host.
+  const isFileInUse = file.service !== undefined || file.runningAgentSettings !== undefined
+  const hasChangedKernel = isFileInUse && (await prepareKernel(host, steps))
   const { newContents } = plan
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
   if (newContents === undefined)
@@ -87,7 +89,7 @@ async function applyEditsAndRestart(
       ? 'restart the agent, then run this command again'
       : 'no agent runs; the next start takes the settings'
     steps.print('service', fix)
-    if (!file.runningAgentSettings) await restoreKernelUnlessNeeded(host, steps)
+    if (isFileInUse && !file.runningAgentSettings) await restoreKernelUnlessNeeded(host, steps)
     return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
   const wait = () =>
