@@ -314,7 +314,7 @@ export function healthyView(): AgentView {
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',
     filteringRules: [],
-    lockedOut: [],
+    lockedOut: [{ node: 'stolen-node', name: 'h9' }],
     keyIds: ['5d0e7a41c9b3f286'],
     staged: [],
     phase: 'in-sync',

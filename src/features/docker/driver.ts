@@ -8,7 +8,7 @@ import type { NeighbourQuery } from '../../core/kernel/route.ts'
 import type { CommandResult } from '../../core/vocabulary/effect.ts'
 import type { SubnetView } from '../../core/vocabulary/view.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import { type Clock, pollUntil } from '../../ports/clock.ts'
+import { type Clock, pollUntil, sleep } from '../../ports/clock.ts'
 import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import type { ContainerStartGate } from '../offers.ts'
@@ -73,6 +73,8 @@ const createNetworkAdvice = 'create the network with: starling docker network NA
 
 /** How long a request from Docker waits for a newly started agent to claim its subnet. */
 const subnetClaimTimeoutMs = 10_000
+/** Docker does not repeat a refused request, so a disk that is busy at boot would leave the container down. */
+const slowDiskTimeoutMs = 15_000
 const pollMs = 100
 
 class Driver {
@@ -189,6 +191,17 @@ class Driver {
     const request = { ...wanted, addresses: requested ? [requested] : [], witness }
     const allocate = () => this.#agentControl.command({ type: 'allocate', request })
     let result = await allocate()
+    const { clock, closing } = this.#deps
+    const deadline = clock.now() + slowDiskTimeoutMs
+    while (
+      !result.ok &&
+      result.code === 'leases-slow' &&
+      clock.now() < deadline &&
+      !closing.aborted
+    ) {
+      await sleep(clock, pollMs)
+      result = await allocate()
+    }
     const isTaken = !result.ok && result.code === 'address-taken'
     if (isTaken && requested && (await this.#releaseIfUnresponsive(requested)))
       result = await allocate()

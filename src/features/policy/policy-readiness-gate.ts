@@ -12,6 +12,8 @@ import type { PolicyView } from './core/policy-enforcer.ts'
  * two-second timeout for our reply.
  */
 const ruleWriteTimeoutMs = 1_500
+/** The wait before Docker is refused. It does not ask again, so a busy boot would leave the container down. */
+const dockerRefusalTimeoutMs = 15_000
 /**
  * How long a new container's start may be delayed until other hosts' firewall rules accept its traffic. Waiting pays
  * off: if its first SYN were dropped, TCP would take a second to retry.
@@ -42,10 +44,11 @@ export class PolicyReadinessGate {
     while (true) {
       const { isFinal, refusal } = decideContainerStart(policy, lease, conntrack.errorOf(addresses))
       const admittedAt = refusal ? 0 : (policy.source.admittedAt?.(lease.address.text) ?? 0)
+      const mayYetAdmitDocker = refusal && !isFinal && lease.attachment.door === 'docker'
       const replyAt =
         isFinal && !conntrack.isBusy
           ? Math.min(admittedAt, startedAt + admissionTimeoutMs)
-          : startedAt + ruleWriteTimeoutMs
+          : startedAt + (mayYetAdmitDocker ? dockerRefusalTimeoutMs : ruleWriteTimeoutMs)
       if (clock.now() >= replyAt) return refusal
       await this.#waitForRecheck(replyAt)
     }

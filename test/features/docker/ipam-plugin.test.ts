@@ -249,6 +249,13 @@ describe('the driver', () => {
     await refused('RequestAddress', asked, /IP allocation exhausted/)
   })
 
+  test('waits for a slow disk, because Docker would not ask again', async (t) => {
+    const slow = async () => ({ ok: false, code: 'leases-slow', message: 'try again' }) as const
+    t.mock.method(agentControl, 'command', slow, { times: 2 })
+    await done('RequestAddress', { PoolID: pool, Options: macOption(mac) })
+    assert.equal(agentControl.leases.size, 1)
+  })
+
   test('keeps no address from a subnet that was lost during the request', async () => {
     const lost = parsePrefixOrThrow('172.16.12.0/22')
     const { subnets } = agentControl

@@ -66,3 +66,25 @@ test('the runtime gets a reply before its own timeout, even if no effect arrives
     [1_500],
   )
 })
+
+test('Docker waits longer than CNI for the first rules, because it would not ask again', async () => {
+  const [cluster, host] = startHost()
+  runContainer([cluster, host], 'web.shop')
+  const { policy = assert.fail(), ipam } = host.agent.view()
+  Object.defineProperty(policy, 'containersInKernel', { value: undefined })
+  for (const [door, expected] of [
+    ['cni', 1_500],
+    ['docker', 15_000],
+  ] as const) {
+    const clock = new FakeClock()
+    const conntrack = { isBusy: false, errorOf: () => undefined }
+    const leases = ipam
+      .leases()
+      .map((lease) => ({ ...lease, attachment: { ...lease.attachment, door } }))
+    const refusedAt = new PolicyReadinessGate({ policy, conntrack, clock })
+      .wait(leases)
+      .then((refusal) => refusal && clock.now())
+    await clock.advance(20_000)
+    assert.equal(await refusedAt, expected)
+  }
+})

@@ -185,7 +185,12 @@ test('hosts with only Docker and the image', (t) =>
       const identities = await onBoth((host) => host.sh(`${starling} claims | cut -c 1-30`))
       await onBoth(async (host) => {
         await host.boot()
-        assert.doesNotMatch(await host.sh('docker ps -a'), /Exited/)
+        assert.doesNotMatch(
+          await host.sh(
+            "docker inspect -f '{{.Name}} {{.State.Status}} {{.State.Error}}' $(docker ps -aq)",
+          ),
+          / exited/,
+        )
         assert.match(await host.sh('iptables -S FORWARD'), /^-P FORWARD DROP/)
       })
       await assertContainersTalk()
