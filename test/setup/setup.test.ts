@@ -23,6 +23,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['containerd', ['containerd', 'ctr']],
   ['nftables', ['nft']],
   ['iptables', ['iptables-nft', 'iptables-legacy']],
+  ['ipset', ['ipset']],
   ['tcpdump', ['tcpdump']],
   ['conntrack', ['conntrack']],
   ['ethtool', ['ethtool']],
