@@ -5,7 +5,7 @@ import { formatLabelledRows } from './layout.ts'
 
 interface Step {
   /**
-   * What the step concerns: `settings`, `cluster`, `service`, `kernel`, `firewall`, `network`, `routes`, `links`, `key`,
+   * The step's topic: `settings`, `cluster`, `service`, `kernel`, `firewall`, `network`, `routes`, `links`, `key`,
    * `warning`, `runtimes`, or the name of a container runtime.
    */
   readonly subject: string

@@ -31,5 +31,6 @@ export const hostCheckDefinitions = {
       return warningMessage(`after the next boot, ${message}`, fix)
     },
     check: '`systemctl is-enabled starling; grep -r . /etc/modules-load.d /etc/modprobe.d`',
+    fix: 'Follow the advice in the message before you reboot.',
   }),
 }

@@ -81,9 +81,10 @@ export function findFirewalldLimits(
 /** Stands in for `findFirewalldLimits` if firewalld's rules cannot be read. The names of its chains show its policies. */
 export function assumeStrictestLimits(
   { opens }: DesiredForwardRules,
-  { hasNftChain }: FirewallSnapshot,
+  { hasNftChain, failures }: FirewallSnapshot,
 ): FirewalldLimits | undefined {
-  const has = (chain: string) => opens && hasNftChain(`inet ${firewalldTableName}`, chain)
+  if (!opens || failures.length === 0) return undefined
+  const has = (chain: string) => hasNftChain(`inet ${firewalldTableName}`, chain)
   const acceptsStandIns = has(chainOfPolicy(clusterPolicyName))
   const admitsAnybody = policiesThatAdmitAnybody.some(has)
   if (!acceptsStandIns && !admitsAnybody) return undefined
